@@ -35,7 +35,7 @@ pub trait Routines: Send + Sync {
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row>;
 
     /// Whether a cursor needs [`Self::row_moved`] for the table with this storage id.
-    fn follows_rows(&self, env: &Env, storage: u32) -> bool;
+    fn follows_rows(&self, storage: u32) -> bool;
 
     /// A row has left its key: for a new primary key, or because it is deleted. `writer` is kept by
     /// the caller, and tells the moves of one statement.

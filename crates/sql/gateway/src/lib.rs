@@ -53,7 +53,7 @@ use meridian_sql::execute::TempSpace;
 use meridian_sql::memory::Budget;
 use meridian_sql::publisher::Subscriber;
 use meridian_sql::roles::SharedDirectory;
-use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
+use meridian_sql::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_tls::NodeTls;
 use meridian_types::{Members, NodeName};
 use tokio::net::TcpListener;

@@ -13,8 +13,8 @@ use meridian_client::{
 };
 use meridian_sql::error::{Refusal, state};
 use meridian_sql::store::{self, Begin, Committed, LogHold, Outcome, Store, Transaction};
+use meridian_sql::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql::{SqlError, SqlResult};
-use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_types::mutation::{Rule, is_broken};
 
 use crate::changes::Journals;

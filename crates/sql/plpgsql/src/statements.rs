@@ -65,7 +65,14 @@ impl<S: Spi> Ready<'_, S> {
             Some(Tree::Dml(ast::Dml::Insert(insert))) if insert.returning.is_empty() => "INSERT query",
             Some(Tree::Dml(ast::Dml::Update(update))) if update.returning.is_empty() => "UPDATE query",
             Some(Tree::Dml(ast::Dml::Delete(delete))) if delete.returning.is_empty() => "DELETE query",
-            Some(Tree::Dml(_) | Tree::Show(_) | Tree::Explain(_) | Tree::Call(_)) => {
+            Some(
+                Tree::Dml(_)
+                | Tree::Show(_)
+                | Tree::Explain(_)
+                | Tree::Call(_)
+                | Tree::Execute(_)
+                | Tree::Fetch { is_move: false, .. },
+            ) => {
                 return Ok((query, variables));
             }
             _ => "this statement",

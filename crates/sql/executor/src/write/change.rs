@@ -146,10 +146,7 @@ impl Writer<'_> {
 
     /// Whether a cursor must learn which rows leave their keys.
     fn is_followed(&self) -> bool {
-        self.run
-            .session
-            .routines
-            .follows_rows(&self.env, self.table.storage)
+        self.run.session.routines.follows_rows(self.table.storage)
     }
 
     /// The positions of the secondary indexes whose entries may change with these columns.

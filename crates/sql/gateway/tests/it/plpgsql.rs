@@ -42,6 +42,26 @@ async fn a_replay_takes_the_handler_and_opens_cursors_again() {
     assert_eq!(rows(&b, "SELECT n FROM tally").await, ["2"]);
 }
 
+/// A replay would miss the cursor, and the handler would hide that.
+#[tokio::test]
+async fn a_routine_that_fetches_from_a_declared_cursor_is_not_replayed() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    a.batch_execute(TALLY).await.unwrap();
+    let block = "BEGIN; DECLARE c SCROLL CURSOR FOR SELECT 1; FETCH ALL c;
+        DO $$ DECLARE c refcursor := 'c'; k int; BEGIN FETCH FIRST FROM c INTO k; PERFORM count_once(k);
+        EXCEPTION WHEN OTHERS THEN END $$";
+    a.batch_execute(block).await.unwrap();
+    b.batch_execute("SELECT count_once(1)").await.unwrap();
+    let refused = error(&a, "COMMIT").await;
+    assert!(
+        refused
+            .hint()
+            .unwrap()
+            .contains("a cursor both inside and outside")
+    );
+}
+
 #[tokio::test]
 async fn errors_say_where_in_the_body_they_are() {
     let server = Server::open().await;

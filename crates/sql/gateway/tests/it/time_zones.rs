@@ -46,13 +46,13 @@ async fn the_catalog_lists_the_time_zones() {
 
 #[tokio::test]
 async fn a_finite_interval_is_never_read_as_an_infinite_one() {
-    let server = crate::server::Server::open().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     for extreme in [
         "-2147483648 months -2147483648 days -9223372036854775808 us",
         "2147483647 months 2147483647 days 9223372036854775807 us",
     ] {
-        let refused = crate::server::code(&client, &format!("SELECT interval '{extreme}'")).await;
+        let refused = code(&client, &format!("SELECT interval '{extreme}'")).await;
         assert_eq!(refused.code(), "22008");
     }
 }

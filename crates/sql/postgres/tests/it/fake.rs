@@ -201,7 +201,7 @@ impl FakeSession {
                 .context
                 .objects
                 .deallocate("s")
-                .and_then(|()| done("DEALLOCATE")),
+                .and_then(|_| done("DEALLOCATE")),
             "SELECT error" => {
                 let names = ErrorNames {
                     schema: Some("public".to_owned()),

@@ -15,10 +15,11 @@ use meridian_sql_types::session::{Prepared, TransactionStatus};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::cursor::CursorMark;
 use super::limits;
 use super::locks::changed_tables;
 use super::replay::{NoReplay, Step};
-use super::routines::{CursorMark, Host};
+use super::routines::Host;
 use super::transaction::TransactionState;
 
 /// The memory of a savepoint without its settings. That of the first ones is not counted.
@@ -148,7 +149,7 @@ pub(super) struct Mark {
     /// How many tables were to be dropped at the commit.
     dropped_on_commit: usize,
     samples: super::statistics::OwnSamples,
-    pub(super) cursors: CursorMark,
+    cursors: CursorMark,
 }
 
 impl Mark {
@@ -171,7 +172,7 @@ impl Mark {
             signals: scope.signals.lock().mark(),
             dropped_on_commit: 0,
             samples: host.statistics.own_samples(),
-            cursors: host.cursors.lock().mark(),
+            cursors: host.cursors.mark(),
         })
     }
 
@@ -191,7 +192,7 @@ impl Mark {
         scope.locks.retain_changed(|storage| changed.contains(&storage));
         scope.locks.release_since(self.locks);
         host.statistics.restore(self.samples.clone());
-        host.cursors.lock().close_since(&self.cursors);
+        host.cursors.close_since(&self.cursors);
         scope.deferred.lock().truncate(self.deferred);
         scope.rechecks.lock().truncate(self.rechecks);
         scope.written.return_to(self.written);
@@ -350,7 +351,10 @@ impl EngineSession {
             return Ok(());
         };
         // An older portal may still return rows that it has prefetched and locked since.
-        let has_older = self.portals.range(..savepoint.next_portal).next().is_some();
+        let has_older = self.portals.range(..savepoint.next_portal).next().is_some()
+            || self
+                .cursors
+                .any_portal(|number, _| number < savepoint.next_portal);
         if has_older {
             savepoint.mark.locks = open.scope.locks.mark();
         }

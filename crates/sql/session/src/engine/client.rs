@@ -29,7 +29,7 @@ use super::block::{Arrival, Block};
 use super::conflict_queue::LastConflict;
 use super::contended::Recorder;
 use super::copy::{CopyIn, CopyOut};
-use super::cursor::Cursor;
+use super::cursor::Cursors;
 use super::modes::Modes;
 use super::notifications::Listener;
 use super::portal::OpenPortal;
@@ -60,7 +60,7 @@ pub struct EngineSession {
     pub(super) reading: Option<Portal>,
     /// The rows that the client got last, and their text.
     pub(super) sending: Held,
-    pub(super) cursors: BTreeMap<String, Cursor>,
+    pub(super) cursors: Arc<Cursors>,
     /// How many EXECUTE statements enclose the running one.
     pub(super) depth: usize,
     pub(super) copy: Option<CopyIn>,
@@ -114,7 +114,7 @@ impl EngineSession {
             portals: BTreeMap::new(),
             next_portal: 1,
             reading: None,
-            cursors: BTreeMap::new(),
+            cursors: Arc::default(),
             depth: 0,
             copy: None,
             copies: HashMap::new(),
@@ -161,6 +161,8 @@ impl Drop for EngineSession {
         self.count_ending(false);
         self.engine.sessions.fetch_sub(1, Ordering::Relaxed);
         self.count_end();
+        // The query of an open cursor refers to all cursors.
+        self.cursors.end_transaction(false);
         if let Some(schema) = self.committed_temporary_schema() {
             self.engine.end_temporary(schema);
         }

@@ -1,396 +1,310 @@
-//! Cursors: DECLARE, FETCH, MOVE and CLOSE.
+//! The cursors of a session, which its client and its routines share.
 //!
-//! A cursor reads its rows from a portal when they are asked for. If it can scroll, it materializes
-//! those that it has read. One WITH HOLD materializes all of them immediately, or at the commit if
-//! it calls a volatile routine.
+//! A cursor that the client declares reads its rows from a portal when they are asked for. One that
+//! a routine opens is materialized, because the snapshot may advance before the next FETCH.
+//!
+//! A replay repeats what routines do with their own cursors, and reads those of the client where
+//! they were declared. So either side rules a replay out when it uses a cursor of the other.
 
+mod client;
 mod current;
 mod locked_rows;
 mod moves;
 mod plan;
-pub(super) mod position;
+mod position;
+mod routine;
+mod rows;
+mod undo;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::Row;
-use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_parser::ast::Direction;
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::session::{
-    CursorDeclaration, CursorName, Execution, Portal, Prepared, ResultColumn, Session,
-};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::session::{CursorDeclaration, CursorName, ResultColumn};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::current::RowKeys;
-use self::locked_rows::LockedRows;
-pub(super) use self::moves::Moves;
+use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
-use super::client::EngineSession;
-use super::describe::result_columns;
-use super::locks::changed_tables;
-use super::plans::{Plannable, check_result_type};
+pub(super) use self::routine::DefinerCall;
+pub(super) use self::rows::CountedRows;
+use self::rows::{CursorRows, Keeping, Source};
 use super::portal::OpenPortal;
-use super::statement::Command;
+use super::replay::NoReplay;
 
-/// A cursor without SCROLL can go back only until it has read so much. Most of them stream a large
-/// result forward.
-const IMPLICIT_SCROLL_BYTES: usize = 4 << 20;
+/// Invariant: no portal is dropped under this lock, since the routines of its query take the lock.
+#[derive(Default)]
+pub(super) struct Cursors(Mutex<State>);
 
-/// An open cursor.
+#[derive(Default)]
+pub(super) struct State {
+    open: BTreeMap<String, Cursor>,
+    /// Keeps their names in `pg_cursors`.
+    names: BTreeMap<String, CursorName>,
+    /// How many cursors routines have opened in this transaction.
+    count: u64,
+    /// The owners of the `SECURITY DEFINER` routines that are running, the innermost last.
+    definers: Vec<String>,
+    pub(super) moves: Moves,
+    /// Routines cannot reach the replay log, so their reason against a replay is here.
+    pub(super) no_replay: Option<NoReplay>,
+    undo: Vec<undo::Undo>,
+}
+
+/// Who runs a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    Client,
+    Routine,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    /// The client has declared it, with the portal of this number.
+    Client(u64),
+    /// A routine has opened it, after so many others.
+    Routine(u64),
+    /// It has outlived its transaction.
+    Held,
+}
+
+#[derive(Clone)]
 pub(super) struct Cursor {
-    pub(super) columns: Vec<ResultColumn>,
-    portal: Portal,
-    /// How many rows it has read from the portal, and whether these are all.
-    count: usize,
-    is_exhausted: bool,
-    /// All of these rows, or none.
-    kept: Option<CountedRows>,
-    /// Whether it fails rather than give them up.
-    must_keep: bool,
+    pub(super) query: Arc<CursorQuery>,
+    origin: Origin,
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
-    is_scrollable: bool,
-    /// Whether it outlives its transaction: WITH HOLD.
-    is_holdable: bool,
-    /// Whether that transaction is committed.
-    is_committed: bool,
-    tables: Vec<Oid>,
-    locked: LockedRows,
-    keys: Arc<RowKeys>,
-    /// The row that it has read last, if CURRENT OF may need it and it is not kept.
-    last: Option<Row>,
-    _name: CursorName,
+    /// The mark of the moves when it was opened, if that was in this run of the transaction.
+    moves: Option<usize>,
 }
 
-struct CountedRows {
-    rows: Vec<Row>,
-    held: Held,
+/// The part of a cursor that no restart of a statement changes back.
+pub(super) struct CursorQuery {
+    declaration: CursorDeclaration,
+    pub(super) columns: Vec<ResultColumn>,
+    plan: CursorPlan,
+    /// The side for which the visible columns are computed.
+    planned_for: Caller,
+    /// A reader takes the rows out. After its error or cancellation they stay lost.
+    rows: Mutex<Option<CursorRows>>,
 }
 
-impl CountedRows {
-    fn push(&mut self, row: Row) -> SqlResult<()> {
-        self.held.add_row(&row, size::slot::<Row>())?;
-        self.rows.push(row);
-        Ok(())
-    }
-}
+/// How many cursors routines had opened, and how many rows had moved, at a savepoint.
+#[derive(Clone)]
+pub(super) struct CursorMark(u64, usize);
 
-impl Cursor {
-    /// Takes the next row of the portal, which may also go into a result.
-    fn add(&mut self, mut row: Row, result: Option<&mut CountedRows>) -> SqlResult<()> {
-        self.count += 1;
-        let width = self.columns.len();
-        let Some(kept) = &mut self.kept else {
-            // Only the hidden columns matter.
-            let hidden = row.split_off(width.min(row.len()));
-            self.last = (!hidden.is_empty()).then(|| [vec![Datum::Null; width], hidden].concat());
-            return result.map_or(Ok(()), |result| result.push(row));
-        };
-        let copy = result.map(|result| (result, row.iter().take(width).cloned().collect()));
-        let pushed = kept.push(row);
-        if self.must_keep {
-            pushed?;
-        } else if pushed.is_err() || kept.held.bytes() > IMPLICIT_SCROLL_BYTES {
-            self.last = kept.rows.pop().filter(|_| pushed.is_ok());
-            self.kept = None;
-        }
-        copy.map_or(Ok(()), |(result, row)| result.push(row))
-    }
-
-    /// The row at which it stands, with its hidden columns.
-    fn current(&self) -> Option<&Row> {
-        match &self.kept {
-            Some(kept) => kept.rows.get(self.position.checked_sub(1)?),
-            None => self.last.as_ref().filter(|_| self.position == self.count),
-        }
-    }
-
-    /// Adds the kept rows with these numbers to a result.
-    fn copy(&self, numbers: impl Iterator<Item = usize>, result: Option<&mut CountedRows>) -> SqlResult<()> {
-        let (Some(kept), Some(result)) = (&self.kept, result) else {
-            return Ok(());
-        };
-        for row in numbers
-            .filter_map(|number| kept.rows.get(number.checked_sub(1)?))
-            .map(|row| row.iter().take(self.columns.len()).cloned().collect::<Row>())
-        {
-            // The values are shared with the cursor, which counts them.
-            result.held.add(size::slot::<Row>() + size::owned_row(&row))?;
-            result.rows.push(row);
-        }
-        Ok(())
-    }
-}
-
-impl EngineSession {
-    pub(super) fn cursor_named(&self, name: &str) -> SqlResult<&Cursor> {
-        self.cursors.get(name).ok_or_else(|| unknown(name))
-    }
-
-    fn cursor_mut(&mut self, name: &str) -> SqlResult<&mut Cursor> {
-        self.cursors.get_mut(name).ok_or_else(|| unknown(name))
-    }
-
-    fn counted_rows(&self) -> CountedRows {
-        CountedRows {
-            rows: Vec::new(),
-            held: self.engine.memory_in(&self.context.memory).hold(),
-        }
-    }
-
-    /// Materializes the rest of the holdable cursors.
-    pub(super) async fn read_held_cursors(&mut self) -> SqlResult<()> {
-        let unread: Vec<_> = (self.cursors.iter())
-            .filter(|(_, cursor)| cursor.is_holdable && self.portals.contains_key(&cursor.portal.0))
-            .map(|(name, _)| name.clone())
-            .collect();
-        for name in unread {
-            self.read_cursor(&name, 0, usize::MAX, None).await?;
-        }
-        Ok(())
-    }
-
-    /// Closes the cursors that do not outlive their transaction.
-    pub(super) fn end_cursors(&mut self, is_committed: bool) {
-        self.cursors.retain(|_, cursor| {
-            cursor.is_committed |= cursor.is_holdable && is_committed;
-            cursor.is_committed
-        });
-    }
-
-    /// Closes the portals that were opened after a savepoint, and their cursors.
-    pub(super) fn end_portals_since(&mut self, first: u64) {
-        self.portals.retain(|number, _| *number < first);
-        self.cursors.retain(|_, cursor| cursor.portal.0 < first);
-    }
-
-    /// Fails if a command has changed a table that a cursor of the transaction reads.
-    pub(super) fn check_cursor_tables(&self, before: &Catalog, command: &str) -> SqlResult<()> {
-        let Some(open) = &self.open else { return Ok(()) };
-        for (name, cursor) in self.cursors.iter().filter(|(_, cursor)| !cursor.is_committed) {
-            if let Some(table) =
-                changed_tables(before, &open.catalog).find(|table| cursor.tables.contains(&table.oid))
-            {
-                let what = format!(
-                    "cannot {command} \"{}\" because cursor \"{name}\" is using it",
-                    table.name
-                );
-                return Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Close the cursor first."));
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) async fn declare(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        declare: &ast::Declare,
-        params: Vec<Datum>,
-    ) -> SqlResult<&'static str> {
-        // The plan is made of the query, and checks INSENSITIVE.
-        let ast::Declare {
-            name,
-            binary,
-            insensitive: _,
-            scroll,
-            hold,
-            query: _,
-        } = declare;
-        if !hold {
-            self.needs_block("DECLARE CURSOR")?;
-        }
-        self.context.memory.check_room()?;
-        self.block.set_autocommit(false);
-        let (planned, execution) = self
-            .run_planned(prepared, Plannable::Cursor(declare), params)
-            .await?;
-        let (Some(plan), Execution::Rows(portal)) = (&planned.properties.cursor, execution) else {
-            return Err(SqlError::internal("the query of a cursor returns no rows"));
-        };
-        let declaration = CursorDeclaration {
-            statement: prepared.statement.clone(),
-            is_holdable: *hold,
-            is_binary: *binary,
-            is_scrollable: plan.is_scrollable,
-            created_at: self.context.statement_time,
-        };
-        let cursor = Cursor {
-            columns: result_columns(planned.columns.clone()),
-            portal,
-            count: 0,
-            is_exhausted: false,
-            kept: (*hold || plan.is_scrollable).then(|| self.counted_rows()),
-            must_keep: *hold || *scroll == Some(true),
-            position: 0,
-            is_scrollable: plan.is_scrollable,
-            is_holdable: *hold,
-            is_committed: false,
-            tables: plan.tables.clone(),
-            locked: LockedRows::new(
-                plan.locked.clone(),
-                self.engine.memory_in(&self.context.memory).hold(),
-            ),
-            keys: plan.keys.clone(),
-            last: None,
-            _name: self.context.objects.add_cursor(&name.value, declaration)?,
-        };
-        self.cursors.insert(name.value.clone(), cursor);
-        if let Some(portal) = self.portals.get_mut(&portal.0) {
-            portal.is_volatile = plan.is_volatile;
-        }
-        if *hold
-            && !plan.is_volatile
-            && let Err(error) = self.read_cursor(&name.value, 0, usize::MAX, None).await
-        {
-            self.cursors.remove(&name.value);
-            return Err(error);
-        }
-        if let Some(open) = &self.open {
-            open.host.cursors.lock().declare(&name.value, plan.keys.clone());
-        }
-        Ok("DECLARE CURSOR")
-    }
-
-    /// Tells the statements of the transaction where a cursor stands.
-    fn publish_position(&self, name: &str) {
-        if let (Some(cursor), Some(open)) = (self.cursors.get(name), &self.open)
-            && !cursor.is_committed
-        {
-            let row = cursor.current().filter(|_| !cursor.keys.tables.is_empty());
-            open.host.cursors.lock().set_position(name, row.cloned());
-        }
-    }
-
-    pub(super) async fn fetch_cursor(
-        &mut self,
-        prepared: &Arc<Prepared>,
-        name: &str,
-        direction: Direction,
-        is_move: bool,
-    ) -> SqlResult<Execution> {
-        if !self.cursors.contains_key(name) {
-            return Box::pin(self.fetch_routine_cursor(prepared, name, direction, is_move)).await;
-        }
-        let cursor = self.cursor_named(name)?;
-        check_result_type(
-            prepared,
-            cursor.columns.iter().map(|column| (&column.name, column.ty)),
-        )?;
-        if !cursor.is_exhausted && !self.portals.contains_key(&cursor.portal.0) {
+impl CursorQuery {
+    fn take_rows(&self, name: &str) -> SqlResult<CursorRows> {
+        self.rows.lock().take().ok_or_else(|| {
             let what = format!("portal \"{name}\" cannot be run");
-            return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
-        }
-        let mut result = (!is_move).then(|| self.counted_rows());
-        let count = match position::forward(cursor.position, direction) {
-            Some((first, last)) => {
-                cursor.copy(first..=last.min(cursor.count), result.as_mut())?;
-                self.read_cursor(name, first, last, result.as_mut()).await?;
-                let cursor = self.cursor_mut(name)?;
-                cursor.position = last.min(cursor.count + 1);
-                (last.min(cursor.count) + 1).saturating_sub(first)
-            }
-            None => self.scroll(name, direction, result.as_mut()).await?,
-        };
-        self.publish_position(name);
-        Ok(match result {
-            None => Execution::Done(format!("MOVE {count}")),
-            Some(CountedRows { rows, held }) => self.add_portal(OpenPortal {
-                held: Some(held),
-                ..OpenPortal::of_rows(rows, Command::Fetch)
-            }),
+            SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
         })
     }
 
-    /// Moves a cursor in a direction that is not simply forward. Returns the number of rows.
-    async fn scroll(
-        &mut self,
-        name: &str,
-        direction: Direction,
-        result: Option<&mut CountedRows>,
-    ) -> SqlResult<usize> {
-        if matches!(direction, Direction::Absolute(..0)) && self.cursor_named(name)?.is_scrollable {
-            self.read_cursor(name, 0, usize::MAX, None).await?;
-        }
-        let cursor = self.cursor_mut(name)?;
-        let step = position::step(cursor.position, cursor.count, direction);
-        let stays = match direction {
-            Direction::By(0) | Direction::Relative(0) => result.is_none() || step.rows.is_empty(),
-            Direction::Absolute(0) => cursor.position == 0,
-            Direction::AllBackward => cursor.position == 0 && result.is_none(),
-            _ => false,
-        };
-        if !stays && (!cursor.is_scrollable || cursor.kept.is_none()) {
-            return Err(SqlError::new(
-                state::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "cursor can only scan forward",
-            )
-            .hint("Declare it with SCROLL option to enable backward scan."));
-        }
-        cursor.copy(step.rows.iter().copied(), result)?;
-        cursor.position = step.position;
-        Ok(step.rows.len())
+    fn has_source(&self, test: impl FnOnce(&Source) -> bool) -> bool {
+        self.rows.lock().as_ref().is_some_and(|rows| test(&rows.source))
     }
 
-    /// Reads the portal up to row `last`. New rows from `first` on go into the result.
-    async fn read_cursor(
-        &mut self,
-        name: &str,
-        first: usize,
-        last: usize,
-        mut result: Option<&mut CountedRows>,
-    ) -> SqlResult<()> {
-        loop {
-            let cursor = self.cursor_named(name)?;
-            if cursor.is_exhausted || cursor.count >= last {
-                return Ok(());
-            }
-            let portal = cursor.portal;
-            let limit = if last == usize::MAX {
-                0
-            } else {
-                last - cursor.count
-            };
-            let batch = self.read(portal, limit).await?;
-            // After an error or a cancellation, the cursor has lost these rows.
-            self.reading = Some(portal);
-            let rows = self.without_changed_rows(name, batch.rows).await?;
-            let cursor = self.cursor_mut(name)?;
-            for row in rows {
-                let is_wanted = cursor.count + 1 >= first;
-                cursor.add(row, result.as_deref_mut().filter(|_| is_wanted))?;
-            }
-            if batch.done.is_some() {
-                cursor.is_exhausted = true;
-                self.portals.remove(&portal.0);
-            }
-            self.reading = None;
-        }
-    }
-
-    /// Closes a cursor, or all.
-    pub(super) fn close_cursor(&mut self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
-        if self.close_routine_cursor(name.map(|name| name.value.as_str())) && name.is_some() {
-            return Ok("CLOSE CURSOR");
-        }
-        let Some(name) = name else {
-            for cursor in std::mem::take(&mut self.cursors).into_values() {
-                self.close(cursor.portal);
-            }
-            return Ok("CLOSE CURSOR ALL");
-        };
-        let cursor = self
-            .cursors
-            .remove(&name.value)
-            .ok_or_else(|| unknown(&name.value))?;
-        self.close(cursor.portal);
-        Ok("CLOSE CURSOR")
+    /// Whether the replay log lacks the checksum of its rows.
+    fn is_unread_result(&self) -> bool {
+        self.has_source(|source| matches!(source, Source::Portal(portal, _) if portal.step.is_some()))
     }
 }
 
-pub(super) fn unknown(name: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_CURSOR_NAME,
-        format!("cursor \"{name}\" does not exist"),
-    )
+impl Cursors {
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
+    }
+
+    pub(super) fn all(&self) -> BTreeMap<String, Cursor> {
+        self.lock().open.clone()
+    }
+
+    pub(super) fn get(&self, name: &str) -> SqlResult<Cursor> {
+        self.lock().open.get(name).cloned().ok_or_else(|| {
+            let what = format!("cursor \"{name}\" does not exist");
+            SqlError::new(state::INVALID_CURSOR_NAME, what)
+        })
+    }
+
+    pub(super) fn forbid_replay(&self, reason: NoReplay) {
+        self.lock().no_replay.get_or_insert(reason);
+    }
+
+    /// A cursor that is about to be moved or closed.
+    fn used(&self, name: &str, caller: Caller) -> SqlResult<Cursor> {
+        let cursor = self.get(name)?;
+        if matches!(cursor.origin, Origin::Routine(_)) != (caller == Caller::Routine) {
+            self.forbid_replay(NoReplay::Used("a cursor both inside and outside of a routine"));
+        }
+        if caller == Caller::Routine {
+            self.lock().remember();
+        }
+        Ok(cursor)
+    }
+
+    fn add(&self, name: &str, taken: Option<CursorName>, origin: Origin, query: CursorQuery) {
+        let mut state = self.lock();
+        let cursor = Cursor {
+            query: Arc::new(query),
+            origin,
+            position: 0,
+            moves: Some(state.moves.mark()),
+        };
+        state.names.extend(taken.map(|taken| (name.to_owned(), taken)));
+        state.open.insert(name.to_owned(), cursor);
+    }
+
+    /// Closes the cursors that fail a test.
+    fn retain(&self, keeps: impl Fn(&str, &mut Cursor) -> bool) {
+        let mut closed = Vec::new();
+        let State { open, names, .. } = &mut *self.lock();
+        open.retain(|name, cursor| {
+            let is_kept = keeps(name, cursor);
+            if !is_kept {
+                closed.push((cursor.query.clone(), names.remove(name)));
+            }
+            is_kept
+        });
+    }
+
+    /// Closes a cursor, or all.
+    pub(super) fn close(&self, name: Option<&str>, caller: Caller) -> SqlResult<&'static str> {
+        let Some(name) = name else {
+            self.all()
+                .keys()
+                .try_for_each(|name| self.close(Some(name), caller).map(drop))?;
+            return Ok("CLOSE CURSOR ALL");
+        };
+        if self.used(name, caller)?.query.is_unread_result() {
+            self.forbid_replay(NoReplay::UnreadResult);
+        }
+        self.retain(|known, _| known != name);
+        Ok("CLOSE CURSOR")
+    }
+
+    pub(super) fn mark(&self) -> CursorMark {
+        let state = self.lock();
+        CursorMark(state.count, state.moves.mark())
+    }
+
+    /// Closes what routines have opened since a mark. As in PostgreSQL, no other cursor moves.
+    pub(super) fn close_since(&self, CursorMark(count, moves): &CursorMark) {
+        self.retain(|_, cursor| !matches!(cursor.origin, Origin::Routine(number) if number >= *count));
+        self.lock().moves.undo(*moves);
+    }
+
+    /// Closes the cursors that do not outlive their transaction.
+    pub(super) fn end_transaction(&self, is_committed: bool) {
+        self.retain(|_, cursor| {
+            if is_committed && cursor.query.declaration.is_holdable {
+                cursor.origin = Origin::Held;
+                cursor.moves = None;
+            }
+            cursor.origin == Origin::Held
+        });
+        self.forget_undo();
+        let mut state = self.lock();
+        state.count = 0;
+        state.moves = Moves::default();
+        state.no_replay = None;
+    }
+
+    /// Whether the portal of a cursor passes a test with its number.
+    pub(super) fn any_portal(&self, mut test: impl FnMut(u64, &OpenPortal) -> bool) -> bool {
+        self.lock().open.values().any(|cursor| {
+            cursor.query.has_source(|source| match (cursor.origin, source) {
+                (Origin::Client(number), Source::Portal(portal, _)) => test(number, portal),
+                _ => false,
+            })
+        })
+    }
+
+    /// Moves a cursor, and returns how many rows it has passed. They go into the result, where
+    /// they may have hidden columns.
+    async fn fetch(
+        &self,
+        name: &str,
+        direction: Direction,
+        caller: Caller,
+        context: &Arc<Context>,
+        mut result: Option<&mut CountedRows>,
+    ) -> SqlResult<usize> {
+        let Cursor { query, position, .. } = self.used(name, caller)?;
+        let is_scrollable = query.declaration.is_scrollable;
+        let mut rows = query.take_rows(name)?;
+        rows.start(context).await?;
+        let moved = if let Some((first, last)) = position::forward(position, direction) {
+            rows.copy(first..=last.min(rows.count), result.as_deref_mut())?;
+            rows.read((first, last), self, caller, result).await?;
+            Ok((
+                last.min(rows.count + 1),
+                (last.min(rows.count) + 1).saturating_sub(first),
+            ))
+        } else {
+            if matches!(direction, Direction::Absolute(..0)) && is_scrollable {
+                rows.read((0, usize::MAX), self, caller, None).await?;
+            }
+            let step = position::step(position, rows.count, direction);
+            let stays = match direction {
+                Direction::By(0) | Direction::Relative(0) => result.is_none() || step.rows.is_empty(),
+                Direction::Absolute(0) => position == 0,
+                Direction::AllBackward => position == 0 && result.is_none(),
+                _ => false,
+            };
+            if stays || is_scrollable && rows.keeping != Keeping::None {
+                rows.copy(step.rows.iter().copied(), result)
+                    .map(|()| (step.position, step.rows.len()))
+            } else {
+                let what = "cursor can only scan forward";
+                Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
+                    .hint("Declare it with SCROLL option to enable backward scan."))
+            }
+        };
+        *query.rows.lock() = Some(rows);
+        let (position, count) = moved?;
+        // A function of its query may have given the name to another cursor.
+        if let Some(cursor) = self.lock().open.get_mut(name)
+            && Arc::ptr_eq(&cursor.query, &query)
+        {
+            cursor.position = position;
+        }
+        Ok(count)
+    }
+
+    /// Whether CURRENT OF can mean a row of the table that has this storage id.
+    pub(super) fn follow(&self, storage: u32) -> bool {
+        let follows = |cursor: &Cursor| cursor.moves.is_some() && cursor.query.plan.keys.has(storage);
+        self.lock().open.values().any(follows)
+    }
+
+    /// The primary key of the row of a table at which a cursor stands.
+    pub(super) fn current_key(&self, env: &Env, name: &str, table: Oid) -> SqlResult<Row> {
+        let Cursor {
+            query,
+            origin,
+            position,
+            moves,
+        } = self.get(name)?;
+        if !matches!(origin, Origin::Routine(_)) {
+            self.forbid_replay(NoReplay::Used("WHERE CURRENT OF"));
+        }
+        let Some(mark) = moves else {
+            let what = format!("cursor \"{name}\" was not declared in this transaction");
+            return Err(SqlError::new(state::INVALID_CURSOR_STATE, what));
+        };
+        let row = query
+            .rows
+            .lock()
+            .as_ref()
+            .and_then(|rows| rows.get(position).cloned());
+        let key = query.plan.keys.current(name, row.as_ref(), table, &env.catalog)?;
+        match env.catalog.table(table) {
+            Some(table) => self.lock().moves.follow(table, key, mark),
+            None => Ok(key),
+        }
+    }
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::{Checks, Clause};
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::Fields;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
-use meridian_sql_types::{Oid, SqlResult, settings};
+use meridian_sql_types::{Context, Oid, SqlResult, settings};
 
 use super::client::EngineSession;
 use super::explain;
@@ -70,33 +72,7 @@ impl EngineSession {
         self.before_statement(statement).await?;
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
-        // Each execution checks the privileges that it needs.
-        let mut binder = meridian_sql_pg_catalog::binder(
-            &catalog,
-            &self.context,
-            &search_path,
-            &statement.text,
-            prepared.parameters,
-        )
-        .checking(Checks::Names);
-        if let Some(body) = body {
-            let mut columns = body.bind(&mut binder)?.columns;
-            binder.show_columns(&mut columns);
-            if matches!(tree, Tree::Dml(ast::Dml::Query(_)))
-                || matches!(tree, Tree::Dml(_) | Tree::Call(_)) && !columns.is_empty()
-            {
-                prepared.columns = Some(result_columns(columns));
-            }
-        } else if let Tree::Call(call) = tree {
-            bind_argument(
-                &mut binder,
-                super::utility::job_argument(call)?,
-                Oid::TEXT,
-                Clause::Standalone("CALL arguments"),
-            )?;
-        }
-        prepared.parameters = binder.params;
-        Ok(prepared)
+        infer(prepared, tree, &catalog, &self.context, &search_path)
     }
 
     fn utility_columns(&self, tree: &Tree) -> SqlResult<Option<Vec<ResultColumn>>> {
@@ -120,10 +96,7 @@ impl EngineSession {
                 cursor,
                 is_move: false,
                 ..
-            } => match self.routine_cursor_columns(&cursor.value) {
-                None => Some(self.cursor_named(&cursor.value)?.columns.clone()),
-                found => found,
-            },
+            } => Some(self.cursors.get(&cursor.value)?.query.columns.clone()),
             Tree::Ddl(ddl) => match &**ddl {
                 ast::Ddl::CreateIndex(ast::CreateIndex { is_async: true, .. })
                 | ast::Ddl::AlterTable(ast::AlterTable { is_async: true, .. }) => {
@@ -134,6 +107,44 @@ impl EngineSession {
             _ => None,
         })
     }
+}
+
+/// Binds a statement for the types of its parameters and its columns.
+pub(super) fn infer(
+    mut prepared: Prepared,
+    tree: &Tree,
+    catalog: &Catalog,
+    context: &Arc<Context>,
+    search_path: &[Oid],
+) -> SqlResult<Prepared> {
+    // Each execution checks the privileges that it needs.
+    let mut binder = meridian_sql_pg_catalog::binder(
+        catalog,
+        context,
+        search_path,
+        &prepared.statement.text,
+        prepared.parameters,
+    )
+    .checking(Checks::Names);
+    if let Some(body) = analyzed_part(tree) {
+        let mut columns = body.bind(&mut binder)?.columns;
+        binder.show_columns(&mut columns);
+        if matches!(tree, Tree::Dml(ast::Dml::Query(_)))
+            || matches!(tree, Tree::Dml(_) | Tree::Call(_)) && !columns.is_empty()
+        {
+            prepared.columns = Some(result_columns(columns));
+        }
+    } else if let Tree::Call(call) = tree {
+        bind_argument(
+            &mut binder,
+            super::utility::job_argument(call)?,
+            Oid::TEXT,
+            Clause::Standalone("CALL arguments"),
+        )?;
+    }
+    prepared.parameters = std::mem::take(&mut binder.params);
+    drop(binder);
+    Ok(prepared)
 }
 
 /// The part of a statement in which parameters may occur.
@@ -166,4 +177,10 @@ pub(super) fn result_columns(columns: Vec<QueryColumn>) -> Vec<ResultColumn> {
         source: column.source,
     };
     columns.into_iter().map(column).collect()
+}
+
+/// The columns of a query as a routine sees them.
+pub(super) fn fields_of(columns: &[QueryColumn]) -> Fields {
+    Fields::from_iter(columns.iter().map(|column| (column.name.clone(), column.ty)))
+        .with_collations(columns.iter().map(|column| column.collation))
 }

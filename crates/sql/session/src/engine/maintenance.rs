@@ -13,7 +13,7 @@ use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -80,17 +80,14 @@ impl EngineSession {
         }
         Ok(TAG)
     }
+}
 
-    pub(super) fn checkpoint(&self) -> SqlResult<&'static str> {
-        let (roles, user) = (&self.context.roles, &self.context.user);
-        match roles.is_superuser(user) || roles.has(user, meridian_sql_types::roles::CHECKPOINT) {
-            true => Ok("CHECKPOINT"),
-            false => Err(refusal(
-                &self.context,
-                "must be superuser to do CHECKPOINT".to_owned(),
-            )),
-        }
+pub(super) fn checkpoint(context: &Context) -> SqlResult<&'static str> {
+    let Context { roles, user, .. } = context;
+    if roles.is_superuser(user) || roles.has(user, meridian_sql_types::roles::CHECKPOINT) {
+        return Ok("CHECKPOINT");
     }
+    Err(refusal(context, "must be superuser to do CHECKPOINT".to_owned()))
 }
 
 /// Finds the tables of VACUUM or ANALYZE, and samples them if asked to. Returns the warnings.

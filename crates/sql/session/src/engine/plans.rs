@@ -223,6 +223,7 @@ impl Frame {
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
         properties.shown = Shown::by(&mut query);
+        let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
             binder.show_columns(&mut columns);
@@ -237,6 +238,7 @@ impl Frame {
             properties.cursor = Some(CursorPlan::new(
                 declare,
                 &mut query,
+                values.unwrap_or_default(),
                 properties.writes,
                 &mut binder,
             )?);

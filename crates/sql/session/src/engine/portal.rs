@@ -6,17 +6,20 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_executor::{BATCH_BYTES, Rows, Run, produce};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::memory::{Held, Memory, size};
 use meridian_sql_types::session::{Batch, Execution, Portal};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::replay::{Checksum, NoReplay};
+use super::replay::Checksum;
 use super::statement::Command;
 
 /// The prefetch limit of a session.
 const READ_AHEAD_BYTES: usize = 256 << 20;
+
+/// For the replay log: the index of a step, the checksum of its whole result, and its run.
+pub(super) type Ending = (usize, u64, Arc<Run>);
 
 /// Rows that the client has not read yet.
 pub(super) struct OpenPortal {
@@ -33,8 +36,6 @@ pub(super) struct OpenPortal {
     pub(super) failure: Option<SqlError>,
     /// Counts rows that are kept beyond one batch: prefetched ones, and those of FETCH.
     pub(super) held: Option<Held>,
-    /// It is a cursor's, and calls a volatile routine, which sees what is written until FETCH.
-    pub(super) is_volatile: bool,
 }
 
 impl OpenPortal {
@@ -49,7 +50,6 @@ impl OpenPortal {
             has_ended: false,
             failure: None,
             held: None,
-            is_volatile: false,
         }
     }
 
@@ -65,6 +65,70 @@ impl OpenPortal {
     /// Whether it may still read from the snapshot of its statement.
     pub(super) fn is_reading(&self) -> bool {
         self.command == Command::Select && self.run.is_some() && !self.has_ended && self.failure.is_none()
+    }
+
+    /// Takes at most `limit` rows; with 0, any number.
+    pub(super) async fn read(&mut self, limit: usize) -> SqlResult<Batch> {
+        let mut has_ended = self.has_ended && self.failure.is_none();
+        let mut bytes = 0;
+        while !has_ended
+            && (self.ready.is_empty() || limit > 0 && self.ready.len() <= limit && bytes < BATCH_BYTES)
+        {
+            match self.next().await? {
+                Some(rows) => {
+                    if limit > 0 {
+                        bytes += rows.iter().map(size::owned_row).sum::<usize>();
+                    }
+                    if self.ready.is_empty() {
+                        self.ready = rows.into();
+                    } else {
+                        self.ready.extend(rows);
+                    }
+                }
+                None => {
+                    has_ended = true;
+                    break;
+                }
+            }
+        }
+        let rows: Vec<_> = match limit > 0 && self.ready.len() > limit {
+            true => self.ready.drain(..limit).collect(),
+            false => std::mem::take(&mut self.ready).into(),
+        };
+        if self.ready.is_empty() && self.command == Command::Select && rows.len() <= limit {
+            self.held = None;
+        }
+        let done = (has_ended && self.ready.is_empty())
+            .then(|| self.command.tag(self.checksum.rows, self.run.as_deref()));
+        Ok(Batch { rows, done })
+    }
+
+    /// What the log must learn after the last row.
+    pub(super) fn ending(&mut self, tag: &str) -> Option<Ending> {
+        Some((self.step.take()?, self.checksum.end(tag), self.run.clone()?))
+    }
+
+    /// Prefetches rows while there is room, in bytes, and hides later writes from the rest.
+    pub(super) async fn read_ahead(&mut self, room: &mut usize, memory: Memory) {
+        while !self.has_ended && self.failure.is_none() && *room > 0 {
+            match self.next().await {
+                Ok(Some(rows)) => {
+                    let held = self.held.get_or_insert_with(|| memory.hold());
+                    let before = held.bytes();
+                    self.failure = held.add_rows(&rows).err();
+                    *room = room.saturating_sub(held.bytes() - before);
+                    if self.failure.is_none() {
+                        self.ready.extend(rows);
+                    }
+                }
+                Ok(None) => {}
+                // The error belongs to the rows that are asked for later.
+                Err(error) => self.failure = Some(error),
+            }
+        }
+        if let Some(run) = self.run.as_ref().filter(|_| self.is_reading()) {
+            self.failure = run.freeze().err();
+        }
     }
 
     /// The next rows, to be added to those that are ready. `None`: there are no more.
@@ -119,7 +183,16 @@ impl EngineSession {
 
     /// Whether a logged result is not read to its end, so that a replay could not compare it.
     pub(super) fn has_unread_result(&self) -> bool {
-        self.portals.values().any(|portal| portal.step.is_some())
+        self.any_portal(|_, portal| portal.step.is_some())
+    }
+
+    /// Whether a portal, which may be a cursor's, passes a test with its number.
+    pub(super) fn any_portal(&self, mut test: impl FnMut(u64, &OpenPortal) -> bool) -> bool {
+        self.portals.iter().any(|(number, portal)| test(*number, portal)) || self.cursors.any_portal(test)
+    }
+
+    pub(super) fn has_portals(&self) -> bool {
+        self.any_portal(|_, _| true)
     }
 
     /// The result of a utility statement.
@@ -149,45 +222,22 @@ impl EngineSession {
 
     async fn read_ahead_of(&mut self, is_write: bool) {
         let memory = self.context.memory.within_shares(self.engine.options.memory);
-        let limit = READ_AHEAD_BYTES.min(memory / 4 * 3);
-        let held = self.portals.values().filter_map(|open| open.held.as_ref());
-        let mut bytes: usize = held.map(Held::bytes).sum();
+        let mut room = READ_AHEAD_BYTES.min(memory / 4 * 3);
+        self.any_portal(|_, open| {
+            room = room.saturating_sub(open.held.as_ref().map_or(0, Held::bytes));
+            false
+        });
         for (number, open) in self
             .portals
             .iter_mut()
             .filter(|(_, open)| open.command == Command::Select)
         {
             self.reading = Some(Portal(*number));
-            let is_left = is_write && open.is_volatile && open.is_reading();
-            if let Some(transaction) = self.open.as_mut().filter(|_| is_left) {
-                // A replay reads the whole cursor where it was declared.
-                let reason = NoReplay::Used("a volatile cursor across a write");
-                transaction.log.forbid_replay(reason);
-            }
-            while !is_left && !open.has_ended && open.failure.is_none() && bytes < limit {
-                match open.next().await {
-                    Ok(Some(rows)) => {
-                        let held = open
-                            .held
-                            .get_or_insert_with(|| self.engine.memory_in(&self.context.memory).hold());
-                        let before = held.bytes();
-                        open.failure = held.add_rows(&rows).err();
-                        bytes += held.bytes() - before;
-                        if open.failure.is_none() {
-                            open.ready.extend(rows);
-                        }
-                    }
-                    Ok(None) => {}
-                    // It belongs to the rows that are asked for later.
-                    Err(error) => open.failure = Some(error),
-                }
-            }
-            if let Some(run) = open.run.as_ref().filter(|_| open.is_reading()) {
-                open.failure = run.freeze().err();
-            }
+            open.read_ahead(&mut room, self.engine.memory_in(&self.context.memory))
+                .await;
         }
         self.reading = None;
-        self.note_locked_rows().await;
+        Box::pin(self.read_cursors_ahead(room, is_write)).await;
     }
 
     /// Reads rows for the client, which gets their text one at a time.
@@ -206,49 +256,21 @@ impl EngineSession {
             ));
         };
         self.reading = Some(portal);
-        let mut has_ended = open.has_ended && open.failure.is_none();
-        let mut bytes = 0;
-        while !has_ended
-            && (open.ready.is_empty() || limit > 0 && open.ready.len() <= limit && bytes < BATCH_BYTES)
-        {
-            match open.next().await? {
-                Some(rows) => {
-                    if limit > 0 {
-                        bytes += rows.iter().map(size::owned_row).sum::<usize>();
-                    }
-                    if open.ready.is_empty() {
-                        open.ready = rows.into();
-                    } else {
-                        open.ready.extend(rows);
-                    }
-                }
-                None => {
-                    has_ended = true;
-                    break;
-                }
-            }
-        }
+        let batch = open.read(limit).await?;
+        let ending = batch.done.as_ref().and_then(|tag| open.ending(tag));
         self.reading = None;
-        let rows: Vec<_> = match limit > 0 && open.ready.len() > limit {
-            true => open.ready.drain(..limit).collect(),
-            false => std::mem::take(&mut open.ready).into(),
-        };
-        if open.ready.is_empty() && open.command == Command::Select && rows.len() <= limit {
-            open.held = None;
-        }
-        if !has_ended || !open.ready.is_empty() {
-            self.apply_requested_settings_so_far()?;
-            return Ok(Batch { rows, done: None });
-        }
-        let tag = open.command.tag(open.checksum.rows, open.run.as_deref());
-        if let (Some(step), Some(run)) = (open.step.take(), open.run.clone()) {
-            let checksum = open.checksum.end(&tag);
+        self.after_reading(batch.done.is_some(), ending).map(|()| batch)
+    }
+
+    /// Takes over what computing some rows of a portal has done.
+    pub(super) fn after_reading(&mut self, has_ended: bool, ending: Option<Ending>) -> SqlResult<()> {
+        if let Some((step, checksum, run)) = ending {
             self.complete(step, checksum, &run);
         }
-        self.apply_requested_settings()?;
-        Ok(Batch {
-            rows,
-            done: Some(tag),
-        })
+        if has_ended {
+            self.apply_requested_settings()
+        } else {
+            self.apply_requested_settings_so_far()
+        }
     }
 }

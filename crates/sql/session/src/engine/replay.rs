@@ -84,6 +84,8 @@ impl EngineSession {
     pub(super) async fn replay(&mut self) -> Result<(), NoReplay> {
         let old = self.open.as_ref().ok_or_else(no_transaction)?;
         assert!(old.log.is_complete(), "a replay would lose what the log lacks");
+        self.cursors.lock().no_replay.clone().map_or(Ok(()), Err)?;
+        let cursors = self.cursors.set_aside();
         // The session keeps its own values unless this run replaces the old one.
         let rewound = old.log.sequences_before.get().map_or_else(
             || self.sequences.clone(),
@@ -100,6 +102,7 @@ impl EngineSession {
         if is_broken(Rule::ReplayTriggers) {
             *open.scope.deferred.lock() = Checks::default();
         }
+        cursors.follow_replay();
         open.statistics.restore(old.statistics.own_samples());
         open.discardable.clone_from(&old.discardable);
         open.log.loaded.clone_from(&old.log.loaded);

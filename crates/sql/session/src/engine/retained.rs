@@ -58,9 +58,9 @@ impl Engine {
 
 /// Makes the statements of one session, and counts their memory.
 pub(super) struct CountingParser {
-    options: Options,
-    budget: Arc<Budget>,
-    limit: usize,
+    pub(super) options: Options,
+    pub(super) budget: Arc<Budget>,
+    pub(super) limit: usize,
 }
 
 impl CountingParser {

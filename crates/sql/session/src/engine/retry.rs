@@ -35,7 +35,11 @@ impl EngineSession {
         let is_exempt = refusal.key().is_some_and(|key| {
             *key == keys::catalog_version() || usage.is_written && open.is_derived_key(key)
         });
-        let mut no_replay = open.log.obstacle().filter(|_| rerun == Rerun::Replay);
+        let obstacle = open
+            .log
+            .obstacle()
+            .or_else(|| self.cursors.lock().no_replay.clone());
+        let mut no_replay = obstacle.filter(|_| rerun == Rerun::Replay);
         let mut facts = Facts {
             incidental: attempt
                 .as_ref()
@@ -87,6 +91,7 @@ impl EngineSession {
                     if let Some(before) = open.log.sequences_before.get() {
                         self.sequences.lock().clone_from(before);
                     }
+                    self.cursors.undo(0, &self.context.objects)?;
                     std::mem::replace(open, again).txn.rollback().await;
                     return Ok(next);
                 }

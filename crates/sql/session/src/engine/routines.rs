@@ -11,7 +11,7 @@
 //! | `spi` | the user, the settings and the catalog of one call |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `utility` | those that have no plan |
-//! | `subtransaction`, `cursors` | blocks that handle errors; OPEN |
+//! | `subtransaction` | blocks that handle errors |
 //! | `sql`, `formulas` | bodies in SQL; those of one expression |
 //! | `interpreter` | what bodies in PL/pgSQL may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
@@ -20,7 +20,6 @@
 //! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
 //! changes beyond the transaction's keys is [`Pending`] until the session has control again.
 
-mod cursors;
 mod detached;
 mod embedded;
 mod formulas;
@@ -49,16 +48,15 @@ use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
-pub(super) use self::cursors::CursorMark;
-use self::cursors::Cursors;
 pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
 pub(crate) use self::spi::{Spi, guarded};
-pub(crate) use self::statements::{Opened, Results};
+pub(crate) use self::statements::{Opened, Results, Unread};
 pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
 use super::client::EngineSession;
+use super::cursor::Cursors;
 use super::replay::NoReplay;
 use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
@@ -69,7 +67,7 @@ pub(crate) struct Host {
     pub(super) statistics: Arc<TransactionStatistics>,
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
-    pub(super) cursors: Mutex<Cursors>,
+    pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
     formulas: Mutex<Vec<formulas::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
@@ -123,6 +121,7 @@ impl Host {
         workspace: Arc<Workspace>,
         statistics: Arc<TransactionStatistics>,
         numbers: Arc<Numbers>,
+        cursors: Arc<Cursors>,
         catalog: &Arc<Catalog>,
     ) -> Self {
         Self {
@@ -130,7 +129,7 @@ impl Host {
             statistics,
             numbers,
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
-            cursors: Mutex::default(),
+            cursors,
             calls: OnceLock::new(),
             formulas: Mutex::default(),
             changing: AtomicUsize::new(0),
@@ -153,11 +152,11 @@ impl Routines for Host {
     }
 
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row> {
-        self.cursors.lock().current_key(env, cursor, table)
+        self.cursors.current_key(env, cursor, table)
     }
 
-    fn follows_rows(&self, env: &Env, storage: u32) -> bool {
-        self.cursors.lock().follow(env, storage)
+    fn follows_rows(&self, storage: u32) -> bool {
+        self.cursors.follow(storage)
     }
 
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>) {

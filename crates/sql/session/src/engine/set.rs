@@ -27,6 +27,31 @@ fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
     }
 }
 
+/// The settings that SET changes, with their values. `None`: the default.
+pub(super) fn assignments(
+    setting: &ast::Setting,
+    context: &Context,
+    text: &str,
+) -> SqlResult<Vec<(String, Option<String>)>> {
+    let default = |(name, value): (_, &str)| (format!("default_{name}"), Some(value.to_owned()));
+    Ok(match setting {
+        ast::Setting::Variable { name, values } => vec![(name.clone(), setting_text(name, values)?)],
+        ast::Setting::FromCurrent(name) => vec![(name.clone(), Some(context.current_setting(name)?))],
+        ast::Setting::TimeZoneInterval(offset) => {
+            vec![("timezone".to_owned(), Some(zone_of_interval(offset, text)?))]
+        }
+        ast::Setting::SessionCharacteristics(modes) => {
+            modes.iter().map(|mode| default(setting_of_mode(*mode))).collect()
+        }
+        ast::Setting::Transaction(_) => return Err(SqlError::unsupported("SET TRANSACTION in a function")),
+        ast::Setting::TransactionSnapshot(_) => {
+            return Err(SqlError::unsupported(
+                "SET TRANSACTION SNAPSHOT with LOCAL or in a function",
+            ));
+        }
+    })
+}
+
 impl EngineSession {
     /// Remembers the context with which the transaction began, before anything changes it.
     pub(super) fn keep_settings(&mut self) {
@@ -108,25 +133,13 @@ impl EngineSession {
             _ if is_local => self.wants_block("SET LOCAL"),
             _ => {}
         }
-        match setting {
-            ast::Setting::Variable { name, values } => {
-                self.change_setting(name, setting_text(name, values)?.as_deref(), is_local)
-            }
-            ast::Setting::FromCurrent(name) => {
-                self.change_setting(name, Some(&self.context.current_setting(name)?), is_local)
-            }
-            ast::Setting::TimeZoneInterval(offset) => {
-                self.change_setting("timezone", Some(&zone_of_interval(offset, text)?), is_local)
-            }
-            ast::Setting::Transaction(modes) => self.transaction_modes(modes),
-            ast::Setting::SessionCharacteristics(modes) => modes.iter().try_for_each(|mode| {
-                let (name, value) = setting_of_mode(*mode);
-                self.change_setting(&format!("default_{name}"), Some(value), is_local)
-            }),
-            ast::Setting::TransactionSnapshot(_) => {
-                Err(SqlError::unsupported("SET LOCAL TRANSACTION SNAPSHOT"))
-            }
+        if let ast::Setting::Transaction(modes) = setting {
+            return self.transaction_modes(modes);
         }
+        for (name, value) in assignments(setting, &self.context, text)? {
+            self.change_setting(&name, value.as_deref(), is_local)?;
+        }
+        Ok(())
     }
 
     fn change_setting(&mut self, name: &str, value: Option<&str>, is_local: bool) -> SqlResult<()> {

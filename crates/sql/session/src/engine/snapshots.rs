@@ -20,12 +20,11 @@ use super::Engine;
 use super::block::Mark;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
-use super::portal::OpenPortal;
 use super::replay::NoReplay;
 use super::transaction::{Concurrency, TransactionState};
 
 /// The state of a transaction before a statement, if it can return there without a replay.
-pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>)>);
+pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
 
 impl Engine {
     /// Takes a new snapshot. Returns `false` if the transaction's schema changes do not fit with
@@ -97,10 +96,10 @@ impl EngineSession {
 
     /// Takes a new snapshot, unless a large result is still being read from this one.
     pub(super) async fn refresh(&mut self) -> SqlResult<bool> {
-        if !self.portals.is_empty() {
+        if self.has_portals() {
             self.read_ahead().await;
         }
-        if self.portals.values().any(OpenPortal::is_reading) {
+        if self.any_portal(|_, portal| portal.is_reading()) {
             return Ok(false);
         }
         let Some(open) = &mut self.open else {
@@ -143,23 +142,27 @@ impl EngineSession {
             return Ok(StatementStart(None));
         };
         // Without earlier statements a replay only begins the transaction again.
-        if open.is_unused() && self.portals.is_empty() {
+        if open.is_unused() && !self.has_portals() {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;
-        Ok(StatementStart(Some((mark, open.catalog.clone()))))
+        Ok(StatementStart(Some((
+            mark,
+            open.catalog.clone(),
+            self.cursors.begin_undo(),
+        ))))
     }
 
     /// Comes after it. Returns whether it was outdated, and must run again in the snapshot that the
     /// transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
-        let is_reading = self.portals.values().any(OpenPortal::is_reading);
+        let is_reading = self.any_portal(|_, portal| portal.is_reading());
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
         let outdated = open.scope.held.take_outdated().filter(|_| !is_reading);
         outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
-        let Some((mark, catalog)) = start.0 else {
+        let Some((mark, catalog, undo)) = start.0 else {
             let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?.is_ok();
             self.open
                 .iter()
@@ -172,7 +175,7 @@ impl EngineSession {
         if outdated.is_some() {
             open.roll_back_to(&mark, catalog).await?;
             open.scope.changes.restart_at(&mark.rows);
-            open.host.cursors.lock().restore(&mark.cursors);
+            self.cursors.undo(undo, &self.context.objects)?;
         }
         open.release(&mark)?;
         if outdated.is_some() {

@@ -176,7 +176,7 @@ impl EngineSession {
         dml: &ast::Dml,
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
-        if !self.portals.is_empty() {
+        if self.has_portals() {
             // Many small results that stay open must not use up what is kept for other sessions.
             self.context.memory.check_room()?;
         }
@@ -260,7 +260,7 @@ impl EngineSession {
         if self.block.is_autocommit() && frame.run.attempt == 0 {
             self.contention.begin_trace(&self.context);
         }
-        if plan.properties.writes && !self.portals.is_empty() {
+        if plan.properties.writes && self.has_portals() {
             self.read_ahead_of_write().await;
         }
         // The rows of a bulk load cannot be undone.
@@ -270,7 +270,7 @@ impl EngineSession {
             Some(self.statement_start().await?)
         };
         let is_procedure = matches!(plan.properties.command, Command::Utility(_));
-        let started = if is_procedure && self.block.is_autocommit() && self.portals.is_empty() {
+        let started = if is_procedure && self.block.is_autocommit() && !self.has_portals() {
             match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
                 Progress::Divided(outcome) => {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::Engine;
 use super::block::Savepoint;
 use super::contended::Origins;
+use super::cursor::Cursors;
 use super::discards::Discardable;
 use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
@@ -132,8 +133,15 @@ impl Engine {
             self.left_locks.clone(),
         ));
         let held = Arc::new(locks.new_holder());
-        self.open_for(begin, &locks, held, self.budget.clone(), Vec::new())
-            .await
+        self.open_for(
+            begin,
+            &locks,
+            held,
+            self.budget.clone(),
+            Arc::default(),
+            Vec::new(),
+        )
+        .await
     }
 
     /// Restarts a transaction, with its locks, in a snapshot that shows what it has locked.
@@ -145,7 +153,14 @@ impl Engine {
         };
         let expected = old.workspace.read_keys();
         let mut open = self
-            .open_for(begin, &old.locks, held, old.budget.clone(), expected)
+            .open_for(
+                begin,
+                &old.locks,
+                held,
+                old.budget.clone(),
+                old.host.cursors.clone(),
+                expected,
+            )
             .await?;
         open.concurrency = old.concurrency;
         if !open.takes_locks() {
@@ -163,6 +178,7 @@ impl Engine {
         locks: &Arc<SessionLocks>,
         held: Arc<HeldLocks>,
         budget: Arc<Budget>,
+        cursors: Arc<Cursors>,
         expected: Vec<Bytes>,
     ) -> SqlResult<TransactionState> {
         let locked = locks.all();
@@ -180,6 +196,7 @@ impl Engine {
             workspace.clone(),
             statistics.clone(),
             self.numbers.clone(),
+            cursors,
             &catalog,
         );
         Ok(TransactionState {

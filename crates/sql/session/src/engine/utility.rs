@@ -5,18 +5,22 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use meridian_sql_binder::Clause;
+use meridian_sql_executor::ConstraintModes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared};
+use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared, Statement};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::block::Arrival;
 use super::client::{EngineSession, search_path_of};
+use super::cursor::Caller;
+use super::frame::Frame;
 use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
 use super::replay::NoReplay;
+use super::retained::CountingParser;
 
 /// The only built-in procedure.
 pub(super) const WAIT_FOR_JOB: &str = "sys.wait_for_job";
@@ -81,12 +85,14 @@ impl EngineSession {
             } => {
                 return Box::pin(self.fetch_cursor(prepared, &cursor.value, *direction, *is_move)).await;
             }
-            Tree::Close(name) => self.close_cursor(name.as_ref())?,
+            Tree::Close(name) => self
+                .cursors
+                .close(name.as_ref().map(|name| &*name.value), Caller::Client)?,
             Tree::Discard(what) => Box::pin(self.discard(*what)).await?,
             Tree::Lock(_) => self.lock_table(prepared).await?,
             Tree::Vacuum(vacuum) => self.vacuum(prepared, vacuum).await?,
             Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
-            Tree::Checkpoint => self.checkpoint()?,
+            Tree::Checkpoint => super::maintenance::checkpoint(&self.context)?,
             Tree::Do(block) => {
                 return Ok(Box::pin(self.run_planned(prepared, Plannable::Do(block), params))
                     .await?
@@ -109,29 +115,10 @@ impl EngineSession {
         outer: &Arc<Prepared>,
         prepare: &ast::Prepare,
     ) -> SqlResult<&'static str> {
-        let ast::Prepare {
-            name,
-            types,
-            statement,
-        } = prepare;
         let frame = self.frame(outer, Vec::new()).await?;
-        let resolve = |ty| Ok(frame.binder(&outer.statement.text).data_type(ty)?.oid);
-        let types: Vec<Oid> = types.iter().map(resolve).collect::<SqlResult<_>>()?;
-        let parser = self
-            .engine
-            .parser(crate::syntax::options(&outer.statement), &self.context.memory);
-        let statement = parser.retain(&outer.statement, statement)?;
-        let prepared = Arc::new(self.infer_types(&statement, &types).await?);
-        if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
-            let what = format!("could not determine data type of parameter ${}", index + 1);
-            return Err(SqlError::new(state::INDETERMINATE_DATATYPE, what).hint("Cast it, or list its type."));
-        }
-        let context = &self.context;
-        let reparse = parser.reparse(&statement);
-        let mut named = NamedStatement::new(&prepared, reparse, &context.memory, context.statement_time)?;
-        named.is_from_sql = true;
-        context.objects.add_statement(name.value.clone(), named)?;
-        Ok("PREPARE")
+        let given = frame.given_statement(&outer.statement, prepare)?;
+        let prepared = self.infer_types(&given.statement, &given.parameters).await?;
+        frame.name_statement(&prepare.name, prepared).map(|()| "PREPARE")
     }
 
     /// The transaction logs the named statement with the values of the arguments, so that its
@@ -166,10 +153,7 @@ impl EngineSession {
             self.context.objects.statements().clear();
             return Ok("DEALLOCATE ALL");
         };
-        self.context
-            .objects
-            .deallocate(&name.value)
-            .map(|()| "DEALLOCATE")
+        self.context.objects.deallocate(&name.value).map(|_| "DEALLOCATE")
     }
 
     /// Ends what the session has open, so that a pool can give it to another program.
@@ -177,7 +161,7 @@ impl EngineSession {
         use ast::Discard::{All, Plans, Sequences, Temporary};
         if what == All {
             self.refuse_block("DISCARD ALL")?;
-            self.close_cursor(None)?;
+            self.cursors.close(None, Caller::Client)?;
             self.reset(None)?;
             self.reset(Some("session_authorization"))?;
             self.reset(Some("role"))?;
@@ -216,14 +200,13 @@ impl EngineSession {
     ) -> SqlResult<&'static str> {
         self.wants_block("SET CONSTRAINTS");
         let catalog = self.transaction().await?.catalog.clone();
-        if names.is_empty() {
-            self.block.constraints.set_all(is_deferred);
-        }
-        for name in names {
-            for constraint in constraints_named(&catalog, &self.context, name, is_deferred)? {
-                self.block.constraints.set(constraint, is_deferred);
-            }
-        }
+        set_modes(
+            &mut self.block.constraints,
+            &catalog,
+            &self.context,
+            names,
+            is_deferred,
+        )?;
         if let Some(open) = &mut self.open {
             open.set_constraint_modes(&self.block.constraints);
             if !is_deferred && !open.log.steps.is_empty() {
@@ -302,9 +285,66 @@ impl EngineSession {
     }
 }
 
+impl Frame {
+    fn parser(&self) -> CountingParser {
+        CountingParser {
+            options: crate::syntax::options(&self.prepared.statement),
+            budget: self.env.context.memory.clone(),
+            limit: self.run.memory.limit(),
+        }
+    }
+
+    /// The statement inside PREPARE, with the types that are listed for its parameters.
+    pub(super) fn given_statement(&self, outer: &Statement, prepare: &ast::Prepare) -> SqlResult<Prepared> {
+        let resolve = |ty| Ok(self.binder(&outer.text).data_type(ty)?.oid);
+        Ok(Prepared {
+            parameters: prepare.types.iter().map(resolve).collect::<SqlResult<_>>()?,
+            statement: self.parser().retain(outer, &prepare.statement)?,
+            columns: None,
+        })
+    }
+
+    /// Ends PREPARE, once the other types are inferred.
+    pub(super) fn name_statement(&self, name: &ast::Ident, prepared: Prepared) -> SqlResult<()> {
+        if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
+            let what = format!("could not determine data type of parameter ${}", index + 1);
+            return Err(SqlError::new(state::INDETERMINATE_DATATYPE, what).hint("Cast it, or list its type."));
+        }
+        let context = &self.env.context;
+        let reparse = self.parser().reparse(&prepared.statement);
+        let mut named = NamedStatement::new(
+            &Arc::new(prepared),
+            reparse,
+            &context.memory,
+            context.statement_time,
+        )?;
+        named.is_from_sql = true;
+        context.objects.add_statement(name.value.clone(), named)
+    }
+}
+
+/// Applies SET CONSTRAINTS to the modes of a transaction.
+pub(super) fn set_modes(
+    modes: &mut ConstraintModes,
+    catalog: &Catalog,
+    context: &Context,
+    names: &[ast::QualifiedName],
+    is_deferred: bool,
+) -> SqlResult<()> {
+    if names.is_empty() {
+        modes.set_all(is_deferred);
+    }
+    for name in names {
+        for constraint in constraints_named(catalog, context, name, is_deferred)? {
+            modes.set(constraint, is_deferred);
+        }
+    }
+    Ok(())
+}
+
 /// The constraints of a name in the first schema that has one. `is_deferred`: they are to be
 /// deferred.
-pub(super) fn constraints_named(
+fn constraints_named(
     catalog: &Catalog,
     context: &Context,
     name: &ast::QualifiedName,

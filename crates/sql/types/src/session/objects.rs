@@ -135,11 +135,8 @@ impl SessionObjects {
     }
 
     /// Removes a prepared statement that must exist.
-    pub fn deallocate(&self, name: &str) -> SqlResult<()> {
-        self.statements()
-            .remove(name)
-            .map(drop)
-            .ok_or_else(|| no_statement(name))
+    pub fn deallocate(&self, name: &str) -> SqlResult<NamedStatement> {
+        self.statements().remove(name).ok_or_else(|| no_statement(name))
     }
 
     /// Takes a name for a cursor.

@@ -291,3 +291,24 @@ async fn many_rows_are_locked_by_their_table_unless_that_could_deadlock() {
         b resumes => 0";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_routine_that_has_waited_fetches_and_prepares_once() {
+    let script = "
+        a: CREATE PROCEDURE add_next(k refcursor) LANGUAGE plpgsql AS $$ DECLARE x int; BEGIN \
+            FETCH k INTO x; DEALLOCATE old; PREPARE new AS SELECT 2; \
+            UPDATE t SET n = n + x WHERE id = 1; END $$
+        a: BEGIN; PREPARE old AS SELECT 1; DECLARE k NO SCROLL CURSOR FOR SELECT generate_series(1, 9); FETCH k => 1
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: CALL add_next('k') => waits
+        b: COMMIT
+        a resumes
+        a: FETCH k; EXECUTE new; COMMIT; SELECT n FROM t WHERE id = 1 => 3 2 102
+        a: DEALLOCATE new; PREPARE old AS SELECT 1; DECLARE h CURSOR WITH HOLD FOR VALUES (5), (6)
+        b: BEGIN; UPDATE t SET n = 200 WHERE id = 1
+        a: CALL add_next('h') => waits
+        b: COMMIT
+        a resumes
+        a: FETCH h; EXECUTE new; SELECT n FROM t WHERE id = 1 => 6 2 205";
+    read_committed(script).await;
+}

@@ -33,7 +33,7 @@ impl EngineSession {
             _ => false,
         };
         let is_first = self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
-        adds_index && !self.is_in_block() && is_first && self.portals.is_empty()
+        adds_index && !self.is_in_block() && is_first && !self.has_portals()
     }
 
     /// Commits the descriptors of indexes, and builds them.

@@ -58,7 +58,7 @@ impl EngineSession {
         let budget = self.context.memory.clone();
         let mut open = self
             .engine
-            .open_for(begin, &self.locks, held, budget, expected)
+            .open_for(begin, &self.locks, held, budget, self.cursors.clone(), expected)
             .await?;
         if self.is_read_committed() {
             if open.workspace.snapshot().is_none() {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::slots::require_walsender;
-use meridian_sql_parser::ast::Ident;
 use meridian_sql_replication::walsender::command::is_command;
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
@@ -20,6 +19,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
 use super::EngineSession;
 use crate::engine::block::Arrival;
+use crate::engine::cursor::Caller;
 use crate::engine::notifications::Listener;
 use crate::engine::replay::NoReplay;
 
@@ -126,6 +126,7 @@ impl Session for EngineSession {
             if !self.was_just_described(&prepared) {
                 self.block.described = Weak::new();
             }
+            self.cursors.forget_undo();
             let mut result = self.run_statement(prepared, parameters, 0).await;
             if result.is_ok() {
                 result = self.check_locks().await.and(result);
@@ -165,13 +166,15 @@ impl Session for EngineSession {
     }
 
     fn cursor(&self, name: &str) -> Option<Vec<ResultColumn>> {
-        let declared = self.cursors.get(name).map(|cursor| cursor.columns.clone());
-        declared.or_else(|| self.routine_cursor_columns(name))
+        self.cursors
+            .get(name)
+            .ok()
+            .map(|cursor| cursor.query.columns.clone())
     }
 
     fn discard_cursor(&mut self, name: &str) {
         // A replay repeats only statements, so it would leave the cursor open.
-        if self.close_cursor(Some(&Ident::new(name))).is_ok() {
+        if self.cursors.close(Some(name), Caller::Client).is_ok() {
             self.forbid_replay(NoReplay::Used("a Close message for a cursor"));
         }
     }

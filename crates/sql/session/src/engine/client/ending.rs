@@ -25,7 +25,7 @@ impl EngineSession {
             .filter(|_| self.block.status() == TransactionStatus::Open)
         {
             match open.savepoints.last() {
-                Some(savepoint) if self.portals.is_empty() => {
+                Some(savepoint) if !self.has_portals() => {
                     open.scope.held.release_since(savepoint.next_lock).await;
                 }
                 Some(_) => {}
@@ -74,7 +74,7 @@ impl EngineSession {
         self.count_ending(false);
         self.portals.clear();
         self.copies.clear();
-        self.end_cursors(false);
+        self.cursors.end_transaction(false);
         if let Some(before) = self.context_before.take() {
             self.restore(before);
         }
@@ -156,8 +156,8 @@ impl EngineSession {
         if self.open.is_none() && self.block.pending_locks.iter().any(is_signal) {
             self.transaction().await?;
         }
-        if !self.cursors.is_empty() {
-            Box::pin(self.read_held_cursors()).await?;
+        if !self.cursors.all().is_empty() {
+            Box::pin(self.finish_cursors()).await?;
         }
         if self.has_unread_result() {
             self.forbid_replay(NoReplay::UnreadResult);
@@ -188,7 +188,7 @@ impl EngineSession {
     pub(in crate::engine) fn after_commit(&mut self) -> SqlResult<()> {
         assert!(self.open.is_none(), "only a finished commit is acknowledged");
         self.count_ending(true);
-        self.end_cursors(true);
+        self.cursors.end_transaction(true);
         self.context_before = None;
         if self.context.settings.has_local() {
             Arc::make_mut(&mut self.context).end_local_settings()?;

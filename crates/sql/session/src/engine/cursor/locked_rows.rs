@@ -14,8 +14,6 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::current::KeyedTable;
-use crate::engine::EngineSession;
-use crate::engine::replay::NoReplay;
 
 /// How many rows are read in one batch.
 const CHUNK: usize = 64;
@@ -61,7 +59,7 @@ impl LockedRows {
         Ok(hashes)
     }
 
-    async fn note(&mut self, rows: &[Row], txn: &dyn Transaction) -> SqlResult<()> {
+    pub(super) async fn note(&mut self, rows: &[Row], txn: &dyn Transaction) -> SqlResult<()> {
         if self.hashes.is_none() && !self.tables.is_empty() {
             let hashes = self.current_hashes(rows, txn).await?;
             self.held.set(
@@ -74,45 +72,16 @@ impl LockedRows {
         }
         Ok(())
     }
-}
 
-impl EngineSession {
-    /// Follows [`Self::read_ahead`].
-    pub(in crate::engine) async fn note_locked_rows(&mut self) {
-        let Some(open) = &self.open else { return };
-        for cursor in self.cursors.values_mut() {
-            let Some(portal) = self.portals.get_mut(&cursor.portal.0) else {
-                continue;
-            };
-            if let Err(error) = cursor
-                .locked
-                .note(portal.ready.make_contiguous(), &*open.txn)
-                .await
-            {
-                portal.ready.clear();
-                portal.failure = Some(error);
-            }
-        }
-    }
-
-    pub(super) async fn without_changed_rows(
-        &mut self,
-        name: &str,
-        mut rows: Vec<Row>,
-    ) -> SqlResult<Vec<Row>> {
-        let (Some(cursor), Some(open)) = (self.cursors.get(name), &mut self.open) else {
-            return Ok(rows);
+    /// Removes the rows that have changed since they were noted. Returns whether there were any.
+    pub(super) async fn skip_changed(&self, rows: &mut Vec<Row>, txn: &dyn Transaction) -> SqlResult<bool> {
+        let Some(before) = &self.hashes else {
+            return Ok(false);
         };
-        if let Some(before) = &cursor.locked.hashes {
-            let (now, count) = (cursor.locked.current_hashes(&rows, &*open.txn).await?, rows.len());
-            let is_same = |key: &Bytes| before.get(key).is_none_or(|hash| now.get(key) == Some(hash));
-            rows.retain(|row| cursor.locked.keys(row).iter().all(is_same));
-            // A replay reads the whole cursor where it was declared.
-            if rows.len() < count {
-                open.log
-                    .forbid_replay(NoReplay::Used("a locking cursor whose rows it has changed"));
-            }
-        }
-        Ok(rows)
+        let now = self.current_hashes(rows, txn).await?;
+        let count = rows.len();
+        let is_same = |key: &Bytes| before.get(key).is_none_or(|hash| now.get(key) == Some(hash));
+        rows.retain(|row| self.keys(row).iter().all(is_same));
+        Ok(rows.len() < count)
     }
 }

@@ -3,17 +3,23 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
-use meridian_sql_ir::expr::Kind;
+use meridian_sql_ir::expr::{Fields, Kind};
 use meridian_sql_ir::function::Volatility;
-use meridian_sql_ir::logical::{Plan, Query, SetOperation};
+use meridian_sql_ir::logical::{Plan, Query, QueryColumn, SetOperation};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::current::{KeyedTable, RowKeys};
+use crate::engine::describe::fields_of;
 
 /// What a cursor knows about its query.
+#[derive(Clone, Default)]
 pub(in crate::engine) struct CursorPlan {
+    /// The columns as routines see them, and their positions in a row. Where clients see a name
+    /// instead, as for `regclass`, the value is a hidden column.
+    pub(super) fields: Fields,
+    pub(super) values: Vec<usize>,
     pub(super) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(super) is_volatile: bool,
@@ -25,9 +31,11 @@ pub(in crate::engine) struct CursorPlan {
 
 impl CursorPlan {
     /// Checks the options against the query, and appends the keys of its rows to its columns.
+    /// `columns`: those before any value was replaced by a name.
     pub(in crate::engine) fn new(
         declare: &ast::Declare,
         query: &mut Query,
+        columns: Vec<QueryColumn>,
         writes: bool,
         binder: &mut Binder<'_>,
     ) -> SqlResult<Self> {
@@ -36,9 +44,16 @@ impl CursorPlan {
                 "DECLARE CURSOR with a data-modifying statement in WITH",
             ));
         }
-        if !declare.query.locking.is_empty() {
-            check_locking(declare)?;
-        }
+        check_locking(declare)?;
+        let fields = fields_of(&columns);
+        let values = columns.into_iter().map(|column| {
+            let shown = query.columns.iter().position(|shown| shown.id == column.id);
+            shown.unwrap_or_else(|| {
+                query.columns.push(column);
+                query.columns.len() - 1
+            })
+        });
+        let values = values.collect();
         let keys = RowKeys::add_to(query, binder);
         let locked = match declare.query.locking.is_empty() || !keys.is_locking {
             true => Vec::new(),
@@ -57,6 +72,8 @@ impl CursorPlan {
                 if callee.routine.volatility == Volatility::Volatile);
         });
         Ok(Self {
+            fields,
+            values,
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
             tables,
@@ -66,8 +83,10 @@ impl CursorPlan {
     }
 }
 
-fn check_locking(declare: &ast::Declare) -> SqlResult<()> {
-    let (code, option) = if declare.hold {
+pub(in crate::engine) fn check_locking(declare: &ast::Declare) -> SqlResult<()> {
+    let (code, option) = if declare.query.locking.is_empty() {
+        return Ok(());
+    } else if declare.hold {
         (state::FEATURE_NOT_SUPPORTED, "WITH HOLD")
     } else if declare.scroll == Some(true) {
         (state::FEATURE_NOT_SUPPORTED, "SCROLL")

@@ -4,13 +4,13 @@ use meridian_sql_parser::ast::Direction;
 
 /// The rows that a cursor passes, and where it stands afterwards.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::engine) struct Step {
-    pub(in crate::engine) rows: Vec<usize>,
-    pub(in crate::engine) position: usize,
+pub(super) struct Step {
+    pub(super) rows: Vec<usize>,
+    pub(super) position: usize,
 }
 
 /// Moves a cursor over `count` rows.
-pub(in crate::engine) fn step(position: usize, count: usize, direction: Direction) -> Step {
+pub(super) fn step(position: usize, count: usize, direction: Direction) -> Step {
     let end = count + 1;
     let clamped = |number: i64| usize::try_from(number).unwrap_or(0).min(end);
     let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
@@ -48,7 +48,7 @@ pub(in crate::engine) fn step(position: usize, count: usize, direction: Directio
 }
 
 /// The first and the last row to return, if they come after the position. This needs no count.
-pub(in crate::engine) fn forward(position: usize, direction: Direction) -> Option<(usize, usize)> {
+pub(super) fn forward(position: usize, direction: Direction) -> Option<(usize, usize)> {
     let unsigned = |number: i64| usize::try_from(number).ok();
     let (first, last) = match direction {
         Direction::AllForward => (Some(position + 1), usize::MAX),

@@ -17,6 +17,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
 use super::spi::Present;
+use crate::engine::describe::fields_of;
 use crate::engine::frame::Frame;
 use crate::engine::plans::{Destination, Plannable, StatementPlan};
 use crate::engine::statistics::Shown;
@@ -24,8 +25,8 @@ use crate::syntax;
 
 /// A statement of a body. It must always be run with the same names of variables.
 pub(crate) struct Embedded {
-    pub(super) prepared: Arc<Prepared>,
-    pub(super) is_for_cursor: AtomicBool,
+    pub(in crate::engine) prepared: Arc<Prepared>,
+    pub(in crate::engine) is_for_cursor: AtomicBool,
     planned: Mutex<Option<Arc<Planned>>>,
 }
 
@@ -128,11 +129,6 @@ impl Embedded {
             false => Destination::Routine,
         };
         let statement = frame.plan(self.text(), body, to).await?;
-        let columns = statement
-            .columns
-            .iter()
-            .map(|column| (column.name.clone(), column.ty));
-        let collations = statement.columns.iter().map(|column| column.collation);
         let is_query = matches!(body, Plannable::Dml(ast::Dml::Query(_)));
         let context = &frame.env.context;
         let planned = Arc::new(Planned {
@@ -141,8 +137,7 @@ impl Embedded {
             user: context.user.clone(),
             roles: context.roles.clone(),
             settings: context.settings.clone(),
-            columns: (is_query || !statement.columns.is_empty())
-                .then(|| Fields::from_iter(columns).with_collations(collations)),
+            columns: (is_query || !statement.columns.is_empty()).then(|| fields_of(&statement.columns)),
             is_simple: matches!(statement.properties.shown, Shown::Nothing)
                 && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
             bound,

@@ -16,6 +16,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult, Type};
 
 use super::statements::Unread;
 use super::{Embedded, Results, Spi, Subtransaction};
+use crate::engine::cursor::Caller;
 use crate::engine::frame::Frame;
 
 impl plpgsql::Spi for Spi {
@@ -107,15 +108,29 @@ impl plpgsql::Spi for Spi {
         rows: Self::CursorRows,
         is_scrollable: bool,
     ) -> SqlResult<String> {
-        self.add_cursor(name, query, rows, is_scrollable)
+        self.add_cursor(name, query, rows, is_scrollable, None)
     }
 
     fn fetch(&self, name: &str, direction: Direction) -> impl Future<Output = SqlResult<Fetched>> {
-        self.fetch(name, direction)
+        // In PL/pgSQL only MOVE passes several rows.
+        let is_move = !matches!(
+            direction,
+            Direction::By(-1..=1) | Direction::Absolute(_) | Direction::Relative(_)
+        );
+        self.fetch(name, direction, is_move)
+            .map_ok(|(columns, mut rows, count)| Fetched {
+                count,
+                last: rows.pop(),
+                columns,
+            })
     }
 
     fn close_cursor(&self, name: &str) -> SqlResult<()> {
-        self.close_cursor(name)
+        self.level()
+            .host
+            .cursors
+            .close(Some(name), Caller::Routine)
+            .map(drop)
     }
 
     fn begin_subtransaction(&self) -> impl Future<Output = SqlResult<Self::Subtransaction>> {

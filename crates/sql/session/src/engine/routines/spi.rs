@@ -29,11 +29,11 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
 use super::Host;
-use super::cursors::DefinerCall;
 use super::detached::Sandbox;
 use super::embedded::require_same_fields;
 use super::transactions::Control;
 use crate::engine::client::search_path_of;
+use crate::engine::cursor::DefinerCall;
 use crate::engine::frame::Frame;
 
 /// The capacity of a session's cache of compiled bodies.
@@ -65,9 +65,9 @@ pub(crate) struct Spi {
 }
 
 /// What a call has of its present transaction.
-pub(super) struct Level {
-    pub(super) host: Arc<Host>,
-    pub(super) run: Run,
+pub(in crate::engine) struct Level {
+    pub(in crate::engine) host: Arc<Host>,
+    pub(in crate::engine) run: Run,
     /// The context without the requests.
     context: Arc<Context>,
 }
@@ -144,7 +144,7 @@ impl Spi {
         }
         let definer = routine
             .is_security_definer
-            .then(|| DefinerCall::begin(&host, &routine.owner, &env.context.user));
+            .then(|| DefinerCall::begin(&host.cursors, &routine.owner, &env.context.user));
         let env = Env {
             context: base.clone(),
             catalog: env.catalog.clone(),
@@ -172,7 +172,7 @@ impl Spi {
         })
     }
 
-    pub(super) fn level(&self) -> Arc<Level> {
+    pub(in crate::engine) fn level(&self) -> Arc<Level> {
         self.level.lock().clone()
     }
 
@@ -195,14 +195,8 @@ impl Spi {
                 caller.request(request);
             }
         }
-        for unread in self
-            .definer
-            .iter()
-            .flat_map(DefinerCall::left_cursors)
-            .collect::<Vec<_>>()
-        {
-            let context = with_requests(caller, &caller.requests.lock())?;
-            Box::pin(self.read_cursor(unread, Arc::new(context))).await?;
+        if let Some(definer) = &self.definer {
+            Box::pin(definer.read_left(|| with_requests(caller, &caller.requests.lock()))).await?;
         }
         Ok(())
     }

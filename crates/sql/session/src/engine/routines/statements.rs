@@ -18,7 +18,7 @@ use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 use super::embedded::Planned;
 use super::spi::Present;
 use super::{Embedded, Spi};
-use crate::engine::cursor::RowKeys;
+use crate::engine::cursor::{CountedRows, RowKeys};
 use crate::engine::frame::Frame;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
@@ -41,8 +41,8 @@ pub(crate) struct Results {
     /// How many rows it has changed, or else returned.
     pub(crate) count: u64,
     /// For a cursor, the hidden columns at the end of each row.
-    pub(super) keys: Option<Arc<RowKeys>>,
-    held: Held,
+    pub(in crate::engine) keys: Option<Arc<RowKeys>>,
+    pub(in crate::engine) held: Held,
 }
 
 impl Results {
@@ -68,11 +68,12 @@ enum Reading {
 }
 
 /// A query that has its plan and its view of the tables, and has not begun.
+#[derive(Clone)]
 pub(crate) struct Unread(Arc<Planned>, Frame);
 
 impl Unread {
     /// Runs it as the user of a context.
-    pub(super) async fn read(self, context: Arc<Context>) -> SqlResult<Results> {
+    pub(in crate::engine) async fn read(self, context: Arc<Context>) -> SqlResult<CountedRows> {
         let Self(planned, mut frame) = self;
         Arc::make_mut(&mut frame.env).context = context;
         let opened = Opened {
@@ -80,9 +81,8 @@ impl Unread {
             rows: frame.open(&planned.statement).await?,
             changed: None,
         };
-        opened
-            .collect(Some(planned), frame.run.memory.hold(), usize::MAX)
-            .await
+        let Results { rows, held, .. } = opened.collect(None, frame.run.memory.hold(), usize::MAX).await?;
+        Ok(CountedRows { rows, held })
     }
 }
 
@@ -169,7 +169,7 @@ impl Spi {
     }
 
     /// Plans a query without running it. Its results have no rows. `None`: it is not a plain query.
-    pub(super) async fn unread(
+    pub(in crate::engine) async fn unread(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,

@@ -135,11 +135,15 @@ impl EngineSession {
                 }
             };
             let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
-            let (old, may_run_again) = (open.host.clone(), open.log.is_complete());
+            let may_run_again = open.log.is_complete();
+            // FOR loops go on with their cursors.
+            let cursors = self.cursors.set_aside();
             if !is_commit {
                 self.undo().await;
             } else if may_run_again {
                 if Box::pin(self.commit_statement(contender)).await? == Committed::MustRestart {
+                    drop(cursors);
+                    self.cursors.undo(0, &self.context.objects)?;
                     return Ok(Progress::Refused);
                 }
                 self.is_committing.store(false, Ordering::Relaxed);
@@ -147,6 +151,8 @@ impl EngineSession {
                 self.apply_requested_settings()?;
                 Box::pin(self.commit()).await?;
             }
+            drop(cursors);
+            self.cursors.forget_undo();
             is_divided = true;
             if is_chained {
                 self.transaction_modes(&modes)?;
@@ -160,8 +166,6 @@ impl EngineSession {
                 open.concurrency = Concurrency::ReadCommitted { locks_writes: false };
             }
             let host = open.host.clone();
-            // FOR loops go on with their cursors.
-            std::mem::swap(&mut *old.cursors.lock(), &mut *host.cursors.lock());
             let next = self.frame_after(&frame.prepared, Vec::new(), Effects::default(), 0)?;
             *control.present.lock() = Some((host, next));
             // The body is waiting for it.

@@ -5,23 +5,27 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, stream};
 use meridian_sql_binder::Variables;
-use meridian_sql_ddl::{Ddl, setting_text, zone_of_interval};
+use meridian_sql_ddl::Ddl;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_plpgsql::Statement as _;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::embedded::capture;
 use super::{Embedded, Opened, Spi};
-use crate::engine::describe::analyzed_part;
+use crate::engine::cursor::Caller;
+use crate::engine::describe::{analyzed_part, fields_of, infer};
 use crate::engine::frame::Frame;
 use crate::engine::lock_table::lock_requested;
 use crate::engine::locks::new_parents;
 use crate::engine::modes::read_only;
+use crate::engine::replay::NoReplay;
 use crate::engine::schema_change::{command_name, nontransactional};
-use crate::engine::utility::constraints_named;
+use crate::engine::set::assignments;
+use crate::engine::statement::Command;
+use crate::engine::utility::set_modes;
 use crate::engine::{explain, maintenance};
 use crate::syntax;
 
@@ -44,7 +48,14 @@ impl Spi {
         if let Some(body) = analyzed_part(tree) {
             capture(&mut frame, body, variables, &self.first_catalog)?;
         }
-        if frame.env.context.is_restricted && matches!(tree, Tree::Listen(_) | Tree::Unlisten(_)) {
+        let changes_session = match tree {
+            Tree::Declare(declare) => declare.hold,
+            Tree::Listen(_) | Tree::Unlisten(_) | Tree::Prepare(_) | Tree::Deallocate(_) | Tree::Close(_) => {
+                true
+            }
+            _ => false,
+        };
+        if frame.env.context.is_restricted && changes_session {
             let what = format!("cannot execute {verb} within security-restricted operation");
             return Err(
                 SqlError::new(state::INSUFFICIENT_PRIVILEGE, what).hint("Run it in a statement of its own.")
@@ -54,9 +65,54 @@ impl Spi {
             return signalled.map(|_| Opened::done(None));
         }
         let context = &frame.env.context;
+        let cursors = self.level().host.cursors.clone();
+        if matches!(tree, Tree::Prepare(_) | Tree::Execute(_) | Tree::Deallocate(_)) {
+            let reason = "a prepared statement in a routine";
+            if frame.run.is_repeated {
+                // The first run has taken another path, and no handler may catch this.
+                return Err(Refusal::Outdated.with_message(reason));
+            }
+            cursors.forbid_replay(NoReplay::Used(reason));
+        }
         match tree {
             Tree::Ddl(ddl) => return Box::pin(self.change_schema(&frame, ddl)).await.map(Opened::done),
-            Tree::Set { local, setting } => set(&frame, setting, *local)?,
+            Tree::Set { local, setting } => {
+                for (name, value) in assignments(setting, context, statement.text())? {
+                    context.set_config(&name, value.as_deref(), *local)?;
+                }
+            }
+            Tree::Declare(declare) => Box::pin(self.declare(statement, declare, variables)).await?,
+            Tree::Fetch {
+                cursor,
+                direction,
+                is_move,
+            } => {
+                let (columns, rows, _) = self.fetch(&cursor.value, *direction, *is_move).await?;
+                return Ok(Opened {
+                    columns: (!is_move).then_some(columns),
+                    rows: stream::iter([Ok(rows)]).boxed(),
+                    changed: None,
+                });
+            }
+            Tree::Close(name) => {
+                cursors.close(name.as_ref().map(|name| &*name.value), Caller::Routine)?;
+            }
+            Tree::Prepare(prepare) => {
+                prepare_named(&frame, prepare)?;
+                cursors.remember_statement(prepare.name.value.clone(), None);
+            }
+            Tree::Execute(_) => return Box::pin(execute_named(&frame, tree)).await,
+            Tree::Deallocate(Some(name)) => {
+                let freed = context.objects.deallocate(&name.value)?;
+                cursors.remember_statement(name.value.clone(), Some(freed));
+            }
+            Tree::Deallocate(None) => {
+                let all = std::mem::take(&mut *context.objects.statements());
+                for (name, freed) in all {
+                    cursors.remember_statement(name, Some(freed));
+                }
+            }
+            Tree::Checkpoint => _ = maintenance::checkpoint(context)?,
             Tree::Reset(Some(name)) => drop(context.set_config(name, None, false)?),
             Tree::Show(Some(name)) => {
                 let rows = vec![vec![Datum::text(context.current_setting(name)?)]];
@@ -151,15 +207,13 @@ impl Spi {
     ) -> SqlResult<()> {
         let level = self.level();
         let mut modes = level.run.transaction.constraints.lock().clone();
-        if names.is_empty() {
-            modes.set_all(is_deferred);
-        }
-        for name in names {
-            let (catalog, context) = (&frame.env.catalog, &frame.env.context);
-            for constraint in constraints_named(catalog, context, name, is_deferred)? {
-                modes.set(constraint, is_deferred);
-            }
-        }
+        set_modes(
+            &mut modes,
+            &frame.env.catalog,
+            &frame.env.context,
+            names,
+            is_deferred,
+        )?;
         level.run.transaction.constraints.lock().clone_from(&modes);
         level.host.pending.lock().constraints = Some(modes.clone());
         match is_deferred {
@@ -183,25 +237,29 @@ impl Spi {
     }
 }
 
-fn set(frame: &Frame, setting: &ast::Setting, is_local: bool) -> SqlResult<()> {
-    use ast::Setting::{
-        FromCurrent, SessionCharacteristics, TimeZoneInterval, Transaction, TransactionSnapshot, Variable,
-    };
-    let context = &frame.env.context;
-    let (name, value) = match setting {
-        Variable { name, values } => (name.as_str(), setting_text(name, values)?),
-        FromCurrent(name) => (name.as_str(), Some(context.current_setting(name)?)),
-        TimeZoneInterval(offset) => (
-            "timezone",
-            Some(zone_of_interval(offset, &frame.prepared.statement.text)?),
-        ),
-        Transaction(_) | SessionCharacteristics(_) | TransactionSnapshot(_) => {
-            return Err(SqlError::unsupported(
-                "setting the modes of transactions in a function",
-            ));
-        }
-    };
-    context.set_config(name, value.as_deref(), is_local).map(drop)
+fn prepare_named(frame: &Frame, prepare: &ast::Prepare) -> SqlResult<()> {
+    // An evicted statement is found again by its exact place in the text, which a body lacks.
+    let own = &frame.prepared.statement;
+    let parsed = syntax::parse(&own.text)?;
+    let outer = parsed.iter().find(|found| found.source.start >= own.source.start);
+    let given = frame.given_statement(outer.unwrap_or(own), prepare)?;
+    let Frame { env, search_path, .. } = frame;
+    let prepared = infer(given, &prepare.statement, &env.catalog, &env.context, search_path)?;
+    frame.name_statement(&prepare.name, prepared)
+}
+
+async fn execute_named(frame: &Frame, tree: &Tree) -> SqlResult<Opened> {
+    let nested = frame.nest(&frame.prepared.statement.text, tree).await?;
+    if nested.properties.cursor.is_some() {
+        return Err(SqlError::unsupported("a prepared DECLARE in a function"));
+    }
+    let Frame { run, env, .. } = &nested.frame;
+    let is_query = nested.properties.command == Command::Select;
+    Ok(Opened {
+        rows: run.buffered(nested.rows()?, env).await?,
+        columns: (is_query || !nested.columns.is_empty()).then(|| fields_of(&nested.columns)),
+        changed: None,
+    })
 }
 
 fn listed(column: &str, ty: Oid, rows: Vec<Row>) -> Opened {

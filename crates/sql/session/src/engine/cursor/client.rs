@@ -1,0 +1,224 @@
+//! DECLARE, FETCH and MOVE of a client, and what its transaction does with open cursors.
+//!
+//! A cursor WITH HOLD materializes its rows immediately, or at the commit if it calls a volatile
+//! routine.
+
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::{Expr, eval_all};
+use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CursorDeclaration, Execution, Prepared};
+use meridian_sql_types::{Datum, SqlError, SqlResult};
+
+use super::locked_rows::LockedRows;
+use super::{Caller, CountedRows, CursorQuery, CursorRows, Keeping, Origin, Source};
+use crate::engine::client::EngineSession;
+use crate::engine::describe::result_columns;
+use crate::engine::locks::changed_tables;
+use crate::engine::plans::{Plannable, check_result_type};
+use crate::engine::portal::OpenPortal;
+use crate::engine::replay::NoReplay;
+use crate::engine::statement::Command;
+
+impl EngineSession {
+    pub(in crate::engine) async fn declare(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        declare: &ast::Declare,
+        params: Vec<Datum>,
+    ) -> SqlResult<&'static str> {
+        // The plan is made of the query, and checks INSENSITIVE.
+        let ast::Declare {
+            name,
+            binary,
+            insensitive: _,
+            scroll,
+            hold,
+            query: _,
+        } = declare;
+        if !hold {
+            self.needs_block("DECLARE CURSOR")?;
+        }
+        self.context.memory.check_room()?;
+        self.block.set_autocommit(false);
+        let (planned, execution) = self
+            .run_planned(prepared, Plannable::Cursor(declare), params)
+            .await?;
+        let (Some(plan), Execution::Rows(portal)) = (&planned.properties.cursor, execution) else {
+            return Err(SqlError::internal("the query of a cursor returns no rows"));
+        };
+        let declaration = CursorDeclaration {
+            statement: prepared.statement.clone(),
+            is_holdable: *hold,
+            is_binary: *binary,
+            is_scrollable: plan.is_scrollable,
+            created_at: self.context.statement_time,
+        };
+        let source = self.portals.remove(&portal.0);
+        let source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
+        let held = || self.engine.memory_in(&self.context.memory).hold();
+        let rows = CursorRows {
+            source: Source::Portal(Box::new(source), LockedRows::new(plan.locked.clone(), held())),
+            count: 0,
+            kept: CountedRows::new(held()),
+            keeping: match (*hold || *scroll == Some(true), plan.is_scrollable) {
+                (true, _) => Keeping::All,
+                (false, true) => Keeping::WhileFew,
+                (false, false) => Keeping::None,
+            },
+            width: planned.columns.len(),
+        };
+        let name = &name.value;
+        let taken = self.context.objects.add_cursor(name, declaration.clone())?;
+        let query = CursorQuery {
+            declaration,
+            columns: result_columns(planned.columns.clone()),
+            plan: plan.clone(),
+            planned_for: Caller::Client,
+            rows: Some(rows).into(),
+        };
+        self.cursors
+            .add(name, Some(taken), Origin::Client(portal.0), query);
+        if *hold && !plan.is_volatile {
+            self.materialize(name, &self.cursors.get(name)?.query).await?;
+        }
+        Ok("DECLARE CURSOR")
+    }
+
+    pub(in crate::engine) async fn fetch_cursor(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        name: &str,
+        direction: Direction,
+        is_move: bool,
+    ) -> SqlResult<Execution> {
+        let query = self.cursors.get(name)?.query;
+        let columns = &query.columns;
+        check_result_type(prepared, columns.iter().map(|column| (&column.name, column.ty)))?;
+        let mut result = CountedRows::new(self.engine.memory_in(&self.context.memory).hold());
+        let wanted = (!is_move).then_some(&mut result);
+        let count = self
+            .cursors
+            .fetch(name, direction, Caller::Client, &self.context, wanted)
+            .await?;
+        self.follow_cursor(&query)?;
+        if is_move {
+            return Ok(Execution::Done(format!("MOVE {count}")));
+        }
+        let CountedRows { mut rows, held } = result;
+        rows.iter_mut().for_each(|row| row.truncate(columns.len()));
+        if query.planned_for == Caller::Routine {
+            let frame = self.frame(prepared, Vec::new()).await?;
+            let mut binder = frame.binder("");
+            let shown = (0..)
+                .zip(columns)
+                .map(|(index, column)| binder.shown(Expr::column(index, column.ty)));
+            let shown = shown.collect::<SqlResult<Vec<_>>>()?;
+            for row in &mut rows {
+                *row = eval_all(&shown, row, &frame.env)?;
+            }
+        }
+        Ok(self.add_portal(OpenPortal {
+            held: Some(held),
+            ..OpenPortal::of_rows(rows, Command::Fetch)
+        }))
+    }
+
+    /// Takes over what reading a cursor has done.
+    fn follow_cursor(&mut self, query: &CursorQuery) -> SqlResult<()> {
+        let (has_ended, ending) = match query.rows.lock().as_mut().map(|rows| &mut rows.source) {
+            Some(Source::Exhausted(ending)) => (true, ending.take()),
+            _ => (false, None),
+        };
+        self.after_reading(has_ended, ending)
+    }
+
+    async fn materialize(&mut self, name: &str, query: &CursorQuery) -> SqlResult<()> {
+        let mut rows = query.take_rows(name)?;
+        rows.read((0, usize::MAX), &self.cursors, Caller::Client, None)
+            .await?;
+        *query.rows.lock() = Some(rows);
+        self.follow_cursor(query)
+    }
+
+    /// The cursors that still have a portal.
+    fn streaming_cursors(&self) -> impl Iterator<Item = (String, Arc<CursorQuery>)> + use<> {
+        let all = self
+            .cursors
+            .all()
+            .into_iter()
+            .map(|(name, cursor)| (name, cursor.query));
+        all.filter(|(_, query)| query.has_source(|source| matches!(source, Source::Portal(..))))
+    }
+
+    /// Before a commit: materializes the holdable cursors, and ends the portals of the others.
+    pub(in crate::engine) async fn finish_cursors(&mut self) -> SqlResult<()> {
+        for (name, query) in self.streaming_cursors() {
+            if query.declaration.is_holdable {
+                self.materialize(&name, &query).await?;
+            }
+        }
+        for (name, query) in self.streaming_cursors() {
+            if query.is_unread_result() {
+                self.forbid_replay(NoReplay::UnreadResult);
+            }
+            query.take_rows(&name)?;
+        }
+        Ok(())
+    }
+
+    /// The part of [`Self::read_ahead`] for cursors, which may prefetch `room` bytes.
+    pub(in crate::engine) async fn read_cursors_ahead(&mut self, mut room: usize, is_write: bool) {
+        for (_, query) in self.streaming_cursors() {
+            let mut rows = query.rows.lock().take();
+            if let Some(Source::Portal(portal, locked)) = rows.as_mut().map(|rows| &mut rows.source) {
+                let memory = self.engine.memory_in(&self.context.memory);
+                if is_write && query.plan.is_volatile && portal.is_reading() {
+                    // Its routines see what is written until FETCH, but not in a replay.
+                    self.forbid_replay(NoReplay::Used("a volatile cursor across a write"));
+                    portal.read_ahead(&mut 0, memory).await;
+                } else {
+                    portal.read_ahead(&mut room, memory).await;
+                }
+                if let Some(open) = &self.open
+                    && let Err(error) = locked.note(portal.ready.make_contiguous(), &*open.txn).await
+                {
+                    portal.ready.clear();
+                    portal.failure = Some(error);
+                }
+            }
+            *query.rows.lock() = rows;
+        }
+    }
+
+    /// Closes the portals that were opened after a savepoint, and their cursors.
+    pub(in crate::engine) fn end_portals_since(&mut self, first: u64) {
+        self.portals.retain(|number, _| *number < first);
+        self.cursors
+            .retain(|_, cursor| !matches!(cursor.origin, Origin::Client(number) if number >= first));
+    }
+
+    /// Fails if a command has changed a table that a cursor of the transaction reads.
+    pub(in crate::engine) fn check_cursor_tables(&self, before: &Catalog, command: &str) -> SqlResult<()> {
+        let Some(open) = &self.open else { return Ok(()) };
+        for (name, cursor) in self
+            .cursors
+            .all()
+            .iter()
+            .filter(|(_, cursor)| cursor.origin != Origin::Held)
+        {
+            if let Some(table) = changed_tables(before, &open.catalog)
+                .find(|table| cursor.query.plan.tables.contains(&table.oid))
+            {
+                let what = format!(
+                    "cannot {command} \"{}\" because cursor \"{name}\" is using it",
+                    table.name
+                );
+                return Err(SqlError::new(state::OBJECT_IN_USE, what).hint("Close the cursor first."));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! How routines open cursors and fetch from them.
+//!
+//! In PostgreSQL, a query has the privileges of the user who opens the cursor, but runs as the one
+//! who fetches. So within a `SECURITY DEFINER` routine a cursor stays unread until its first FETCH,
+//! or until the outermost such call has returned to its caller. Code that runs as the owner of a
+//! table hands no unread cursor on: nobody there has chosen to run it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use meridian_sql_binder::Variables;
+use meridian_sql_ir::expr::{Fields, Row};
+use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_types::error::state;
+use meridian_sql_types::session::{CursorDeclaration, ResultColumn};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+
+use super::plan::check_locking;
+use super::{
+    Caller, CountedRows, Cursor, CursorPlan, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State,
+};
+use crate::engine::replay::NoReplay;
+use crate::engine::routines::{Embedded, Results, Spi, Unread};
+
+/// Lasts while a `SECURITY DEFINER` routine runs.
+pub(in crate::engine) struct DefinerCall {
+    cursors: Arc<Cursors>,
+    /// The number of its first cursor, unless its caller is such a routine, and takes them over.
+    first: Option<u64>,
+}
+
+impl DefinerCall {
+    pub(in crate::engine) fn begin(cursors: &Arc<Cursors>, owner: &str, caller: &str) -> Self {
+        let mut state = cursors.lock();
+        let first = (!state.is_definer(caller)).then_some(state.count);
+        state.definers.push(owner.to_owned());
+        Self {
+            cursors: cursors.clone(),
+            first,
+        }
+    }
+
+    /// Whether the caller has to read a cursor.
+    fn has_left(&self, cursor: &Cursor) -> bool {
+        matches!((cursor.origin, self.first), (Origin::Routine(number), Some(first)) if number >= first)
+            && cursor
+                .query
+                .has_source(|source| matches!(source, Source::Unread(_)))
+    }
+
+    /// Reads the cursors that the routine has left unread, in the order of their opening.
+    pub(in crate::engine) async fn read_left(
+        &self,
+        caller: impl Fn() -> SqlResult<Context>,
+    ) -> SqlResult<()> {
+        let mut all = Vec::from_iter(self.cursors.all());
+        all.sort_by_key(|(_, cursor)| cursor.origin);
+        for (name, cursor) in all {
+            if self.has_left(&cursor) {
+                let mut rows = cursor.query.take_rows(&name)?;
+                rows.start(&Arc::new(caller()?)).await?;
+                *cursor.query.rows.lock() = Some(rows);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for DefinerCall {
+    /// After a failure, nobody else may run its unread cursors.
+    fn drop(&mut self) {
+        self.cursors.lock().definers.pop();
+        self.cursors.retain(|_, cursor| !self.has_left(cursor));
+    }
+}
+
+impl State {
+    /// Whether a user is the current one because of the innermost `SECURITY DEFINER` call.
+    fn is_definer(&self, user: &str) -> bool {
+        self.definers.last().is_some_and(|owner| owner == user)
+    }
+}
+
+impl Spi {
+    /// The rows for a cursor, or the query that will give them.
+    pub(crate) async fn cursor_rows(
+        &self,
+        query: &Embedded,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Results, Option<Unread>)> {
+        query.is_for_cursor.store(true, Ordering::Relaxed);
+        let env = self.env()?;
+        let is_within_definer = self.level().host.cursors.lock().is_definer(&env.context.user);
+        if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
+            return Ok((results, Some(unread)));
+        }
+        Ok((self.run(query, variables, None).await?, None))
+    }
+
+    /// Makes a cursor of the results of a query, and returns its name.
+    pub(crate) fn add_cursor(
+        &self,
+        name: Option<String>,
+        query: &Embedded,
+        (results, unread): (Results, Option<Unread>),
+        is_scrollable: bool,
+        declare: Option<&ast::Declare>,
+    ) -> SqlResult<String> {
+        let level = self.level();
+        let cursors = &level.host.cursors;
+        let context = self.env()?.context.clone();
+        let number = cursors.lock().count;
+        let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", number + 1));
+        let declaration = CursorDeclaration {
+            statement: query.prepared.statement.clone(),
+            is_holdable: declare.is_some_and(|declare| declare.hold),
+            is_binary: declare.is_some_and(|declare| declare.binary),
+            is_scrollable,
+            created_at: context.statement_time,
+        };
+        let taken = context.objects.add_cursor(&name, declaration.clone()).ok();
+        // The run that a replay repeats may still have the name.
+        if cursors.lock().open.contains_key(&name) || taken.is_none() && !level.run.is_repeated {
+            if cursors.used(&name, Caller::Routine).is_err() {
+                cursors.forbid_replay(NoReplay::Used("the name of a portal for a cursor"));
+            }
+            let what = format!("cursor \"{name}\" already in use");
+            return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
+        }
+        let Results {
+            columns,
+            rows,
+            keys,
+            held,
+            count: _,
+        } = results;
+        let fields = columns.unwrap_or_default();
+        let rows = CursorRows {
+            source: unread.map_or(Source::Exhausted(None), Source::Unread),
+            count: rows.len(),
+            kept: CountedRows { rows, held },
+            keeping: Keeping::All,
+            width: fields.len(),
+        };
+        let column = |(name, ty): &(String, _)| ResultColumn {
+            name: name.clone(),
+            ty: *ty,
+            source: (Oid(0), 0),
+        };
+        let query = CursorQuery {
+            declaration,
+            columns: fields.iter().map(column).collect(),
+            plan: CursorPlan {
+                values: (0..fields.len()).collect(),
+                fields,
+                keys: keys.unwrap_or_default(),
+                ..CursorPlan::default()
+            },
+            planned_for: Caller::Routine,
+            rows: Some(rows).into(),
+        };
+        cursors.lock().remember();
+        cursors.lock().count += 1;
+        cursors.add(&name, taken, Origin::Routine(number), query);
+        Ok(name)
+    }
+
+    pub(in crate::engine) async fn declare(
+        &self,
+        statement: &Embedded,
+        declare: &ast::Declare,
+        variables: &dyn Variables,
+    ) -> SqlResult<()> {
+        check_locking(declare)?;
+        let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
+        let query = Embedded::new(statement.text().into(), tree);
+        let rows = self.cursor_rows(&query, variables).await?;
+        let name = Some(declare.name.value.clone());
+        self.add_cursor(
+            name,
+            statement,
+            rows,
+            declare.scroll != Some(false),
+            Some(declare),
+        )
+        .map(drop)
+    }
+
+    /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
+    pub(crate) async fn fetch(
+        &self,
+        name: &str,
+        direction: Direction,
+        is_move: bool,
+    ) -> SqlResult<(Fields, Vec<Row>, u64)> {
+        let cursors = self.level().host.cursors.clone();
+        let query = cursors.get(name)?.query;
+        let mut result = CountedRows::new(self.hold());
+        let wanted = (!is_move).then_some(&mut result);
+        let env = self.env()?;
+        let count = Box::pin(cursors.fetch(name, direction, Caller::Routine, &env.context, wanted)).await?;
+        for row in &mut result.rows {
+            *row = query
+                .plan
+                .values
+                .iter()
+                .filter_map(|at| row.get(*at).cloned())
+                .collect();
+        }
+        Ok((query.plan.fields.clone(), result.rows, count as u64))
+    }
+}

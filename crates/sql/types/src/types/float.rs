@@ -158,7 +158,7 @@ pub fn write_f32(value: f32, extra_digits: i32, out: &mut String) {
 /// type keeps `exact_digits` decimal digits, and needs at most `max_digits`.
 fn write_shortest<F>(value: F, bits: u32, exact_digits: u8, max_digits: usize, out: &mut String)
 where
-    F: Copy + PartialEq + std::str::FromStr + std::fmt::LowerExp,
+    F: Copy + PartialEq + FromStr + std::fmt::LowerExp,
 {
     let mut text = format!("{value:e}");
     if is_midpoint(&text, bits) {

@@ -3,7 +3,6 @@
 //! The statement that calls one sees none of its writes. A volatile routine sees all that has been
 //! written, and any other routine sees what its caller does.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -19,7 +18,7 @@ use crate::{Rows, Run, TriggerCall, pace};
 const MAX_DEPTH: usize = 1_000;
 
 /// Runs the bodies of routines within one transaction.
-pub trait Routines: Any + Send + Sync {
+pub trait Routines: Send + Sync {
     /// The results of a routine, each as a row of one value. `args`: those of its inputs.
     fn call(
         self: Arc<Self>,
@@ -36,7 +35,7 @@ pub trait Routines: Any + Send + Sync {
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row>;
 
     /// Whether a cursor needs [`Self::row_moved`] for the table with this storage id.
-    fn follows_rows(&self, env: &Env, storage: u32) -> bool;
+    fn follows_rows(&self, storage: u32) -> bool;
 
     /// A row has left its key: for a new primary key, or because it is deleted. `writer` is kept by
     /// the caller, and tells the moves of one statement.

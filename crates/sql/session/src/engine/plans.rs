@@ -221,6 +221,7 @@ impl Frame {
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
         properties.shown = Shown::by(&mut query);
+        let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
             query = binder.shown_query(query)?;
             binder.show_columns(&mut columns);
@@ -235,6 +236,7 @@ impl Frame {
             properties.cursor = Some(CursorPlan::new(
                 declare,
                 &mut query,
+                values.unwrap_or_default(),
                 properties.writes,
                 &mut binder,
             )?);
@@ -320,12 +322,6 @@ impl EngineSession {
             && cached.settings.binds_like(&self.context.settings)
             && cached.search_path == self.search_path(catalog);
         is_valid.then(|| cached.plan.clone())
-    }
-
-    /// The plan of a statement from an earlier execution.
-    pub(super) fn known_plan(&self, prepared: &Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<Arc<Plan>> {
-        self.cached_plan(prepared, catalog)
-            .map(|planned| planned.plan.clone())
     }
 
     /// Empties the plan cache.

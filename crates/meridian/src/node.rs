@@ -230,7 +230,13 @@ impl Node {
         };
         let queries = start.file.nearest(Role::Query, start.node);
         if let Some(access) = &start.access {
-            meridian_access::follow(access, &common.env, queries.clone(), following.clone());
+            meridian_access::follow(
+                access,
+                &common.env,
+                queries.clone(),
+                journals.clone(),
+                following.clone(),
+            );
         }
         let draining = CancellationToken::new();
         let mut services = Vec::new();

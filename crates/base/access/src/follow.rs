@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_rpc::commit_observer::observe;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{Env, KvError};
 use meridian_types::NodeName;
@@ -49,14 +50,27 @@ impl Reads {
 }
 
 /// Reads the catalogue from one of these query processors, the nearest first, until `stop`. While
-/// none answers, the last known one applies.
-pub fn follow(access: &Access, env: &Env, queries: Vec<NodeName>, stop: CancellationToken) {
+/// none answers, the last known one applies. It is not read while the journal, which began with the
+/// nodes `founders`, gets no commits.
+pub fn follow(
+    access: &Access,
+    env: &Env,
+    queries: Vec<NodeName>,
+    founders: Vec<NodeName>,
+    stop: CancellationToken,
+) {
     let (access, store) = (access.clone(), Store::new(env.network.clone(), queries));
     let mut asked = access.0.reads.asked.subscribe();
+    let (observed, mut is_active) = watch::channel(true);
+    let network = env.network.clone();
+    let observer = async move { observe(&network, founders, &observed).await };
+    tokio::spawn(stop.clone().run_until_cancelled_owned(observer));
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         let mut known = None;
         loop {
             let request = *asked.borrow_and_update();
+            // Only a read that begins in an idle cluster is sure to see its last commit.
+            let may_change = *is_active.borrow_and_update();
             match store.read(known).await {
                 Ok(stored) => {
                     if let Some(stored) = stored {
@@ -65,7 +79,12 @@ pub fn follow(access: &Access, env: &Env, queries: Vec<NodeName>, stop: Cancella
                     }
                     let answered = &access.0.reads.answered;
                     answered.send_modify(|last| *last = request.max(*last));
-                    let _ = timeout(INTERVAL, asked.changed()).await;
+                    tokio::select! {
+                        biased;
+                        _ = asked.changed() => {}
+                        () = tokio::time::sleep(INTERVAL), if may_change => {}
+                        Ok(()) = is_active.changed(), if !may_change => {}
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot read the users");

@@ -79,7 +79,7 @@ impl fmt::Debug for Journals {
 }
 
 impl Journals {
-    pub(crate) fn transports(&self) -> Vec<Transport> {
+    fn transports(&self) -> Vec<Transport> {
         let map = self.network.map().borrow().clone();
         let nodes = JournalNodes::new(&self.network, self.founders.clone()).all(&map);
         nodes.iter().map(|node| self.network.transport(node)).collect()

@@ -7,7 +7,6 @@
 //! | `entrance` | gives the gate to the web console |
 //! | `login` | ends the sessions of removed users and of old passwords |
 //! | `tasks` | runs the background jobs |
-//! | `activity` | tells them whether the cluster commits anything |
 //! | `subscriptions` | their workers, and the key for their passwords |
 //! | `users` | the cluster's users and roles, for the engine |
 //! | `store`, `pages` | the cluster as the engine's store |
@@ -20,7 +19,6 @@
 //! | `simulated` | what a simulation gives that role in place of its machine |
 #![forbid(unsafe_code)]
 
-mod activity;
 mod changes;
 mod entrance;
 mod gate;

@@ -10,13 +10,13 @@ use futures::future::{AbortHandle, BoxFuture, abortable, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use meridian_postgres::scheduler::Scheduler;
+use meridian_rpc::commit_observer::observe;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, SlotHold};
 use meridian_sql::jobs::{Commits, Job, Kind};
 use tokio::sync::Mutex;
 use tracing::Instrument;
 
-use crate::activity;
 use crate::changes::Journals;
 
 /// The jobs that cover all databases, apart from those of subscriptions.
@@ -82,7 +82,14 @@ impl Tasks {
         }
         all.push(self.follow_databases().boxed());
         if let Some(journals) = &self.journals {
-            all.push(activity::observe(journals, &jobs.is_cluster_active).boxed());
+            all.push(
+                observe(
+                    &journals.network,
+                    journals.founders.clone(),
+                    &jobs.is_cluster_active,
+                )
+                .boxed(),
+            );
         }
         all.collect().await
     }

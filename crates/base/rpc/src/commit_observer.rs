@@ -1,27 +1,28 @@
 //! Finds out whether the cluster commits anything, without keeping it awake.
 //!
 //! A read or a watch of keys counts as a use of their range, whose owner then appends leases to the
-//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which jobs run
-//! at their intervals.
+//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which those who
+//! follow stored data poll it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{StateRequest, StateResponse, StreamState, WatchRequest};
-use meridian_rpc::{Transport, direct};
+use meridian_types::NodeName;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use crate::changes::Journals;
+use crate::internal::journal_client::JournalClient;
+use crate::internal::{StateRequest, StateResponse, StreamState, WatchRequest};
+use crate::journals::JournalNodes;
+use crate::{Network, Transport, direct};
 
 /// The cluster is idle when its last commit is this old. An active one is checked this often.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A silent journal node is asked this often: an owner may have died before it announced a commit.
+/// All streams are checked this often: an owner may have died before it announced a commit.
 const RECHECK: Duration = Duration::from_secs(10);
 /// Limits the calls while readers make many ranges renew their leases.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -33,10 +34,11 @@ const MAX_LEASES: u64 = 1_000;
 type Client = JournalClient<Transport>;
 
 /// Keeps `is_active` current, for ever.
-pub(crate) async fn observe(journals: &Journals, is_active: &watch::Sender<bool>) {
+pub async fn observe(network: &Network, founders: Vec<NodeName>, is_active: &watch::Sender<bool>) {
+    let journals = JournalNodes::new(network, founders);
     loop {
         sleep(IDLE_AFTER).await;
-        if let Err(status) = rest(journals, is_active).await {
+        if let Err(status) = rest(network, &journals, is_active).await {
             tracing::debug!(%status, "cannot tell whether the cluster is idle");
         }
         is_active.send_replace(true);
@@ -44,11 +46,16 @@ pub(crate) async fn observe(journals: &Journals, is_active: &watch::Sender<bool>
 }
 
 /// If the cluster is idle, says so, and waits until that may have changed.
-async fn rest(journals: &Journals, is_active: &watch::Sender<bool>) -> Result<(), Status> {
-    let mut map = journals.network.map();
-    map.mark_unchanged();
+async fn rest(
+    network: &Network,
+    journals: &JournalNodes,
+    is_active: &watch::Sender<bool>,
+) -> Result<(), Status> {
+    let mut map = network.map();
+    let nodes = journals.all(&map.borrow_and_update());
     let mut commits = FuturesUnordered::new();
-    for mut client in journals.transports().into_iter().map(Client::new) {
+    for node in &nodes {
+        let mut client = Client::new(network.transport(node));
         let found = state(&mut client, BTreeSet::new()).await?;
         let recent = found.now_earliest.saturating_sub(IDLE_AFTER.as_nanos() as u64);
         if found.streams.iter().any(|stream| stream.last_commit > recent) {
@@ -77,12 +84,17 @@ async fn next_commit(mut client: Client, before: Vec<StreamState>) -> Result<(),
     };
     let opened = in_time(client.watch(direct::subscription(WatchRequest::default()))).await?;
     let mut positions = direct::replies(opened).ready_chunks(MAX_BATCHES);
+    let mut recheck_at = Instant::now() + RECHECK;
     loop {
         let mut moved = BTreeSet::new();
-        if let Ok(batches) = timeout(RECHECK, positions.next()).await {
+        if let Ok(batches) = timeout_at(recheck_at, positions.next()).await {
             for batch in batches.ok_or_else(|| Status::unavailable("the watch has ended"))? {
                 moved.extend(batch?.committed.iter().map(|position| position.stream));
             }
+        }
+        if Instant::now() >= recheck_at {
+            moved.clear();
+            recheck_at = Instant::now() + RECHECK;
         }
         if state(&mut client, moved).await?.streams.iter().any(has_changed) {
             return Ok(());

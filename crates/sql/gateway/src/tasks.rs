@@ -121,8 +121,12 @@ impl Tasks {
                     running.push((engine, handle));
                 }
             }
-            for (_, handle) in dropped {
+            for (engine, handle) in dropped {
                 handle.abort();
+                // A session may keep the engine, whose last failures would raise a lasting alarm.
+                for job in engine.jobs() {
+                    self.engines.jobs().unlist(job);
+                }
             }
             tokio::select! {
                 biased;

@@ -66,6 +66,11 @@ impl Jobs {
         job
     }
 
+    /// Stops listing a job that will not run again.
+    pub fn unlist(&self, job: &Job) {
+        self.listed.lock().retain(|own| !std::ptr::eq(own.as_ptr(), job));
+    }
+
     /// The job of a kind that the node runs once for all databases.
     pub fn of_node(&self, kind: Kind) -> Arc<Job> {
         let mut jobs = self.of_node.lock();

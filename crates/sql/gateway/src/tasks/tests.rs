@@ -218,3 +218,17 @@ async fn a_lasting_failure_is_reported_and_stops_no_other_work() {
         assert_eq!(run(&mut session, &check).await, Ok(()), "{role}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_open_session_keeps_no_job_of_a_dropped_database_listed() {
+    let cluster = FakeCluster::new();
+    let [a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let is_listed = || a.jobs().iter().any(|job| job.object.as_deref() == Some("shop"));
+    let mut owner = b.session("meridian", "CREATE DATABASE shop").await;
+    let _open = a.session("shop", "").await;
+    pass(15).await;
+    assert!(is_listed());
+    run(&mut owner, "DROP DATABASE shop").await.unwrap();
+    pass(15).await;
+    assert!(!is_listed());
+}

@@ -201,7 +201,7 @@ impl Tasks {
 
     async fn report_slots(&self, job: &Job) -> SqlResult<()> {
         let (report, commits) = &mut *self.slot_report.lock().await;
-        if commits.take() || report.is_none() {
+        if commits.take() || report.as_ref().is_none_or(|hold| !hold.is_complete) {
             // A failed read must not leave the old report behind.
             *report = None;
             *report = self.engines.needed_by_slots().await?;
@@ -216,6 +216,9 @@ impl Tasks {
         }
         if !hold.valid_slots.is_empty() {
             self.engines.jobs().of_node(Kind::WalHead).wake();
+        }
+        if !hold.is_complete {
+            job.wake();
         }
         job.wake_in(REPORT_MICROS);
         Ok(())

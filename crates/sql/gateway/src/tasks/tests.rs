@@ -232,3 +232,16 @@ async fn an_open_session_keeps_no_job_of_a_dropped_database_listed() {
     pass(15).await;
     assert!(!is_listed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_slot_report_is_read_again_without_a_commit() {
+    let cluster = FakeCluster::new();
+    let damaged = Key(keys::subscription(0, "damaged"));
+    cluster.client().put(damaged, "no record").await.unwrap();
+    let node = Node::start(&cluster);
+    pass(300).await;
+    let before = cluster.counters().begun;
+    pass(30).await;
+    assert!(cluster.counters().begun > before);
+    assert_eq!(node.job(Kind::SlotReports).failures, 0);
+}

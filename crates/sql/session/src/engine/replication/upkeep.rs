@@ -31,6 +31,8 @@ pub struct SlotHold {
     pub lost_slots: Vec<String>,
     /// The subscriptions that have not got past their last error.
     pub failing_subscriptions: Vec<String>,
+    /// Whether the subscriptions could be read. If not, none is listed as failing.
+    pub is_complete: bool,
 }
 
 impl Engine {
@@ -53,8 +55,11 @@ impl Engines {
             let Some(listing) = Listing::records(&*self.first.store).await? else {
                 return Ok(None);
             };
-            // The hold must not depend on subscriptions, whose supervisor logs such an error.
+            // The hold must not depend on subscriptions.
             let failing = failing_subscriptions(&*self.first.store).await;
+            if let Err(error) = &failing {
+                tracing::debug!(sqlstate = error.code, "the subscriptions cannot be read");
+            }
             let lost = listing.slots.iter().filter(|slot| slot.is_lost);
             Ok(Some(SlotHold {
                 snapshot: listing.snapshot,
@@ -63,6 +68,7 @@ impl Engines {
                     .map(|slot| (slot.name.clone(), slot.restart.at))
                     .collect(),
                 lost_slots: lost.map(|slot| slot.name.clone()).collect(),
+                is_complete: failing.is_ok(),
                 failing_subscriptions: failing.unwrap_or_default(),
             }))
         })

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::{BoxFuture, Either, join, select};
+use futures::future::{BoxFuture, Either, join3, select};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_postgres::Listener;
@@ -321,6 +321,7 @@ async fn run(
     shutdown: CancellationToken,
 ) -> io::Result<()> {
     let scheduler = tasks.scheduler.clone();
+    let user_changes = access.as_ref().map(Access::changes);
     let gate = Arc::new(ClusterGate {
         scheduler: scheduler.clone(),
         engines: engines.clone(),
@@ -333,7 +334,7 @@ async fn run(
     };
     // Also during the drain: open transactions keep their advisory locks.
     let work = async move {
-        join(tasks.run(), subscriptions).await;
+        join3(tasks.run(), tasks.follow_users(user_changes), subscriptions).await;
     };
     let serving = meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
     match select(Box::pin(serving), Box::pin(work)).await {

@@ -14,7 +14,7 @@ use meridian_rpc::commit_observer::observe;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, SlotHold};
 use meridian_sql::jobs::{Commits, Job, Kind};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tracing::Instrument;
 
 use crate::changes::Journals;
@@ -92,6 +92,19 @@ impl Tasks {
             );
         }
         all.collect().await
+    }
+
+    /// Wakes the jobs that use the roles. With TLS, `changes` may announce those only after the
+    /// last run that their commit has caused.
+    pub(crate) async fn follow_users(&self, changes: Option<watch::Receiver<()>>) {
+        let Some(mut changes) = changes else {
+            return;
+        };
+        while changes.changed().await.is_ok() {
+            for kind in [Kind::Removals, Kind::RoleLimits] {
+                self.engines.jobs().of_node(kind).wake();
+            }
+        }
     }
 
     /// For the status of the node: for how many seconds every run of a job of each task has failed.

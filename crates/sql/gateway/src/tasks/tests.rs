@@ -245,3 +245,18 @@ async fn an_incomplete_slot_report_is_read_again_without_a_commit() {
     assert!(cluster.counters().begun > before);
     assert_eq!(node.job(Kind::SlotReports).failures, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn users_that_arrive_in_an_idle_cluster_wake_their_jobs() {
+    let mut node = Node::start(&FakeCluster::new());
+    let (learned, changes) = watch::channel(());
+    let tasks = node.tasks.clone();
+    node.running
+        .spawn(async move { tasks.follow_users(Some(changes)).await });
+    pass(300).await;
+    let runs = || [Kind::Removals, Kind::RoleLimits].map(|kind| node.job(kind).runs);
+    let before = runs();
+    learned.send(()).unwrap();
+    pass(10).await;
+    assert_eq!(runs(), before.map(|count| count + 1));
+}

@@ -167,8 +167,13 @@ impl Job {
             state.failing_since = None;
             return;
         };
-        tracing::warn!(job, object, %error, "a background job failed, and will run again");
-        let message = error.to_string().chars().take(MESSAGE_CHARS).collect();
+        let message: String = error.to_string().chars().take(MESSAGE_CHARS).collect();
+        let last = state.last_error.as_ref().map(|(_, text)| text);
+        if state.failing_since.is_some() && last == Some(&message) {
+            tracing::debug!(job, object, %error, "a background job failed again");
+        } else {
+            tracing::warn!(job, object, %error, "a background job failed, and will run again");
+        }
         state.failures += 1;
         state.failing_since.get_or_insert_with(Instant::now);
         state.last_error = Some((Instant::now(), message));

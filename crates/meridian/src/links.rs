@@ -97,7 +97,7 @@ impl Detector {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
         let activity = self.env.network.activity();
-        // Routers and SQL nodes pass their work on in streams, where only a query processor notes it.
+        // Only a query processor notes the work that routers and SQL nodes pass on.
         let has_unnoted_work = (self.roles.contains(&Role::Router) || self.roles.contains(&Role::Sql))
             && !self.roles.contains(&Role::Query);
         loop {

@@ -1,8 +1,8 @@
 //! Finds out whether the cluster commits anything, without keeping it awake.
 //!
 //! A read or a watch of keys counts as a use of their range, whose owner then appends leases to the
-//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which those who
-//! follow stored data poll it.
+//! journal. So this asks only the journal nodes. Any doubt counts as activity, under which those
+//! who follow stored data poll it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -46,6 +46,8 @@ pub(super) struct State {
     names: BTreeMap<String, CursorName>,
     /// How many cursors routines have opened in this transaction.
     count: u64,
+    /// While a procedure ends a transaction: the count before any deferred trigger has run.
+    kept: Option<u64>,
     /// The owners of the `SECURITY DEFINER` routines that are running, the innermost last.
     definers: Vec<String>,
     pub(super) moves: Moves,
@@ -199,13 +201,22 @@ impl Cursors {
 
     /// Closes the cursors that do not outlive their transaction.
     pub(super) fn end_transaction(&self, is_committed: bool) {
+        let kept = self.lock().kept;
         self.retain(|_, cursor| {
-            if is_committed && cursor.query.declaration.is_holdable {
+            let is_holdable = cursor.query.declaration.is_holdable;
+            if is_committed && is_holdable {
                 cursor.origin = Origin::Held;
                 cursor.moves = None;
             }
-            cursor.origin == Origin::Held
+            match cursor.origin {
+                Origin::Client(_) => false,
+                Origin::Routine(number) => !is_holdable && kept.is_some_and(|count| number < count),
+                Origin::Held => true,
+            }
         });
+        if kept.is_some() {
+            return;
+        }
         self.forget_undo();
         let mut state = self.lock();
         state.count = 0;

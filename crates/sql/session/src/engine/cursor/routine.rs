@@ -75,6 +75,24 @@ impl Drop for DefinerCall {
     }
 }
 
+/// Lasts while a procedure commits or rolls back.
+pub(in crate::engine) struct KeptOpen(Arc<Cursors>);
+
+impl Cursors {
+    /// Lets the cursors of OPEN outlive their transaction until the result is dropped.
+    pub(in crate::engine) fn keep_open(self: &Arc<Self>) -> KeptOpen {
+        let mut state = self.lock();
+        state.kept = Some(state.count);
+        KeptOpen(self.clone())
+    }
+}
+
+impl Drop for KeptOpen {
+    fn drop(&mut self) {
+        self.0.lock().kept = None;
+    }
+}
+
 impl State {
     /// Whether a user is the current one because of the innermost `SECURITY DEFINER` call.
     fn is_definer(&self, user: &str) -> bool {

@@ -98,7 +98,7 @@ impl Cursors {
     }
 }
 
-/// The cursors of a session while it replays a transaction, or while a procedure ends one.
+/// The cursors of a session while it replays a transaction.
 pub(in crate::engine) struct Aside {
     cursors: Arc<Cursors>,
     state: State,

@@ -137,7 +137,7 @@ impl EngineSession {
             let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
             let may_run_again = open.log.is_complete();
             // FOR loops go on with their cursors.
-            let cursors = self.cursors.set_aside();
+            let cursors = self.cursors.keep_open();
             if !is_commit {
                 self.undo().await;
             } else if may_run_again {

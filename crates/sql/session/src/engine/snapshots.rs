@@ -132,8 +132,10 @@ impl EngineSession {
         let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) else {
             return Ok(StatementStart(None));
         };
+        // A routine that uses a held cursor rules a replay out, and a block cannot restart instead.
+        let may_use_cursor = !self.block.is_autocommit() && !self.cursors.all().is_empty();
         // Without earlier statements a replay only begins the transaction again.
-        if open.is_unused() && !self.has_portals() {
+        if open.is_unused() && !self.has_portals() && !may_use_cursor {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;

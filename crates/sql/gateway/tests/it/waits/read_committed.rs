@@ -309,6 +309,12 @@ async fn a_routine_that_has_waited_fetches_and_prepares_once() {
         a: CALL add_next('h') => waits
         b: COMMIT
         a resumes
-        a: FETCH h; EXECUTE new; SELECT n FROM t WHERE id = 1 => 6 2 205";
+        a: FETCH h; EXECUTE new; SELECT n FROM t WHERE id = 1 => 6 2 205
+        a: DEALLOCATE new; PREPARE old AS SELECT 1; DECLARE g CURSOR WITH HOLD FOR VALUES (7), (8)
+        b: BEGIN; UPDATE t SET n = 300 WHERE id = 1
+        a: BEGIN; CALL add_next('g') => waits
+        b: COMMIT
+        a resumes
+        a: FETCH g; COMMIT; SELECT n FROM t WHERE id = 1 => 8 307";
     read_committed(script).await;
 }

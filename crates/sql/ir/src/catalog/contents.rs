@@ -162,3 +162,22 @@ impl PartialEq for Contents {
         self.objects == other.objects && self.index == other.index
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::{Catalog, PUBLIC};
+
+    #[test]
+    fn a_difference_is_found_after_it_has_left_the_history() {
+        let old = Catalog::new(1, []).contents;
+        let mut new = old.clone();
+        new.set(PUBLIC, None);
+        for _ in 0..HISTORY {
+            new.set(LAST_OID, None);
+        }
+        assert_eq!(new.history.size() as u64, HISTORY);
+        assert_eq!(new.differences(&old), [PUBLIC].into());
+        assert_eq!(old.differences(&new), [PUBLIC].into());
+    }
+}

@@ -241,7 +241,7 @@ pub fn next_ahead() -> Bytes {
     key(b'n', &[1]).into()
 }
 
-/// A slot of the catalog's change log. Earlier releases scan the keys behind its version, not these.
+/// A slot of the catalog's change log. It lies outside the ranges that earlier releases scan.
 pub fn catalog_change(slot: u32) -> Bytes {
     key(b'n', &[2, slot]).into()
 }

@@ -214,8 +214,11 @@ impl Engine {
             let mut heartbeats = BTreeMap::from_iter(read_prefix(&*txn, keys::heartbeats()).await?);
             let all_beat = Feature::Heartbeats.is_enabled(&*txn);
             txn.rollback().await;
-            let (now, objects) = ((self.clock)(), catalog.objects().map(|object| object.oid()));
-            let schemas = objects.filter(|oid| catalog.is_temporary_schema(*oid));
+            let now = (self.clock)();
+            let schemas = catalog
+                .schemas()
+                .map(|schema| schema.oid)
+                .filter(|oid| catalog.is_temporary_schema(*oid));
             let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
             let abandoned = self.presence.state.lock().look(found, now);
             // The death of their process would be no event.

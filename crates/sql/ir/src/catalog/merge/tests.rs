@@ -213,7 +213,7 @@ fn changes_that_commute_give_the_result_of_one_after_the_other() {
         for found in [merged(one, other), merged(other, one)] {
             let found = found.unwrap_or_else(|| panic!("pair {number}"));
             assert!(found.objects().eq(serial.objects()), "pair {number}");
-            assert_eq!(found.relations, serial.relations, "pair {number}");
+            assert!(found.contents == serial.contents, "pair {number}");
             assert_eq!((found.version, &found.database), (9, &serial.database));
         }
     }

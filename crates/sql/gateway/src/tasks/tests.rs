@@ -93,7 +93,10 @@ async fn an_idle_node_begins_no_transaction_and_its_listener_misses_nothing() {
     let mut listener = a.session("meridian", "CREATE DATABASE shop; LISTEN x").await;
     let work = "CREATE TABLE t AS SELECT generate_series(1, 100); CREATE TABLE u (); DROP TABLE u";
     let _pooled = a.session("shop", work).await;
-    let mut sender = b.session("meridian", "CREATE ROLE ann; NOTIFY x, '1'").await;
+    let mut sender = b.session("meridian", "CREATE ROLE ann").await;
+    // No commit follows this notification until the garbage collector deletes it.
+    pass(80).await;
+    run(&mut sender, "NOTIFY x, '1'").await.unwrap();
     pass(300).await;
 
     let counts = || {

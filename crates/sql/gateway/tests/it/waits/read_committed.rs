@@ -315,6 +315,12 @@ async fn a_routine_that_has_waited_fetches_and_prepares_once() {
         a: BEGIN; CALL add_next('g') => waits
         b: COMMIT
         a resumes
-        a: FETCH g; COMMIT; SELECT n FROM t WHERE id = 1 => 8 307";
+        a: FETCH g; COMMIT; SELECT n FROM t WHERE id = 1 => 8 307
+        a: CLOSE ALL; PREPARE bump AS UPDATE t SET n = n + 1 WHERE id = 1
+        b: BEGIN; UPDATE t SET n = 400 WHERE id = 1
+        a: BEGIN; DO $$ BEGIN EXECUTE 'EXECUTE bump'; END $$ => waits
+        b: COMMIT
+        a resumes
+        a: COMMIT; SELECT n FROM t WHERE id = 1 => 401";
     read_committed(script).await;
 }

@@ -39,12 +39,7 @@ impl CursorPlan {
         writes: bool,
         binder: &mut Binder<'_>,
     ) -> SqlResult<Self> {
-        if writes {
-            return Err(SqlError::unsupported(
-                "DECLARE CURSOR with a data-modifying statement in WITH",
-            ));
-        }
-        check_locking(declare)?;
+        check_declaration(declare, writes)?;
         let fields = fields_of(&columns);
         let values = columns.into_iter().map(|column| {
             let shown = query.columns.iter().position(|shown| shown.id == column.id);
@@ -83,7 +78,12 @@ impl CursorPlan {
     }
 }
 
-pub(in crate::engine) fn check_locking(declare: &ast::Declare) -> SqlResult<()> {
+pub(in crate::engine) fn check_declaration(declare: &ast::Declare, writes: bool) -> SqlResult<()> {
+    if writes {
+        return Err(SqlError::unsupported(
+            "DECLARE CURSOR with a data-modifying statement in WITH",
+        ));
+    }
     let (code, option) = if declare.query.locking.is_empty() {
         return Ok(());
     } else if declare.hold {

@@ -16,7 +16,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
-use super::plan::check_locking;
+use super::plan::check_declaration;
 use super::{
     Caller, CountedRows, Cursor, CursorPlan, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State,
 };
@@ -190,7 +190,9 @@ impl Spi {
         declare: &ast::Declare,
         variables: &dyn Variables,
     ) -> SqlResult<()> {
-        check_locking(declare)?;
+        let ctes = declare.query.with.as_ref().map_or(&[][..], |with| &with.ctes[..]);
+        let writes = ctes.iter().any(|cte| !matches!(cte.body, ast::Dml::Query(_)));
+        check_declaration(declare, writes)?;
         let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
         let query = Embedded::new(statement.text().into(), tree);
         let rows = self.cursor_rows(&query, variables).await?;

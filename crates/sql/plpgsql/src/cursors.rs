@@ -35,7 +35,7 @@ impl<S: Spi> Locals<'_, S> {
             self.require_assignable(slot)?;
         }
         let ready = self.ready(source).await?;
-        let (query, variables) = ready.query()?;
+        let (query, variables) = ready.query(self.spi)?;
         let results = self.spi.cursor_rows(query, variables).await;
         let results = results.map_err(|error| in_statement(error, query.text()))?;
         let name = self.spi.add_cursor(name, query, results, scroll != Some(false))?;

@@ -57,7 +57,7 @@ impl<S: Spi> Ready<'_, S> {
     }
 
     /// The only statement, which must be of a kind that returns rows.
-    pub(super) fn query(&self) -> SqlResult<(&S::Statement, &dyn Variables)> {
+    pub(super) fn query(&self, spi: &S) -> SqlResult<(&S::Statement, &dyn Variables)> {
         let ([query], variables) = self.parts() else {
             return Err(no_cursor("multi-query plan"));
         };
@@ -65,12 +65,19 @@ impl<S: Spi> Ready<'_, S> {
             Some(Tree::Dml(ast::Dml::Insert(insert))) if insert.returning.is_empty() => "INSERT query",
             Some(Tree::Dml(ast::Dml::Update(update))) if update.returning.is_empty() => "UPDATE query",
             Some(Tree::Dml(ast::Dml::Delete(delete))) if delete.returning.is_empty() => "DELETE query",
+            Some(Tree::Execute(execute)) => {
+                let prepared = spi.env()?.context.objects.statement(&execute.name.value);
+                // Running the statement reports an unknown name.
+                if !prepared.is_ok_and(|prepared| prepared.columns.is_none()) {
+                    return Ok((query, variables));
+                }
+                "EXECUTE query"
+            }
             Some(
                 Tree::Dml(_)
                 | Tree::Show(_)
                 | Tree::Explain(_)
                 | Tree::Call(_)
-                | Tree::Execute(_)
                 | Tree::Fetch { is_move: false, .. },
             ) => {
                 return Ok((query, variables));
@@ -123,7 +130,7 @@ impl<S: Spi> Locals<'_, S> {
     /// Begins a statement whose rows are read one by one.
     pub(super) async fn open(&self, source: &Source) -> SqlResult<(Fields, Rows<'static>)> {
         let ready = self.ready(source).await?;
-        let (query, variables) = ready.query()?;
+        let (query, variables) = ready.query(self.spi)?;
         let opened = self.spi.open(query, variables).await;
         opened.map_err(|error| in_statement(error, query.text()))
     }

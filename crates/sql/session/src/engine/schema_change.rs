@@ -52,18 +52,12 @@ impl EngineSession {
             self.transaction().await?;
             self.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
-        let needs_unused_table = matches!(
-            ddl,
-            ast::Ddl::Drop(_)
-                | ast::Ddl::Truncate(_)
-                | ast::Ddl::AlterTable(_)
-                | ast::Ddl::CreateIndex(_)
-                | ast::Ddl::Refresh(_)
-        );
         let before = self.open.as_ref().map(|open| open.catalog.clone());
         let execution = self.run_change_with(prepared, params).await?;
-        if let Some(before) = before.filter(|_| needs_unused_table) {
-            self.check_cursor_tables(&before, tag)?;
+        if let Some(before) = before
+            && let Some(open) = &self.open
+        {
+            self.cursors.check_tables(ddl, &before, &open.catalog, tag)?;
         }
         Ok(execution)
     }

@@ -13,7 +13,7 @@ use meridian_sql_types::session::{CursorDeclaration, Execution, Prepared};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::locked_rows::LockedRows;
-use super::{Caller, CountedRows, CursorQuery, CursorRows, Keeping, Origin, Source};
+use super::{Caller, CountedRows, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source};
 use crate::engine::client::EngineSession;
 use crate::engine::describe::result_columns;
 use crate::engine::locks::changed_tables;
@@ -199,18 +199,35 @@ impl EngineSession {
         self.cursors
             .retain(|_, cursor| !matches!(cursor.origin, Origin::Client(number) if number >= first));
     }
+}
 
+impl Cursors {
     /// Fails if a command has changed a table that a cursor of the transaction reads.
-    pub(in crate::engine) fn check_cursor_tables(&self, before: &Catalog, command: &str) -> SqlResult<()> {
-        let Some(open) = &self.open else { return Ok(()) };
+    pub(in crate::engine) fn check_tables(
+        &self,
+        ddl: &ast::Ddl,
+        before: &Catalog,
+        after: &Catalog,
+        command: &str,
+    ) -> SqlResult<()> {
+        let needs_unused_table = matches!(
+            ddl,
+            ast::Ddl::Drop(_)
+                | ast::Ddl::Truncate(_)
+                | ast::Ddl::AlterTable(_)
+                | ast::Ddl::CreateIndex(_)
+                | ast::Ddl::Refresh(_)
+        );
+        if !needs_unused_table {
+            return Ok(());
+        }
         for (name, cursor) in self
-            .cursors
             .all()
             .iter()
             .filter(|(_, cursor)| cursor.origin != Origin::Held)
         {
-            if let Some(table) = changed_tables(before, &open.catalog)
-                .find(|table| cursor.query.plan.tables.contains(&table.oid))
+            if let Some(table) =
+                changed_tables(before, after).find(|table| cursor.query.plan.tables.contains(&table.oid))
             {
                 let what = format!(
                     "cannot {command} \"{}\" because cursor \"{name}\" is using it",

@@ -169,6 +169,12 @@ impl Spi {
         let changing = level.host.begin_change();
         let done = Ddl::run(frame, &level.host.numbers, statement, tree, false).await?;
         drop(changing);
+        let cursors = &level.host.cursors;
+        if let Err(error) = cursors.check_tables(tree, &frame.env.catalog, &done.catalog, &name) {
+            // A handler may catch the error, which a replay without the cursor would not raise.
+            cursors.forbid_replay(NoReplay::Used("a schema change of the table of a cursor"));
+            return Err(error);
+        }
         // Their writers would go on with the old indexes, constraints and publications.
         for old in level
             .run

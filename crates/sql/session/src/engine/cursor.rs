@@ -204,7 +204,8 @@ impl Cursors {
         let kept = self.lock().kept;
         self.retain(|_, cursor| {
             let is_holdable = cursor.query.declaration.is_holdable;
-            if is_committed && is_holdable {
+            // A cursor that has failed has lost its rows.
+            if is_committed && is_holdable && cursor.query.rows.lock().is_some() {
                 cursor.origin = Origin::Held;
                 cursor.moves = None;
             }

@@ -46,6 +46,13 @@ impl<S: Spi> Body<S> {
         let frame = spi.frame()?;
         let binder = frame.binder("");
         let ((program, title), basis) = Basis::of_call(&env.catalog, || {
+            // The path was resolved earlier. These reads let the basis notice a new schema in it.
+            for name in env.context.settings.search_path() {
+                _ = match name.as_str() {
+                    "$user" => env.catalog.schema(&env.context.user),
+                    name => env.catalog.schema(name),
+                };
+            }
             let program = compile(routine, parameters(&env.catalog), &binder);
             (program, title(routine, &binder))
         });

@@ -290,3 +290,18 @@ async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
         assert_eq!(run(&mut session, &by("refobjid")).await, filtered);
     }
 }
+
+#[tokio::test]
+async fn a_new_schema_hides_the_type_of_a_variable() {
+    let cluster = FakeCluster::new();
+    let session = &mut node(&cluster);
+    let create = "CREATE DOMAIN d AS int; CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql \
+        AS $$ DECLARE x d := '01'; BEGIN RETURN x::text; END $$; SET search_path = early, public";
+    run(session, create).await;
+    assert_eq!(run(session, "SELECT f()").await, run(session, "SELECT '1'").await);
+    run(session, "CREATE SCHEMA early; CREATE DOMAIN early.d AS text").await;
+    assert_eq!(
+        run(session, "SELECT f()").await,
+        run(session, "SELECT '01'").await
+    );
+}

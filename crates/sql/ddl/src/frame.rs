@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_sql_binder::Binder;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::{Plan, QueryColumn};
@@ -14,7 +14,7 @@ use meridian_sql_types::{Oid, SqlResult};
 /// The environment of the running statement.
 pub trait Frame: Sync {
     /// The transaction and the memory of the statement.
-    fn run(&self) -> &Run;
+    fn run(&self) -> &ExecutionContext;
 
     /// The user, the settings and the parameters, with the catalog before the statement.
     fn env(&self) -> &Arc<Env>;
@@ -42,7 +42,7 @@ pub trait Frame: Sync {
 /// A query inside a schema change, ready to run.
 pub struct NestedQuery {
     /// A run that shares the transaction and the memory of the schema change.
-    pub run: Arc<Run>,
+    pub run: Arc<ExecutionContext>,
     /// The user and the parameters of the query.
     pub env: Arc<Env>,
     /// The physical plan.

@@ -46,7 +46,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{self, Catalog, Object, PUBLIC, Schema, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -68,7 +68,7 @@ const MAX_NAME: usize = 63;
 /// Runs one statement that changes the catalog.
 pub struct Ddl<'a> {
     frame: &'a dyn Frame,
-    pub(crate) run: &'a Run,
+    pub(crate) run: &'a ExecutionContext,
     /// The catalog with the changes so far.
     pub(crate) catalog: Catalog,
     /// The catalog before the statement.

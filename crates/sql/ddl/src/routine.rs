@@ -1,7 +1,7 @@
 //! CREATE, ALTER, DROP and COMMENT for functions and procedures.
 
 mod aggregate;
-mod notations;
+mod operators_and_casts;
 mod options;
 mod signature;
 

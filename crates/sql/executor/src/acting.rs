@@ -11,7 +11,7 @@ use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Context, Datum, SqlResult};
 
-use crate::Run;
+use crate::ExecutionContext;
 
 /// An environment whose user was chosen for the code of a table. Whatever writes rows or evaluates
 /// stored expressions takes one, so that no call site can forget the choice.
@@ -60,7 +60,7 @@ impl Deref for Acting {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Who writes a table that the statement names. A subscription does so as the table's owner.
     pub(crate) fn acting_on(&self, table: &Table, env: &Arc<Env>) -> Acting {
         // The statements of a subscription's triggers have their user already.

@@ -22,7 +22,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{KeyRange, LockWait};
 
 pub use self::session::{LeftLock, SessionLock, SessionLocks, release_left};
-use super::Run;
+use super::ExecutionContext;
 use super::locks::{Tenure, Waiting, lock_timeout, span};
 use super::waiting::{WaitingFunction, declare, void};
 
@@ -119,7 +119,7 @@ impl AdvisoryCalls {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Whether an earlier run has made this change.
     fn repeats(&self, call: AdvisoryCall) -> bool {
         let mut calls = self.statement.advisory_calls.lock();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::spill::Spool;
-use super::{BATCH, Output, Rows, Run};
+use super::{BATCH, ExecutionContext, Output, Rows};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::ROW_STEPS;
@@ -148,7 +148,7 @@ impl Fetch {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     pub(super) fn batch(&self) -> Batch {
         Batch::new(self.memory.hold(), self.batch_rows())
     }

@@ -13,7 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
 use crate::triggers::EventLog;
-use crate::{BATCH_BYTES, ConstraintModes, PendingCheck, Run, pause};
+use crate::{BATCH_BYTES, ConstraintModes, ExecutionContext, PendingCheck, pause};
 
 /// About so many checks run together, and so many stay in memory.
 pub(crate) const CHUNK_CHECKS: usize = 4_096;
@@ -140,8 +140,8 @@ impl Checks {
     }
 
     /// Spills checks to the transaction's temporary file if there are many.
-    /// [`Run::flush_spilled`] must follow soon.
-    pub(crate) fn limit(&mut self, run: &Run, env: &Env) -> SqlResult<()> {
+    /// [`ExecutionContext::flush_spilled`] must follow soon.
+    pub(crate) fn limit(&mut self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
         if self.recent.len() < 2 || run.session.temp_space.is_none() {
             return Ok(());
         }
@@ -227,7 +227,7 @@ pub(crate) struct PostponedChecks {
     seen: HashSet<(Oid, HashKey)>,
 }
 
-impl Run {
+impl ExecutionContext {
     /// From now on, the checks of statements wait for [`Self::end_postponing`].
     pub fn begin_postponing(&self) {
         *self.postponed.lock() = Some(PostponedChecks::default());

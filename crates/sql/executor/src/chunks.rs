@@ -5,7 +5,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
 use crate::stream::Cursor;
-use crate::{Rows, Run, Writer};
+use crate::{ExecutionContext, Rows, Writer};
 
 /// A chunk ends with so many rows, or with the row that brings it to so many bytes.
 pub(crate) const CHUNK_ROWS: usize = 1_000;
@@ -21,7 +21,7 @@ pub struct Chunks<'a> {
     held: Held,
 }
 
-impl Run {
+impl ExecutionContext {
     /// So many rows, or as few as the setting `meridian.spill_rows` says.
     pub(crate) fn chunk_rows(&self, usual: usize, env: &Env) -> usize {
         match usize::try_from(env.context.settings.integer("meridian.spill_rows")) {

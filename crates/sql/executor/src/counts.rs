@@ -13,13 +13,13 @@ use meridian_sql_types::tally::{RelationCounts, Tally};
 use meridian_sql_types::{Context, Oid};
 use parking_lot::Mutex;
 
-use crate::Run;
+use crate::ExecutionContext;
 
 /// Counts reads. The default one does not.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Reads<'a>(Option<&'a Tally>);
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn reads<'a>(&self, env: &'a Env) -> Reads<'a> {
         match self.is_repeated || self.attempt > 0 {
             true => Reads::default(),

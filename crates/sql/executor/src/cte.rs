@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::set::Seen;
 use crate::spill::{Tape, TapeWriter};
-use crate::{BATCH, Rows, Run, produce};
+use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// Beyond `work_mem`, the newest rows spill to a tape when they have about this size.
 const TAPE_BYTES: usize = 4 << 20;
@@ -84,7 +84,7 @@ impl Buffer {
 
 /// A running `With` operator.
 struct With<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     env: Arc<Env>,
     buffer: Arc<Mutex<Buffer>>,
     query: Rows<'a>,
@@ -135,7 +135,7 @@ impl With<'_> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Sets the rows that [`Plan::Input`] returns next.
     pub fn set_input(&self, rows: Vec<Row>) {
         *self.ctes.input.lock() = rows;

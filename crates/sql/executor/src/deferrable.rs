@@ -13,7 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::Run;
+use super::ExecutionContext;
 use super::duplicates::constraint_names;
 use super::foreign_keys::{PendingCheck, described_key, is_same, positions, values};
 use super::rows::append;
@@ -71,7 +71,7 @@ pub(super) fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, 
     Some((table, position, index))
 }
 
-impl Run {
+impl ExecutionContext {
     /// Looks up many checks of an index at once, and keeps only those that will fail.
     pub(super) async fn without_unique(
         &self,

@@ -12,7 +12,7 @@ use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
 
-use crate::{Run, waiting};
+use crate::{ExecutionContext, waiting};
 
 pub(crate) fn is_volatile(expr: &Expr) -> bool {
     expr.any(&mut |node| match &node.kind {
@@ -30,13 +30,13 @@ pub(crate) fn is_plain(expr: &Expr) -> bool {
 /// What the leaves of an expression refer to.
 #[derive(Clone, Copy)]
 pub(crate) struct Evaluator<'a> {
-    pub(crate) run: &'a Run,
+    pub(crate) run: &'a ExecutionContext,
     pub(crate) row: &'a [Datum],
     pub(crate) env: &'a Arc<Env>,
     pub(crate) operand: &'a Datum,
 }
 
-impl Run {
+impl ExecutionContext {
     fn evaluator<'a>(&'a self, row: &'a [Datum], env: &'a Arc<Env>) -> Evaluator<'a> {
         Evaluator {
             run: self,

@@ -30,7 +30,7 @@ use crate::foreign_keys::{PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
 use crate::rows::row_key;
 use crate::write::Writer;
-use crate::{Acting, Run, may_read};
+use crate::{Acting, ExecutionContext, may_read};
 
 /// The column of the entries for the constraint.
 const COLUMN: usize = 255;
@@ -109,7 +109,7 @@ impl Writer<'_> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Runs those of the checks that are for exclusion constraints.
     pub(crate) async fn check_exclusions(&self, checks: &[PendingCheck], env: &Env) -> SqlResult<()> {
         let mut written: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();

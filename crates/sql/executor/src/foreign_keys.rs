@@ -14,7 +14,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::Run;
+use super::ExecutionContext;
 use super::duplicates::{constraint_names, shown};
 use super::key_types::KeyTypes;
 use super::referring::Search;
@@ -174,7 +174,7 @@ impl Writer<'_> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Runs checks that are due.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());

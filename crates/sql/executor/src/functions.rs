@@ -14,7 +14,7 @@ use meridian_sql_types::{Datum, SqlResult};
 use crate::batches::Batch;
 use crate::eval::is_plain;
 use crate::stream::Cursor;
-use crate::{Output, Rows, Run, produce};
+use crate::{ExecutionContext, Output, Rows, produce};
 
 /// The results of one call.
 enum Running {
@@ -22,7 +22,7 @@ enum Running {
     Routine(Cursor<'static>),
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn function_scan<'a>(&'a self, scan: &'a FunctionScan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut batch = self.batch();

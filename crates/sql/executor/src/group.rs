@@ -20,9 +20,9 @@ use crate::eval::is_plain;
 use crate::sort::trimmed;
 use crate::spill::{Partitions, Spill, Tape};
 use crate::tables::{Flat, KeyTable, eval_into, hash_key};
-use crate::{Output, Rows, Run, pace, produce};
+use crate::{ExecutionContext, Output, Rows, pace, produce};
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn group<'a>(&'a self, grouping: &'a Grouping, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let spill = self.spill(&env);
@@ -88,7 +88,7 @@ impl<'a> Groups<'a> {
         }
     }
 
-    async fn add_input(&mut self, run: &Run, env: &Arc<Env>) -> SqlResult<()> {
+    async fn add_input(&mut self, run: &ExecutionContext, env: &Arc<Env>) -> SqlResult<()> {
         let Grouping {
             input, keys, sets, ..
         } = self.grouping;

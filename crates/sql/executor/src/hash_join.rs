@@ -17,7 +17,7 @@ use crate::sort::Sorter;
 use crate::spill::Spill;
 use crate::stream::Cursor;
 use crate::tables::eval_into;
-use crate::{Output, Rows, Run, pace};
+use crate::{ExecutionContext, Output, Rows, pace};
 
 /// After so many pairs of rows the results are sent, because they may be enough for a LIMIT.
 const PAIRS: usize = 1_024;
@@ -31,7 +31,7 @@ fn keeps_lone_right(kind: JoinKind) -> bool {
     keeps_lone_left(kind.commuted())
 }
 
-impl Run {
+impl ExecutionContext {
     /// Joins these left rows with the right input, which starts only if it is needed.
     pub(crate) async fn hash_join(
         &self,
@@ -55,7 +55,7 @@ struct Matches {
 }
 
 struct HashJoin<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     join: &'a Join,
     env: &'a Arc<Env>,
     spill: &'a Arc<Spill>,
@@ -77,7 +77,7 @@ struct HashJoin<'a> {
 
 impl<'a> HashJoin<'a> {
     fn new(
-        run: &'a Run,
+        run: &'a ExecutionContext,
         join: &'a Join,
         columns: Option<Vec<usize>>,
         env: &'a Arc<Env>,

@@ -12,7 +12,7 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::sort::HashKey;
-use crate::{Rows, Run, produce};
+use crate::{ExecutionContext, Rows, produce};
 
 /// With an index, the hash table is first tried after so many runs, and again whenever their number
 /// has doubled.
@@ -33,7 +33,7 @@ enum State {
     Abandoned,
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn hash_lookup<'a>(&'a self, lookup: &'a HashLookup, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let wanted = HashKey(eval_all(&lookup.values, &[], &env)?);

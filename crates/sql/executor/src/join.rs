@@ -8,9 +8,9 @@ use meridian_sql_ir::plan::Join;
 use meridian_sql_types::SqlResult;
 
 use crate::lookup_join::NestedLoop;
-use crate::{Output, Rows, Run, produce};
+use crate::{ExecutionContext, Output, Rows, produce};
 
-impl Run {
+impl ExecutionContext {
     /// `columns`: those of its rows that are returned; `None`: all.
     pub(crate) fn join<'a>(&'a self, join: &'a Join, columns: Option<Vec<usize>>, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {

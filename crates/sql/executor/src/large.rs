@@ -31,7 +31,7 @@ use meridian_types::limits::MAX_VALUE_BYTES;
 
 use crate::limits::check_values;
 use crate::rows::decode;
-use crate::{BATCH_BYTES, Run};
+use crate::{BATCH_BYTES, ExecutionContext};
 
 /// A value of this length is stored out of line.
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
@@ -138,7 +138,7 @@ fn leaving(cells: &[Cell<'_>], mut row_bytes: usize) -> Vec<u32> {
     columns
 }
 
-impl Run {
+impl ExecutionContext {
     /// Whether rows that the statement has read may have large values.
     pub(crate) fn has_met_large(&self) -> bool {
         self.has_met_large.load(Relaxed)

@@ -137,6 +137,6 @@ pub use triggers::TriggerCall;
 pub use write::{IndexGaps, Writer};
 
 pub use meridian_sql_ir::store::{pace, pause};
-pub use run::{Definitions, Effects, Run, SessionScope, TransactionScope};
+pub use run::{Definitions, Effects, ExecutionContext, SessionScope, TransactionScope};
 pub use stream::{BATCH, Output, Rows, produce};
 pub use waiting::{EngineFunctions, WaitingFunction, declare, void, waiting_functions};

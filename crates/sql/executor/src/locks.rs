@@ -31,7 +31,7 @@ pub use self::enforced::{LockedRow, LockedTable, Locks};
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::writes::WriteLocks;
-use crate::Run;
+use crate::ExecutionContext;
 
 /// How a statement locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,7 +82,7 @@ pub fn wait_event(locks: &[Lock]) -> WaitEvent {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// The error of NOWAIT for a key.
     fn not_available(&self, what: &str, table: &str, key: &Bytes) -> SqlError {
         if let Some(observer) = &self.transaction.held.observer {

@@ -17,7 +17,7 @@ use crate::batches::Batch;
 use crate::eval::is_plain;
 use crate::prefetch::spans_for_each;
 use crate::scan::{Span, merged};
-use crate::{Output, Run, pace};
+use crate::{ExecutionContext, Output, pace};
 
 /// The limit on the left rows that share a request.
 const MAX_CHUNK: usize = 1_024;
@@ -28,7 +28,7 @@ const PAIRS: usize = 1_000;
 
 /// A running join whose right rows are found for each left row.
 pub(crate) struct NestedLoop<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     join: &'a Join,
     env: &'a Arc<Env>,
     /// The columns of the result. Those of the right input are numbered after the left ones.
@@ -47,7 +47,7 @@ struct Found {
     _held: Held,
 }
 
-impl Run {
+impl ExecutionContext {
     /// Looks up the right rows until the left ones are too many for that, and then builds a hash
     /// table for the rest.
     pub(crate) async fn lookup_join(
@@ -83,7 +83,12 @@ impl Run {
 }
 
 impl<'a> NestedLoop<'a> {
-    pub(crate) fn new(run: &'a Run, join: &'a Join, columns: Option<Vec<usize>>, env: &'a Arc<Env>) -> Self {
+    pub(crate) fn new(
+        run: &'a ExecutionContext,
+        join: &'a Join,
+        columns: Option<Vec<usize>>,
+        env: &'a Arc<Env>,
+    ) -> Self {
         let width = join.left_width + usize::from(join.kind.returns_right()) * join.right_width;
         Self {
             run,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 
-use super::{Rows, Run};
+use super::{ExecutionContext, Rows};
 
 /// What an operator has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Measures {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Counts a run of an operator whose rows were all read at once.
     pub(crate) fn count_loop<T>(&self, operator: &T, rows: usize, began: i64) {
         let Some(measures) = &self.measures else { return };

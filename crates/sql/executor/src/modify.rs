@@ -1,8 +1,8 @@
 //! The operator for INSERT, UPDATE, DELETE and MERGE.
 //!
 //! It writes chunk by chunk. The input must not see these writes (the Halloween problem), so if
-//! more of it follows, its scans read a [frozen](Run::freeze) view of the transaction from the
-//! first write on. Routines may need another [`WriteMode`].
+//! more of it follows, its scans read a [frozen](ExecutionContext::freeze) view of the transaction
+//! from the first write on. Routines may need another [`WriteMode`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ use crate::prefetch::correlated_plans;
 use crate::stream::Cursor;
 use crate::triggers::Triggers;
 use crate::write::Results;
-use crate::{BATCH, Output, Rows, Run, Writer, pause, produce};
+use crate::{BATCH, ExecutionContext, Output, Rows, Writer, pause, produce};
 
 /// A running `Modify` operator.
 struct Modifier<'a> {
@@ -32,7 +32,7 @@ struct Modifier<'a> {
     results: Results<'a>,
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn modify<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             if let Some(published) = &modify.rules.published {

@@ -11,7 +11,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlResult};
 use parking_lot::MutexGuard;
 
-use crate::Run;
+use crate::ExecutionContext;
 
 /// What the nodes have answered. It stays the same for a client's statement and those inside it.
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub(crate) struct Commands {
     pub(crate) made: Vec<Command>,
 }
 
-impl Run {
+impl ExecutionContext {
     /// The statistics that the client's statement has read so far.
     pub fn statistics_snapshot(&self) -> MutexGuard<'_, StatisticsSnapshot> {
         self.statement.statistics.lock()

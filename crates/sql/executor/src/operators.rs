@@ -11,7 +11,7 @@ use meridian_sql_types::stack::with_stack;
 
 use crate::eval::{is_plain, is_volatile};
 use crate::prefetch::correlated_plans;
-use crate::{BATCH, Rows, Run, produce};
+use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// What a filter or a projection does to a row.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ fn position(expr: &Expr) -> Option<usize> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// The rows of a plan.
     pub fn rows<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         let batch_rows = || usize::try_from(env.context.settings.integer("meridian.batch_rows"));

@@ -9,7 +9,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use meridian_types::LockMode;
 
-use super::Run;
+use super::ExecutionContext;
 use super::foreign_keys::{PendingCheck, resolve};
 use super::key_types::KeyTypes;
 use super::rows::{append, as_stored, row_key_of};
@@ -43,7 +43,7 @@ impl Writer<'_> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Drops the checks whose referenced rows exist. All foreign keys read concurrently, and
     /// each in batches.
     pub(crate) async fn without_present_parents(

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::eval::is_plain;
 use crate::measure::key;
 use crate::scan::{Span, first_page, merged, spans};
-use crate::{Rows, Run};
+use crate::{ExecutionContext, Rows};
 
 /// A scan that is expected to read more entries in each run gains little. With a limit it may lose.
 const MAX_ENTRIES: f64 = 200.0;
@@ -128,7 +128,7 @@ fn is_worthwhile(scan: &TableScan) -> bool {
         && scan.bounds().all(is_plain)
 }
 
-impl Run {
+impl ExecutionContext {
     /// Reads what a plan will scan first when it runs inside each of these rows.
     pub(crate) async fn prefetch(&self, plan: &Plan, rows: &[Row], env: &Env) -> SqlResult<()> {
         if rows.len() < 2 {

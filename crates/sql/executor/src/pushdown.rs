@@ -21,7 +21,7 @@ use crate::large::has_large_rows;
 use crate::measure::key;
 use crate::rows::add_labels;
 use crate::scan::{Span, first_page, spans};
-use crate::{BATCH, Output, Rows, Run, produce};
+use crate::{BATCH, ExecutionContext, Output, Rows, produce};
 
 /// The executor emits its own partial groups when their result has about this size.
 const GROUP_BYTES: usize = 64 << 10;
@@ -30,7 +30,7 @@ const GROUP_MEMORY: usize = 6;
 
 /// The pages of a scan with a program. Each counts as memory until the next one is read.
 struct Pages<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     scan: &'a TableScan,
     pages: Box<dyn ProgramPages>,
     /// The rest of a page whose rows have large values.
@@ -122,7 +122,7 @@ impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// [`Self::map_scan`] with the help of storage nodes.
     pub(crate) fn pushed_scan<'a, R: Made + Send + 'a>(
         &'a self,

@@ -21,7 +21,7 @@ use super::key_types::KeyTypes;
 use super::large::entries_may_hide_large;
 use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
-use super::{BATCH, Output, Rows, Run, produce};
+use super::{BATCH, ExecutionContext, Output, Rows, produce};
 
 /// The limit on the ranges of one scan. Each costs storage a seek, and a page has a deadline.
 const MAX_RANGES: usize = 1_000;
@@ -114,7 +114,7 @@ pub(super) struct Source<'a> {
 
 /// Decodes entries, and sends the rows that have wanted values.
 struct Matcher<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     search: &'a Search<'a>,
     source: Source<'a>,
     env: &'a Env,
@@ -206,7 +206,7 @@ impl Matcher<'_> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Those of the wanted values that some row has.
     pub(super) async fn referenced_values(
         &self,

@@ -21,7 +21,7 @@ use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{append, row_key_of};
 use crate::triggers::Triggers;
-use crate::{Acting, Run, Writer, pace, pause};
+use crate::{Acting, ExecutionContext, Writer, pace, pause};
 
 /// A value for each of the publisher's columns. `None`: a large value that has not changed.
 pub type Tuple = Vec<Option<Datum>>;
@@ -86,7 +86,7 @@ impl Replica {
     /// `columns`: for each of the publisher's, its position in the table, and whether it belongs to
     /// the replica identity. `is_full`: REPLICA IDENTITY FULL.
     pub fn new(
-        run: &Run,
+        run: &ExecutionContext,
         env: &Arc<Env>,
         table: &Table,
         columns: &[(usize, bool)],
@@ -134,7 +134,7 @@ impl Replica {
     }
 
     /// Applies changes, with the result that they would have one by one.
-    pub async fn apply(&self, run: &Run, changes: Vec<RowChange>) -> SqlResult<()> {
+    pub async fn apply(&self, run: &ExecutionContext, changes: Vec<RowChange>) -> SqlResult<()> {
         let mut group = Group::default();
         let uses_index = self
             .identity
@@ -213,7 +213,7 @@ impl Replica {
         Ok(key.into())
     }
 
-    async fn write(&self, run: &Run, group: Group) -> SqlResult<()> {
+    async fn write(&self, run: &ExecutionContext, group: Group) -> SqlResult<()> {
         let Some((event, assigned)) = group.kind else {
             return Ok(());
         };
@@ -253,7 +253,7 @@ impl Replica {
         }
     }
 
-    async fn new_rows(&self, run: &Run, tuples: Vec<Tuple>) -> SqlResult<Vec<Row>> {
+    async fn new_rows(&self, run: &ExecutionContext, tuples: Vec<Tuple>) -> SqlResult<Vec<Row>> {
         let mut rows = Vec::with_capacity(tuples.len());
         for tuple in tuples {
             pace(1).await;
@@ -318,7 +318,7 @@ impl Replica {
     /// A row for each of these encoded values, if there is one. No row is returned twice.
     async fn scan_for(
         &self,
-        run: &Run,
+        run: &ExecutionContext,
         identities: Vec<Bytes>,
         prefixes: Vec<Row>,
     ) -> SqlResult<Vec<Option<Row>>> {

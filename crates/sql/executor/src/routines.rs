@@ -12,7 +12,7 @@ use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::{Rows, Run, TriggerCall, pace};
+use crate::{ExecutionContext, Rows, TriggerCall, pace};
 
 /// The limit on the nesting depth of calls.
 const MAX_DEPTH: usize = 1_000;
@@ -22,7 +22,7 @@ pub trait Routines: Send + Sync {
     /// The results of a routine, each as a row of one value. `args`: those of its inputs.
     fn call(
         self: Arc<Self>,
-        run: &Run,
+        run: &ExecutionContext,
         env: &Env,
         callee: &Arc<Callee>,
         args: Vec<Datum>,
@@ -44,7 +44,7 @@ pub trait Routines: Send + Sync {
     /// The row that the function of a trigger returns.
     fn call_trigger<'a>(
         self: Arc<Self>,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         env: &'a Env,
         routine: &'a Arc<Routine>,
         call: TriggerCall<'a>,
@@ -71,7 +71,7 @@ impl Targets {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// For the body of a routine that this statement calls. It keeps the view of this statement.
     pub fn for_routine(&self) -> SqlResult<Self> {
         if self.nesting.depth >= MAX_DEPTH {

@@ -35,7 +35,7 @@ use crate::{
 pub trait Definitions: Send + Sync {
     /// The expressions that belong to a table.
     fn rules(&self, table: &Table, env: &Env) -> SqlResult<TableRules>;
-    /// The default of a column, ready for [`Run::eval`].
+    /// The default of a column, ready for [`ExecutionContext::eval`].
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr>;
 }
 
@@ -159,8 +159,8 @@ pub(crate) struct StatementScope {
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
 
-/// One execution of one plan. A nested statement gets its own, from [`Run::nested`].
-pub struct Run {
+/// One execution of one plan. A nested statement gets its own, from [`ExecutionContext::nested`].
+pub struct ExecutionContext {
     /// What it reads and writes through.
     pub txn: Arc<dyn Transaction>,
     /// The state of its session.
@@ -210,7 +210,7 @@ pub struct Run {
     pub(crate) batch_rows: OnceLock<usize>,
 }
 
-impl Run {
+impl ExecutionContext {
     /// For a client's statement. `earlier`: what an earlier run of it has done.
     pub fn new(
         txn: Arc<dyn Transaction>,

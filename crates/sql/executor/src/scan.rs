@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use self::entries::Reader;
 pub(crate) use self::spans::{Span, merged, spans};
 use super::batches::Made;
-use super::{Rows, Run, produce};
+use super::{ExecutionContext, Rows, produce};
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row};
@@ -22,7 +22,7 @@ use meridian_sql_types::{Datum, SqlResult};
 /// The first page of a scan with LIMIT and a filter is at least this long.
 const FIRST_PAGE: u64 = 16;
 
-impl Run {
+impl ExecutionContext {
     /// The rows of a table that pass the filter. With `for_update`, the commit fails if others
     /// change what was read.
     pub fn scan<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>, for_update: bool) -> Rows<'a> {

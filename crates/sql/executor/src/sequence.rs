@@ -30,7 +30,7 @@ use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
 use self::record::{Record, dropped};
-use super::Run;
+use super::ExecutionContext;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -124,7 +124,7 @@ impl Callee {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// What the statement has done with sequences.
     pub fn sequence_calls(&self) -> MutexGuard<'_, SequenceCalls> {
         self.statement.sequence_calls.lock()

@@ -15,9 +15,9 @@ use crate::sort::{Order, Sorter, trimmed};
 use crate::spill::Spill;
 use crate::stream::Cursor;
 use crate::tables::{KeyTable, eval_into, hash_key, is_same_key};
-use crate::{Output, Rows, Run, produce};
+use crate::{ExecutionContext, Output, Rows, produce};
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn distinct<'a>(&'a self, input: &'a Plan, keys: &'a [Expr], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut tallies = Tallies::new(

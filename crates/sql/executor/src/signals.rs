@@ -10,7 +10,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notification;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare, void};
 
 /// The limits of PostgreSQL.
@@ -87,7 +87,7 @@ impl Signals {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// LISTEN
     pub fn listen(&self, channel: &str) -> SqlResult<()> {
         self.require_feature(Feature::Notifications, "LISTEN")?;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::modify::activity;
 use crate::spill::{KeySet, Probe};
 use crate::write::{Unfinished, Writer};
-use crate::{Rows, Run, produce};
+use crate::{ExecutionContext, Rows, produce};
 
 /// Does nothing outside of [`Plan::Snapshot`].
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl Snapshot {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// What scans read.
     pub(crate) fn reader(&self) -> &dyn Transaction {
         &**self.frozen.get().unwrap_or(&self.txn)

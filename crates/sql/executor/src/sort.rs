@@ -15,7 +15,7 @@ pub(crate) use self::order::Order;
 use self::order::SortColumn;
 pub(crate) use self::sorter::Sorter;
 use super::tables::{eval_into, hash_key, is_same_key};
-use super::{Rows, Run, produce};
+use super::{ExecutionContext, Rows, produce};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::error::state;
@@ -113,7 +113,7 @@ fn is_sort_for(plan: &Plan, ties: Option<&[SortKey]>) -> bool {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn sort<'a>(
         &'a self,
         input: &'a Plan,

@@ -31,7 +31,7 @@ pub use self::key_set::KeySet;
 pub(crate) use self::key_set::Probe;
 pub(crate) use self::spool::{SharedRows, Spool};
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
-use crate::Run;
+use crate::ExecutionContext;
 use crate::batches::Batch;
 
 const BLOCK_BYTES: usize = 64 << 10;
@@ -72,7 +72,7 @@ struct Blocks {
     held: Held,
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn spill(&self, env: &Env) -> &Arc<Spill> {
         self.statement.spill.get_or_init(|| self.new_spill(env))
     }

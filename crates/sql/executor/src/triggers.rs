@@ -27,7 +27,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 pub(crate) use self::after::{AfterEvents, TransitionRows};
 pub(crate) use self::built_in::FUNCTIONS;
 pub(crate) use self::deferred::EventLog;
-use crate::{Acting, Run};
+use crate::{Acting, ExecutionContext};
 
 /// One call of a trigger's function. Its rows have only the columns that users see.
 pub struct TriggerCall<'a> {
@@ -150,7 +150,7 @@ impl Triggers {
     }
 
     /// Fires BEFORE STATEMENT, once however many parts of the statement write the table.
-    pub(crate) async fn begin(&self, run: &Run) -> SqlResult<()> {
+    pub(crate) async fn begin(&self, run: &ExecutionContext) -> SqlResult<()> {
         for (trigger, event) in self.having(Timing::Before, false) {
             if run.after_events.begins(trigger.oid, event) && self.applies(run, trigger, None, None).await? {
                 run.call_trigger(self.call(trigger, event, None, None), None, &self.env)
@@ -164,7 +164,7 @@ impl Triggers {
     /// returns NULL.
     pub(crate) async fn before_row(
         &self,
-        run: &Run,
+        run: &ExecutionContext,
         event: Event,
         old: Option<&[Datum]>,
         mut new: Option<Row>,
@@ -199,7 +199,7 @@ impl Triggers {
     /// Evaluates WHEN.
     async fn applies(
         &self,
-        run: &Run,
+        run: &ExecutionContext,
         trigger: &Trigger,
         old: Option<&[Datum]>,
         new: Option<&[Datum]>,
@@ -248,7 +248,7 @@ impl Triggers {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Runs the function of a trigger, and returns its row.
     async fn call_trigger(
         &self,

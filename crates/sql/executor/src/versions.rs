@@ -3,9 +3,9 @@
 use meridian_sql_ir::features::Feature;
 use meridian_sql_types::{Datum, SqlResult};
 
-use crate::Run;
+use crate::ExecutionContext;
 
-impl Run {
+impl ExecutionContext {
     /// Refuses a feature while older nodes, which would misread or ignore it, may be members.
     pub fn require_feature(&self, feature: Feature, what: &str) -> SqlResult<()> {
         feature.require(&*self.txn, what)

@@ -13,9 +13,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use crate::{Run, access, advisory, sequence};
+use crate::{ExecutionContext, access, advisory, sequence};
 
-type Call = for<'a> fn(&'a Run, &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Datum>>;
+type Call = for<'a> fn(&'a ExecutionContext, &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Datum>>;
 
 /// A waiting function with its implementation.
 pub struct WaitingFunction {
@@ -63,7 +63,12 @@ pub fn waiting_functions(of_engine: EngineFunctions) -> Vec<Descriptor> {
         .collect()
 }
 
-pub(crate) async fn call(index: usize, run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+pub(crate) async fn call(
+    index: usize,
+    run: &ExecutionContext,
+    env: &Env,
+    args: &[Datum],
+) -> SqlResult<Datum> {
     let function = all(run.session.functions)
         .nth(index)
         .ok_or_else(|| SqlError::internal("a call of an unknown waiting function"))?;
@@ -125,7 +130,7 @@ static FUNCTIONS: &[WaitingFunction] = &[
 ];
 
 /// One column of the primary key that WHERE CURRENT OF means.
-fn current_of(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+fn current_of(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let [cursor, Datum::Oid(table), Datum::Int4(part)] = args else {
         return Err(SqlError::internal("CURRENT OF without a table"));
     };
@@ -140,7 +145,7 @@ fn current_of(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// Sleeps for some seconds, for an interval, or until a time.
-async fn sleep(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn sleep(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let now = || i128::from(run.now());
     let end = match args {
         [Datum::Float8(seconds)] => {
@@ -159,7 +164,7 @@ async fn sleep(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// What became of the transaction with this token.
-async fn outcome(run: &Run, args: &[Datum]) -> SqlResult<Outcome> {
+async fn outcome(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Outcome> {
     let token = args.first().and_then(Datum::as_text).unwrap_or_default();
     run.session.store.outcome(token.to_owned()).await
 }

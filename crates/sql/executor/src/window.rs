@@ -11,7 +11,7 @@ use super::sort::{Order, Sorter, compare};
 use super::spill::Spill;
 use super::stream::Cursor;
 use super::tables::{eval_into, is_same_key};
-use super::{Rows, Run, produce};
+use super::{ExecutionContext, Rows, produce};
 use crate::pace;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::Implementation;
@@ -22,7 +22,7 @@ use meridian_sql_types::interrupt::spend;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn window<'a>(&'a self, input: &'a Plan, calls: &'a [WindowCall], env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut held = self.memory.hold();

@@ -23,7 +23,7 @@ use super::referential_actions::Actions;
 use super::rows::Entry;
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
-use super::{Acting, Checks, Run, check_entry};
+use super::{Acting, Checks, ExecutionContext, check_entry};
 use meridian_sql_ir::catalog::{Event, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
@@ -32,7 +32,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 /// Writes the rows of a table.
 pub struct Writer<'r> {
-    pub(crate) run: &'r Run,
+    pub(crate) run: &'r ExecutionContext,
     pub(crate) env: Acting,
     pub(crate) table: Arc<Table>,
     pub(crate) rules: Arc<TableRules>,
@@ -66,7 +66,7 @@ pub(crate) struct Unfinished {
 }
 
 impl Unfinished {
-    pub(crate) fn resume(self, run: &Run) -> Writer<'_> {
+    pub(crate) fn resume(self, run: &ExecutionContext) -> Writer<'_> {
         let Self {
             env,
             table,
@@ -96,7 +96,7 @@ impl Unfinished {
 impl<'r> Writer<'r> {
     /// A writer for a table. The commit fails if the table's descriptor has changed meanwhile.
     pub async fn new(
-        run: &'r Run,
+        run: &'r ExecutionContext,
         env: Acting,
         table: Arc<Table>,
         rules: Arc<TableRules>,
@@ -364,7 +364,7 @@ impl<'r> Writer<'r> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Makes the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {

@@ -34,7 +34,7 @@ impl FunctionId {
 pub type CatalogCall = fn(&Env, &[Datum]) -> SqlResult<Datum>;
 /// Produces rows, and may read the catalog.
 pub type CatalogSetCall = fn(&Env, &[Datum]) -> SqlResult<Rows>;
-/// Produces rows that take waiting. The first argument is the executor's `Run`.
+/// Produces rows that take waiting. The first argument is the executor's `ExecutionContext`.
 pub type WaitingSetCall =
     for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env, &'a [Datum]) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
 

@@ -26,7 +26,7 @@ pub const MERIDIAN: Oid = Oid(12_998);
 /// No schema of a user can have this name.
 pub const MERIDIAN_ALIAS: &str = "pg_meridian";
 
-/// Computes rows that take waiting. The first argument is the executor's `Run`.
+/// Computes rows that take waiting. The first argument is the executor's `ExecutionContext`.
 pub type WaitingRows =
     for<'a> fn(&'a (dyn Any + Send + Sync), &'a Env, &'a Scope) -> BoxFuture<'a, SqlResult<Vec<Row>>>;
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use meridian_sql_executor::{Run, WaitingFunction, declare, may_read_columns, void};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare, may_read_columns, void};
 use meridian_sql_ir::catalog::{Database, Index, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::role_oid;
@@ -18,7 +18,7 @@ use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
-use super::contended::{ContendedRow, ContendedStatement, Counts, Kind, key_values};
+use super::contention_stats::{ContendedRow, ContendedStatement, Counts, Kind, key_values};
 use super::{Answers, Monitor, Question, ask, tell};
 
 #[derive(Serialize, Deserialize)]
@@ -128,7 +128,7 @@ pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     call: |run, env, _| Box::pin(reset(run, env)),
 }];
 
-async fn reset(run: &Run, env: &Env) -> SqlResult<Datum> {
+async fn reset(run: &ExecutionContext, env: &Env) -> SqlResult<Datum> {
     let work = async move { tell(run, env, &Reset {}).await.map(|_| void()) };
     run.once("meridian.reset_contention()".to_owned(), Box::pin(work))
         .await

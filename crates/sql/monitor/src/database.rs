@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::tally::DatabaseTally;
@@ -38,7 +38,7 @@ pub trait DatabaseStatistics: Send + Sync {
     /// The rows of all tables. `unreported`: the commits of all nodes, by storage ids.
     fn row_estimates<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         catalog: &'a Catalog,
         unreported: &'a BTreeMap<u32, Vec<Commit>>,
     ) -> BoxFuture<'a, SqlResult<BTreeMap<Oid, RowEstimate>>>;
@@ -46,7 +46,7 @@ pub trait DatabaseStatistics: Send + Sync {
     /// The bytes that a statement sees in ranges. `is_shared`: other transactions see the same.
     fn size_of_ranges<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         ranges: Vec<Range>,
         is_shared: bool,
     ) -> BoxFuture<'a, SqlResult<i64>>;
@@ -54,7 +54,7 @@ pub trait DatabaseStatistics: Send + Sync {
     /// The bytes of the committed definitions and tables of any database.
     fn size_of_database<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         env: &'a Env,
         database: &'a Database,
     ) -> BoxFuture<'a, SqlResult<i64>>;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready, try_join_all};
-use meridian_sql_executor::{Run, StatisticsSnapshot, WaitingFunction, declare, void};
+use meridian_sql_executor::{ExecutionContext, StatisticsSnapshot, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
@@ -39,7 +39,7 @@ impl<A> Answers<A> {
 /// What all nodes answer. A client's statement asks each question once, until it calls [`tell`] or
 /// `pg_stat_clear_snapshot`.
 pub(crate) async fn ask<Q: Question>(
-    run: &Run,
+    run: &ExecutionContext,
     env: &Env,
     question: &Q,
 ) -> SqlResult<Arc<Answers<Q::Answer>>> {
@@ -72,8 +72,12 @@ pub(crate) async fn ask<Q: Question>(
         .map_err(|_| SqlError::internal("two questions have the same topic"))
 }
 
-/// Tells all nodes to change their statistics. Call it within [`Run::once`].
-pub(crate) async fn tell<Q: Question>(run: &Run, env: &Env, command: &Q) -> SqlResult<Answers<Q::Answer>> {
+/// Tells all nodes to change their statistics. Call it within [`ExecutionContext::once`].
+pub(crate) async fn tell<Q: Question>(
+    run: &ExecutionContext,
+    env: &Env,
+    command: &Q,
+) -> SqlResult<Answers<Q::Answer>> {
     let asker = Asker::of(run, env)?;
     let answers = asker.send(command, asker.monitor.nodes()).await;
     run.statistics_snapshot().answers.clear();
@@ -93,11 +97,11 @@ pub(super) struct Asker<'a> {
     pub(super) monitor: &'a Monitor,
     context: &'a Context,
     /// Remembers the nodes that are silent.
-    run: Option<&'a Run>,
+    run: Option<&'a ExecutionContext>,
 }
 
 impl<'a> Asker<'a> {
-    pub(super) fn of(run: &'a Run, env: &'a Env) -> SqlResult<Self> {
+    pub(super) fn of(run: &'a ExecutionContext, env: &'a Env) -> SqlResult<Self> {
         Ok(Self {
             run: Some(run),
             ..Self::without_run(Monitor::of(run)?, &env.context)
@@ -185,7 +189,7 @@ impl Asker<'_> {
     }
 
     fn note_silence(&self, peer: &Peer, why: &str) {
-        let note = |run: &Run| {
+        let note = |run: &ExecutionContext| {
             run.statistics_snapshot()
                 .silent
                 .insert(peer.name.clone(), why.to_owned())

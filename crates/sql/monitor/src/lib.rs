@@ -14,7 +14,7 @@
 //! | `counts`, `sizes` | `pg_stat_database`, `pg_stat_all_tables`, `pg_relation_size`, … |
 //! | `database` | what the monitor needs of the engine of a database |
 //! | `metrics` | the counters of the node |
-//! | `contended`, `contention` | the contended rows and statements; `meridian.last_commit` |
+//! | `contention_stats`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `jobs` | `meridian.jobs` |
 //! | `nodes` | `meridian.sql_nodes` |
@@ -30,8 +30,8 @@
 
 pub mod announcements;
 mod call_counters;
-pub mod contended;
 mod contention;
+pub mod contention_stats;
 mod counts;
 pub mod database;
 mod gather;
@@ -51,7 +51,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Run, WaitingFunction};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_jobs::Jobs;
@@ -64,7 +64,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::announcements::{Announcement, Announcements};
-use self::contended::Contention;
+use self::contention_stats::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
 use self::metrics::Metrics;
 use self::statement_table::StatementTable;
@@ -174,7 +174,7 @@ impl Monitor {
     }
 
     /// That of the node on which a statement runs.
-    pub(crate) fn of(run: &Run) -> SqlResult<&Self> {
+    pub(crate) fn of(run: &ExecutionContext) -> SqlResult<&Self> {
         let monitor: Option<&Self> = run.session.monitor.downcast_ref();
         monitor.ok_or_else(|| SqlError::internal("a statement without a monitor"))
     }

@@ -4,7 +4,7 @@
 //! the session's whole id. So it never hits a session other than the one that was checked.
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{Run, WaitingFunction, declare};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::store::yield_now;
@@ -155,7 +155,7 @@ fn only_target(found: &Answers<Vec<Target>>, pid: i32) -> Result<Option<(&Peer, 
     }
 }
 
-async fn call(run: &Run, env: &Env, kind: Kind, args: &[Datum]) -> SqlResult<Datum> {
+async fn call(run: &ExecutionContext, env: &Env, kind: Kind, args: &[Datum]) -> SqlResult<Datum> {
     let pid = args
         .first()
         .and_then(Datum::as_int)
@@ -171,7 +171,7 @@ async fn call(run: &Run, env: &Env, kind: Kind, args: &[Datum]) -> SqlResult<Dat
     run.once(format!("{name}({pid})"), work).await
 }
 
-async fn signal(run: &Run, env: &Env, kind: Kind, pid: i32, timeout_ms: i64) -> SqlResult<bool> {
+async fn signal(run: &ExecutionContext, env: &Env, kind: Kind, pid: i32, timeout_ms: i64) -> SqlResult<bool> {
     let asker = Asker::of(run, env)?;
     let found = asker.send(&Find::Pid(pid), asker.monitor.nodes_for(pid)).await?;
     let missing = || {
@@ -219,7 +219,7 @@ async fn signal(run: &Run, env: &Env, kind: Kind, pid: i32, timeout_ms: i64) -> 
 }
 
 async fn wait_for_end(
-    run: &Run,
+    run: &ExecutionContext,
     asker: &Asker<'_>,
     (peer, pid, session): (&Peer, i32, u64),
     timeout_ms: i64,

@@ -1,6 +1,6 @@
 //! `pg_relation_size` and its relatives: which keys they measure, and who may ask.
 
-use meridian_sql_executor::{Run, WaitingFunction, declare};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database, FIRST_OID, Table, keys};
 use meridian_sql_ir::expr::Env;
@@ -63,7 +63,7 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     },
 ];
 
-async fn relation_size(run: &Run, env: &Env, args: &[Datum], part: Part) -> SqlResult<Datum> {
+async fn relation_size(run: &ExecutionContext, env: &Env, args: &[Datum], part: Part) -> SqlResult<Datum> {
     let Some(Datum::Oid(oid)) = args.first() else {
         return Err(SqlError::internal("a size without a relation"));
     };
@@ -85,7 +85,7 @@ async fn relation_size(run: &Run, env: &Env, args: &[Datum], part: Part) -> SqlR
 }
 
 /// Whether other transactions see the same keys in a relation, and no job is backfilling it.
-fn is_shared(run: &Run, catalog: &Catalog, oid: Oid) -> bool {
+fn is_shared(run: &ExecutionContext, catalog: &Catalog, oid: Oid) -> bool {
     let table = catalog.table(oid).or_else(|| Some(catalog.index(oid)?.0));
     run.committed.is_none()
         && table.is_some_and(|table| {
@@ -120,7 +120,7 @@ fn parts_of(table: &Table, part: Part) -> Vec<u32> {
     }
 }
 
-async fn database_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn database_size(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let databases = Database::listed(&*run.txn, env.catalog.database.number).await?;
     let found = match args {
         [Datum::Oid(oid)] => databases.iter().find(|database| database.oid() == *oid),
@@ -143,7 +143,7 @@ async fn database_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum>
         .map(Datum::Int8)
 }
 
-async fn tablespace_size(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn tablespace_size(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     match args.first() {
         Some(Datum::Oid(oid)) if *oid != TABLESPACE => return Ok(Datum::Null),
         Some(name) if name.as_text().is_some_and(|name| name != "pg_default") => {

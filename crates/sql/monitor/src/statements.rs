@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_executor::{Run, WaitingFunction, declare, void};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare, void};
 use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
 use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::system::{MERIDIAN, Relation, Scope};
-use meridian_sql_pg_catalog::declare::{AnyRun, FutureRows, relation};
+use meridian_sql_pg_catalog::declare::{AnyExecutionContext, FutureRows, relation};
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::types::numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -220,7 +220,7 @@ pub(crate) fn set_functions() -> [Descriptor; 2] {
     ]
 }
 
-fn statements<'a>(run: &'a AnyRun, env: &'a Env, args: &'a [Datum]) -> FutureRows<'a> {
+fn statements<'a>(run: &'a AnyExecutionContext, env: &'a Env, args: &'a [Datum]) -> FutureRows<'a> {
     Box::pin(async move {
         let view = &RELATIONS[0];
         let mut rows = rows_of(view, run, env).await?;
@@ -232,11 +232,11 @@ fn statements<'a>(run: &'a AnyRun, env: &'a Env, args: &'a [Datum]) -> FutureRow
     })
 }
 
-fn info<'a>(run: &'a AnyRun, env: &'a Env, _: &'a [Datum]) -> FutureRows<'a> {
+fn info<'a>(run: &'a AnyExecutionContext, env: &'a Env, _: &'a [Datum]) -> FutureRows<'a> {
     rows_of(&RELATIONS[1], run, env)
 }
 
-fn rows_of<'a>(view: &Relation, run: &'a AnyRun, env: &'a Env) -> FutureRows<'a> {
+fn rows_of<'a>(view: &Relation, run: &'a AnyExecutionContext, env: &'a Env) -> FutureRows<'a> {
     static ALL: Scope = Scope::ALL;
     match view.waiting_rows {
         Some(rows) => rows(run, env, &ALL),
@@ -255,7 +255,7 @@ pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     call: |run, env, args| Box::pin(reset(run, env, args)),
 }];
 
-async fn reset(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn reset(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let &[Datum::Oid(user), Datum::Oid(database), Datum::Int8(query_id)] = args else {
         return Err(SqlError::internal("pg_stat_statements_reset has other arguments"));
     };
@@ -279,7 +279,7 @@ async fn reset(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 
 /// The user with this `userid`, if there are entries for one. Where nobody logs in, users need no
 /// role.
-async fn name_of(run: &Run, env: &Env, user: Oid) -> SqlResult<Option<String>> {
+async fn name_of(run: &ExecutionContext, env: &Env, user: Oid) -> SqlResult<Option<String>> {
     let answers = ask(run, env, &Entries::default()).await?;
     let mut entries = answers.iter().flat_map(|(_, entries)| entries);
     let found = entries.find(|entry| role_oid(&env.context, &entry.key.user) == user);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -39,7 +39,7 @@ impl Databases {
 }
 
 /// Those of the database in which a statement runs.
-pub(crate) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<dyn DatabaseStatistics>> {
+pub(crate) fn statistics_of(run: &ExecutionContext, env: &Env) -> SqlResult<Arc<dyn DatabaseStatistics>> {
     let found = Monitor::of(run)?
         .databases
         .find(Some(env.catalog.database.oid()))
@@ -49,7 +49,7 @@ pub(crate) fn statistics_of(run: &Run, env: &Env) -> SqlResult<Arc<dyn DatabaseS
 }
 
 /// When the node has started on which a statement runs.
-pub(crate) fn started_at(run: &Run) -> SqlResult<i64> {
+pub(crate) fn started_at(run: &ExecutionContext) -> SqlResult<i64> {
     Ok(Monitor::of(run)?.started_at)
 }
 
@@ -127,8 +127,8 @@ impl Question for ResetCounts {
     }
 }
 
-/// Resets counts of the current database on all nodes. Call it within [`Run::once`].
-pub(crate) async fn reset(run: &Run, env: &Env, relation: Option<Oid>) -> SqlResult<()> {
+/// Resets counts of the current database on all nodes. Call it within [`ExecutionContext::once`].
+pub(crate) async fn reset(run: &ExecutionContext, env: &Env, relation: Option<Oid>) -> SqlResult<()> {
     let database = env.catalog.database.oid();
     tell(run, env, &ResetCounts { database, relation })
         .await
@@ -143,7 +143,7 @@ pub(crate) struct DatabaseFigures {
 }
 
 impl DatabaseFigures {
-    pub(crate) async fn gather(run: &Run, env: &Env) -> SqlResult<Self> {
+    pub(crate) async fn gather(run: &ExecutionContext, env: &Env) -> SqlResult<Self> {
         let answers = ask(run, env, &OfDatabases {}).await?;
         let mut counts = BTreeMap::<Oid, DatabaseCounts>::new();
         for (oid, own) in answers.iter().flat_map(|(_, node)| &node.databases) {
@@ -187,7 +187,7 @@ pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>);
 impl RelationFigures {
     /// They are computed once for a statement, which may ask for each row of `pg_class`.
     pub(crate) fn gather<'a>(
-        run: &'a Run,
+        run: &'a ExecutionContext,
         env: &'a Env,
         detail: Detail,
     ) -> BoxFuture<'a, SqlResult<Arc<Self>>> {
@@ -215,7 +215,7 @@ impl RelationFigures {
         })
     }
 
-    async fn compute(run: &Run, env: &Env, detail: Detail) -> SqlResult<Self> {
+    async fn compute(run: &ExecutionContext, env: &Env, detail: Detail) -> SqlResult<Self> {
         let (catalog, database) = (&env.catalog, env.catalog.database.oid());
         // Before the samples are read: a node forgets the commits that a new one has seen.
         let answers = ask(run, env, &OfRelations { database }).await?;

@@ -5,7 +5,7 @@
 use std::any::Any;
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::system::Scope;
 use meridian_sql_types::value::{Array, Interval};
@@ -42,7 +42,7 @@ macro_rules! relation {
             needs meridian_sql_ir::system::Needs::Waiting,
             waiting_rows {
                 fn waiting_rows<'a>(
-                    run: &'a $crate::declare::AnyRun,
+                    run: &'a $crate::declare::AnyExecutionContext,
                     $env: &'a $crate::declare::RowsEnv,
                     _scope: &'a $crate::declare::RowsScope,
                 ) -> $crate::declare::FutureRows<'a> {
@@ -121,8 +121,8 @@ macro_rules! relation {
 pub use relation;
 
 // The signature of `WaitingRows`, under names that no user of the macro imports.
-/// The executor's [`Run`], whose type `sql-ir` does not know.
-pub type AnyRun = dyn Any + Send + Sync;
+/// The executor's [`ExecutionContext`], whose type `sql-ir` does not know.
+pub type AnyExecutionContext = dyn Any + Send + Sync;
 /// The environment of the statement that reads a relation.
 pub type RowsEnv = Env;
 /// The objects whose rows are wanted.
@@ -131,7 +131,7 @@ pub type RowsScope = Scope;
 pub type FutureRows<'a> = BoxFuture<'a, SqlResult<Vec<Row>>>;
 
 /// The run of the statement that reads a relation.
-pub fn run_of(run: &AnyRun) -> SqlResult<&Run> {
+pub fn run_of(run: &AnyExecutionContext) -> SqlResult<&ExecutionContext> {
     run.downcast_ref()
         .ok_or_else(|| SqlError::internal("a system relation was read without a run"))
 }

@@ -1,7 +1,7 @@
 //! The operators of the registry, and those of users.
 
 use meridian_sql_functions::extensions;
-use meridian_sql_ir::catalog::notation::Operator;
+use meridian_sql_ir::catalog::operators_and_casts::Operator;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Comparison, Descriptor};

@@ -11,7 +11,7 @@
 //! | `server` | accepts connections, and bounds their number |
 //! | `listener` | where connections come from |
 //! | `logins` | bounds the connections that have not logged in |
-//! | `places` | bounds those that have, and shares the last connection slots among users |
+//! | `connection_slots` | bounds those that have, and shares the last connection slots among users |
 //! | `greeting` | encryption, login, first settings |
 //! | `connection` | takes the messages of a client: simple, extended and replication protocol |
 //! | `statements` | prepared statements and portals by name |
@@ -32,13 +32,13 @@
 mod channel;
 pub mod client;
 mod connection;
+mod connection_slots;
 mod greeting;
 mod interrupts;
 mod io;
 mod listener;
 pub mod local;
 mod logins;
-mod places;
 pub mod scheduler;
 mod server;
 mod statements;

@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 use crate::Gate;
 use crate::channel::Channel;
 use crate::connection::Connection;
+use crate::connection_slots::{Slot, Slots};
 use crate::greeting::{greet, log_in, refuse};
 use crate::interrupts::{Cancels, Interrupts, Shutdown};
 use crate::io::{Io, Socket};
 use crate::listener::Listener;
 use crate::logins::Logins;
-use crate::places::{Slot, Slots};
 use crate::scheduler::Scheduler;
 use crate::stop::Stop;
 

@@ -20,7 +20,7 @@
 //! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `conflict_queue` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
-//! | `contended` | counts conflicts and waits by row and statement; traces commits |
+//! | `contention_stats` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
 //! | `notifications` | LISTEN and NOTIFY |
 //! | `replication` | replication connections: sends the changes of published tables |
@@ -51,7 +51,7 @@ mod commit;
 mod commit_locks;
 mod conflict;
 mod conflict_queue;
-mod contended;
+mod contention_stats;
 mod copy;
 mod cursor;
 mod databases;
@@ -348,7 +348,7 @@ impl Engine {
     fn session_locks(
         &self,
         context: &meridian_sql_types::Context,
-        recorder: Arc<contended::Recorder>,
+        recorder: Arc<contention_stats::Recorder>,
     ) -> Arc<SessionLocks> {
         let mut locks = SessionLocks::new(self.store.clone(), context.session_id, self.left_locks.clone());
         locks.backend = Some(context.backend.clone());

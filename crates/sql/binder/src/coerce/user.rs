@@ -1,6 +1,6 @@
 //! User-defined casts.
 
-use meridian_sql_ir::catalog::notation::Cast;
+use meridian_sql_ir::catalog::operators_and_casts::Cast;
 use meridian_sql_ir::catalog::routine::Support;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_types::types::cast::{self, CastContext};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
-    Acting, Entry, KeySet, Run, Writer, check_entry, deferrable_prefix, entries, index_entries, not_unique,
-    rest_of_key, row_key,
+    Acting, Entry, ExecutionContext, KeySet, Writer, check_entry, deferrable_prefix, entries, index_entries,
+    not_unique, rest_of_key, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row, eval_all};
@@ -60,7 +60,7 @@ impl IndexLoader<'_> {
         Ok(new)
     }
 
-    async fn add(&mut self, run: &Run, row: &Row) -> SqlResult<()> {
+    async fn add(&mut self, run: &ExecutionContext, row: &Row) -> SqlResult<()> {
         for mut entry in self.entries(row)? {
             if entry.index == 0 {
                 entry.value = run.store_row(self.table, entry.value, &self.env).await?;

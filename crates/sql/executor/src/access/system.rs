@@ -17,7 +17,7 @@ use meridian_sql_types::progress::{self, Report};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::wanted::wanted;
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 const fn database_privilege(args: &'static [Oid]) -> WaitingFunction {
@@ -40,7 +40,7 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     },
 ];
 
-impl Run {
+impl ExecutionContext {
     /// The rows of a system relation.
     pub(crate) async fn system_rows(&self, scan: &SystemScan, env: &Arc<Env>) -> SqlResult<Vec<Row>> {
         let relation = scan.relation;

@@ -17,7 +17,7 @@ use crate::items::indexed_values;
 use crate::locks::lock_on;
 use crate::rows::{append, row_key_of};
 use crate::scan::{Span, merged};
-use crate::{Acting, Run, pace};
+use crate::{Acting, ExecutionContext, pace};
 
 /// So many rows share their requests. Each has up to 17 ranges.
 const ROWS: usize = 60;
@@ -33,7 +33,7 @@ type Counts<'a> = &'a (dyn Fn(&Bytes, &Bytes) -> bool + Sync);
 
 /// An exclusion constraint.
 pub(super) struct Constraint<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     table: &'a Table,
     rules: &'a TableRules,
     position: usize,
@@ -74,7 +74,7 @@ impl Sweep {
 impl<'a> Constraint<'a> {
     /// That of the index at this position.
     pub(super) fn new(
-        run: &'a Run,
+        run: &'a ExecutionContext,
         table: &'a Table,
         rules: &'a TableRules,
         position: usize,

@@ -14,7 +14,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{Key, Lock, LockEntry, LockMode, LockWait};
 
 use super::{Tenure, Waiting};
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 /// After a takeover, the exporter's next renewal restores its lock within this many pauses.
@@ -39,7 +39,7 @@ pub struct ExportedSnapshot {
     pub is_read_only: bool,
 }
 
-async fn export(run: &Run, env: &Env) -> SqlResult<Datum> {
+async fn export(run: &ExecutionContext, env: &Env) -> SqlResult<Datum> {
     if run.is_in_subtransaction {
         let what = "cannot export a snapshot from a subtransaction";
         return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));

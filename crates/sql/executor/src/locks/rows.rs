@@ -13,7 +13,7 @@ use meridian_types::{Lock, LockMode};
 
 use super::{Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
-use crate::{BATCH, Rows, Run, produce};
+use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// How many candidates SKIP LOCKED offers the owner beyond those that it wants.
 const SPARE_CANDIDATES: usize = 32;
@@ -28,7 +28,7 @@ struct Clause<'a> {
 }
 
 impl<'a> Clause<'a> {
-    fn new(lock: &'a RowLock, run: &Run, env: &Env) -> Self {
+    fn new(lock: &'a RowLock, run: &ExecutionContext, env: &Env) -> Self {
         // Rows that the transaction has bulk-loaded are newer than any snapshot that it can take.
         let is_unpublished = run.committed.as_ref().is_some_and(|catalog| {
             let known = catalog.table(lock.table.oid);
@@ -66,7 +66,7 @@ impl<'a> Clause<'a> {
     }
 
     /// Whether the transaction has the whole table, so that all rows are free for it.
-    fn is_escalated(&self, run: &Run) -> bool {
+    fn is_escalated(&self, run: &ExecutionContext) -> bool {
         run.transaction.held.claim(&self.escalated(), Tenure::Promised)
     }
 
@@ -75,7 +75,7 @@ impl<'a> Clause<'a> {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
         if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
             return produce(move |mut out| async move {

@@ -10,7 +10,7 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use meridian_types::{Key, LockEntry, LockMode};
 
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
@@ -18,7 +18,7 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     call: |run, _, args| Box::pin(blocking_pids(run, args)),
 }];
 
-async fn blocking_pids(run: &Run, args: &[Datum]) -> SqlResult<Datum> {
+async fn blocking_pids(run: &ExecutionContext, args: &[Datum]) -> SqlResult<Datum> {
     let pid = args.first().and_then(Datum::as_int);
     let mut entries = run.session.store.locks().await?;
     entries.retain(|entry| Some(backend_pid(entry.locker.session).into()) == pid);
@@ -42,7 +42,7 @@ fn mode_name(mode: LockMode) -> &'static str {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// The rows of `pg_locks`. As in PostgreSQL, a lock on a row shows only while it is waited for.
     pub(crate) async fn lock_view(&self, databases: &[Database], env: &Env) -> SqlResult<Vec<Row>> {
         let mut entries = self.session.store.locks().await?;

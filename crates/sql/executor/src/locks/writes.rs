@@ -21,7 +21,7 @@ use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
 use super::{Waiting, lock_on, span, table_lock};
-use crate::Run;
+use crate::ExecutionContext;
 
 /// A statement locks so many changed rows one by one.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
@@ -51,7 +51,7 @@ struct Changed {
     has_overflowed: bool,
 }
 
-impl Run {
+impl ExecutionContext {
     /// Whether the transaction may have a lock in addition to so many that the statement wants.
     fn has_room(&self, wanted: usize, limit: usize, new: &Lock) -> bool {
         // The locks of an earlier attempt must be asked for, or they end.

@@ -13,7 +13,7 @@ use crate::batches::Fetch;
 use crate::counts::Reads;
 use crate::large::has_large_rows;
 use crate::rows::{missing_row, row_keys_of};
-use crate::{Output, Run};
+use crate::{ExecutionContext, Output};
 
 /// How many ranges one request reads.
 const MAX_RANGES: usize = 1_024;
@@ -25,7 +25,7 @@ const SECOND_PAGE: u64 = 32;
 /// A running scan. What it sends has the key of the index entry, and as its value the row, or that
 /// of the entry if the scan needs no rows.
 pub(super) struct Reader<'a> {
-    run: &'a Run,
+    run: &'a ExecutionContext,
     scan: &'a TableScan,
     /// For the large values of rows. `None`: rows are sent as they are stored.
     pub(super) env: Option<&'a Env>,
@@ -45,7 +45,7 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(
-        run: &'a Run,
+        run: &'a ExecutionContext,
         scan: &'a TableScan,
         for_update: bool,
         limit: u64,

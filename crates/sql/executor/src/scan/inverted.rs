@@ -25,7 +25,7 @@ use super::entries::Reader;
 use super::spans::{Span, merged, spans};
 use crate::items::column_prefix;
 use crate::rows::{row_key, row_key_of};
-use crate::{Run, pause};
+use crate::{ExecutionContext, pause};
 
 /// How many entries of each item the first round reads, and later ones at most.
 const FIRST_PAGE: usize = 128;
@@ -261,7 +261,7 @@ impl Lists {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Sends at least the rows that a union with an inverted index finds, in the order of their
     /// keys.
     pub(super) async fn search_items(

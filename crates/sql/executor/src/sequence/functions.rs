@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::position::Position;
 use super::record::dropped;
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 const SEQUENCE: &[Oid] = &[Oid::REGCLASS];
@@ -58,7 +58,7 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
     },
 ];
 
-impl Run {
+impl ExecutionContext {
     async fn call_nextval(&self, args: &[Datum], env: &Env, is_default: bool) -> SqlResult<Datum> {
         let sequence = argument(args, env)?;
         if !(is_default && (fills_identity(sequence, env) || is_covered_by_insert(sequence, env))) {

@@ -8,7 +8,7 @@ use meridian_sql_ir::privileges::Acl;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::blocks::{Next, Version};
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
 /// The number under which the position of that sequence is stored. No object has it.
@@ -60,7 +60,7 @@ pub(super) fn counter() -> Sequence {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// `assigns`: a transaction that has written nothing gets an id too.
     async fn transaction_id(&self, env: &Env, assigns: bool, value: fn(i64) -> Datum) -> SqlResult<Datum> {
         let known = &self.transaction.held.transaction_id;

@@ -8,7 +8,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Held;
 
-use crate::Run;
+use crate::ExecutionContext;
 
 #[derive(Debug)]
 struct Call {
@@ -39,7 +39,7 @@ impl Consumed {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// What this call has consumed in an earlier run. `None`: it is a new call.
     pub fn consumed_earlier(&self, slot: &str) -> SqlResult<Option<Vec<Row>>> {
         let consumed = &mut *self.statement.consumed.lock();

@@ -8,7 +8,7 @@ use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::{Listing, NewSlot, PLUGIN, Slot, WalReader, require_slot_user};
-use crate::Run;
+use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare, void};
 
 /// Until positions are counted, the changes of a transaction lie before its timestamp, and so
@@ -72,7 +72,7 @@ fn slot_at(name: &str, field: &str, position: u64) -> Datum {
     ))
 }
 
-async fn create(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn create(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     require_slot_user(&env.context)?;
     let is_true = |index: usize| matches!(args.get(index), Some(Datum::Bool(true)));
     if is_true(3) {
@@ -91,14 +91,14 @@ async fn create(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     Ok(slot_at(name, "lsn", position))
 }
 
-async fn remove(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn remove(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     require_slot_user(&env.context)?;
     let slots = &run.session.locks.slots;
     slots.remove(text(args, 0), false, &env.context).await?;
     Ok(void())
 }
 
-async fn advance(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
+async fn advance(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     require_slot_user(&env.context)?;
     let wanted = match args.get(1) {
         Some(Datum::Opaque(_, bytes)) => bytes.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)),
@@ -123,7 +123,7 @@ async fn advance(run: &Run, env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     Ok(slot_at(name, "end_lsn", active.confirm(position, restart).await?))
 }
 
-impl Run {
+impl ExecutionContext {
     /// The rows of `pg_replication_slots`.
     pub(crate) async fn slot_view(&self) -> SqlResult<Vec<Row>> {
         let Some(listing) = Listing::with_users(&*self.session.store).await? else {

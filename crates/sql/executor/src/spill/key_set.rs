@@ -13,7 +13,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
 use super::{BLOCK_BYTES, Spill, codec};
-use crate::Run;
+use crate::ExecutionContext;
 
 /// With these, a filter has a false positive rate of about 1 in 1,700.
 const BITS_PER_KEY: usize = 16;
@@ -97,7 +97,7 @@ impl SortedKeys {
 
 impl KeySet {
     /// An empty set, which spills to the file of a statement.
-    pub fn new(run: &Run, env: &Env) -> Self {
+    pub fn new(run: &ExecutionContext, env: &Env) -> Self {
         let spill = run.spill(env).clone();
         Self {
             recent: BTreeSet::new(),
@@ -127,7 +127,7 @@ impl KeySet {
         self.spill.flush().await.map(|()| true)
     }
 
-    /// Adds a key that it may have already. [`Run::flush_spilled`] must follow soon.
+    /// Adds a key that it may have already. [`ExecutionContext::flush_spilled`] must follow soon.
     pub(crate) fn add(&mut self, key: &[u8]) -> SqlResult<()> {
         if self.spill.is_queue_full(self.recent.len(), &self.held) {
             self.write_run()?;

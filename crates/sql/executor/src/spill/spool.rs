@@ -7,7 +7,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
 
 use super::{Tape, TapeWriter};
-use crate::{Output, Rows, Run, produce};
+use crate::{ExecutionContext, Output, Rows, produce};
 
 /// The first rows in memory, and the others spilled to a tape.
 pub(crate) struct Spool {
@@ -18,7 +18,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn new(run: &Run) -> Self {
+    pub(crate) fn new(run: &ExecutionContext) -> Self {
         Self {
             first: Vec::new(),
             held: run.memory.hold(),
@@ -27,8 +27,8 @@ impl Spool {
         }
     }
 
-    /// Appends a row. [`Run::flush_spilled`] must follow soon.
-    pub(crate) fn push(&mut self, row: Row, run: &Run, env: &Env) -> SqlResult<()> {
+    /// Appends a row. [`ExecutionContext::flush_spilled`] must follow soon.
+    pub(crate) fn push(&mut self, row: Row, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
         if self.rest.is_none() && self.len > 0 && run.spill(env).is_queue_full(self.len, &self.held) {
             self.rest = Some(Box::new(TapeWriter::new(run.spill(env))));
         }

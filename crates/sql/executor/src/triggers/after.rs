@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::{TriggerCall, Triggers};
 use crate::spill::{SharedRows, Spool};
-use crate::{Acting, Checks, PendingCheck, Rows, Run, pace};
+use crate::{Acting, Checks, ExecutionContext, PendingCheck, Rows, pace};
 
 /// What the triggers of one statement have left for its end.
 #[derive(Default)]
@@ -142,10 +142,11 @@ pub(super) fn dequeued<'a>(
 }
 
 impl Triggers {
-    /// Queues AFTER ROW for a row that is written. [`Run::flush_spilled`] must follow soon.
+    /// Queues AFTER ROW for a row that is written. [`ExecutionContext::flush_spilled`] must follow
+    /// soon.
     pub(crate) async fn after_row(
         &self,
-        run: &Run,
+        run: &ExecutionContext,
         event: Event,
         old: Option<&[Datum]>,
         new: Option<&[Datum]>,
@@ -163,7 +164,7 @@ impl Triggers {
     }
 
     /// Keeps the rows that a trigger wants in a transition table.
-    fn capture(&self, run: &Run, event: Event, rows: [Option<&[Datum]>; 2]) -> SqlResult<()> {
+    fn capture(&self, run: &ExecutionContext, event: Event, rows: [Option<&[Datum]>; 2]) -> SqlResult<()> {
         let own = || self.all().filter(|(_, armed)| *armed == event);
         let wanted = [
             own().any(|(trigger, _)| trigger.old_table.is_some()),
@@ -187,7 +188,7 @@ impl Triggers {
     }
 
     /// Queues AFTER STATEMENT, for the commands in the reverse order of BEFORE STATEMENT.
-    pub(crate) async fn end(&self, run: &Run) -> SqlResult<()> {
+    pub(crate) async fn end(&self, run: &ExecutionContext) -> SqlResult<()> {
         let mut triggers = self.having(Timing::After, false);
         triggers.sort_by_key(|(_, event)| Reverse(self.armed.iter().position(|(_, armed)| armed == event)));
         for (trigger, event) in triggers {
@@ -214,7 +215,7 @@ fn transition_rows(call: &TriggerCall<'_>, captured: &Captured) -> Option<Arc<Tr
     }))
 }
 
-impl Run {
+impl ExecutionContext {
     /// Fires the AFTER triggers of the statement, or defers them, unless a COPY goes on.
     pub(crate) async fn fire_after(&self, env: &Arc<Env>) -> SqlResult<()> {
         if self.postponed.lock().is_some() {

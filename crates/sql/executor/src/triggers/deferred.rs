@@ -10,7 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::after::dequeued;
-use crate::{Checks, ConstraintModes, PendingCheck, Run, pace};
+use crate::{Checks, ConstraintModes, ExecutionContext, PendingCheck, pace};
 
 /// A table and its trigger.
 type TriggerId = (Oid, Oid);
@@ -66,7 +66,7 @@ fn mark((table, key): TriggerId) -> PendingCheck {
     PendingCheck::Trigger { table, key, values }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Fires the events that these modes no longer defer, or at the commit all, and then those that
     /// they cause.
     pub async fn fire_deferred(&self, modes: Option<&ConstraintModes>, env: &Arc<Env>) -> SqlResult<()> {

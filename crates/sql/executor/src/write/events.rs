@@ -15,7 +15,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::large::Reference;
 
 use super::Writer;
-use crate::Run;
+use crate::ExecutionContext;
 
 /// A longer record takes several keys.
 const PIECE_BYTES: usize = 256 << 10;
@@ -48,7 +48,7 @@ impl Recorder {
     }
 }
 
-impl Run {
+impl ExecutionContext {
     /// Appends whole records to the events of the transaction. Returns the number after theirs.
     pub async fn append_events(&self, records: &[u8]) -> SqlResult<u64> {
         let count = records.len().div_ceil(PIECE_BYTES) as u64;

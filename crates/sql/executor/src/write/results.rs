@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 
 use super::Writer;
 use crate::spill::Spool;
-use crate::{Output, Run};
+use crate::{ExecutionContext, Output};
 
 /// Checks and counts rows, and keeps them for RETURNING.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Results<'a> {
 }
 
 impl<'a> Results<'a> {
-    pub(crate) fn of(modify: &'a Modify, run: &Run) -> Self {
+    pub(crate) fn of(modify: &'a Modify, run: &ExecutionContext) -> Self {
         Self {
             check_options: &modify.check_options,
             returned: modify.returns_rows.then(|| Spool::new(run)),

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use meridian_sql_types::Oid;
 
-use super::notation::Notation;
 use super::observers::{DYNAMIC_SQL, names};
+use super::operators_and_casts::Notation;
 use super::{Catalog, Index, Object, Routine, Table};
 use crate::expr::{Expr, Kind};
 

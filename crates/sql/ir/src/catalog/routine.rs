@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
-use super::notation::Notation;
+use super::operators_and_casts::Notation;
 use super::role_settings::Assignments;
 use super::stored::is_false;
 use super::terms::Term;

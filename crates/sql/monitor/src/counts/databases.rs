@@ -1,6 +1,6 @@
 //! `pg_stat_database` and `pg_stat_database_conflicts`.
 
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{Database, PG_CATALOG};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Needs, Relation};
@@ -12,7 +12,10 @@ use super::{milliseconds, time};
 use crate::tables::DatabaseFigures;
 
 /// The first row is PostgreSQL's for the objects that all databases share.
-async fn databases(run: &Run, env: &Env) -> SqlResult<Vec<(Oid, Option<String>, DatabaseCounts)>> {
+async fn databases(
+    run: &ExecutionContext,
+    env: &Env,
+) -> SqlResult<Vec<(Oid, Option<String>, DatabaseCounts)>> {
     let listed = Database::listed(&*run.txn, env.catalog.database.number).await?;
     let figures = DatabaseFigures::gather(run, env).await?;
     let mut rows = vec![(NO_OID, None, DatabaseCounts::default())];

@@ -1,7 +1,7 @@
 //! The functions that return single figures of the views, and those that reset them.
 
 use futures::future::{BoxFuture, ready};
-use meridian_sql_executor::{Run, WaitingFunction, declare, void};
+use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_pg_catalog::arguments::oid_at;
 use meridian_sql_types::tally::DatabaseCounts;
@@ -127,7 +127,7 @@ fn done<'a>(result: SqlResult<Datum>) -> Call<'a> {
 }
 
 fn of_relation<'a>(
-    run: &'a Run,
+    run: &'a ExecutionContext,
     env: &'a Env,
     oid: Oid,
     detail: Detail,
@@ -136,11 +136,16 @@ fn of_relation<'a>(
     Box::pin(async move { Ok(figure(RelationFigures::gather(run, env, detail).await?.of(oid))) })
 }
 
-fn of_database<'a>(run: &'a Run, env: &'a Env, oid: Oid, figure: fn(DatabaseCounts) -> Datum) -> Call<'a> {
+fn of_database<'a>(
+    run: &'a ExecutionContext,
+    env: &'a Env,
+    oid: Oid,
+    figure: fn(DatabaseCounts) -> Datum,
+) -> Call<'a> {
     Box::pin(async move { Ok(figure(DatabaseFigures::gather(run, env).await?.of(oid))) })
 }
 
-fn reset<'a>(run: &'a Run, env: &'a Env, relation: Option<Oid>) -> Call<'a> {
+fn reset<'a>(run: &'a ExecutionContext, env: &'a Env, relation: Option<Oid>) -> Call<'a> {
     let (name, argument) = match relation {
         Some(oid) => ("pg_stat_reset_single_table_counters", oid.to_string()),
         None => ("pg_stat_reset", String::new()),

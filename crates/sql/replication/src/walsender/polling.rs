@@ -3,7 +3,7 @@
 use meridian_sql_executor::slots::{PLUGIN, require_slot_user};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
-use meridian_sql_pg_catalog::declare::{AnyRun, run_of};
+use meridian_sql_pg_catalog::declare::{AnyExecutionContext, run_of};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -45,7 +45,12 @@ fn options(args: &[Datum]) -> SqlResult<Options> {
 }
 
 /// Whole transactions, up to the position that is asked for, or until there are enough rows.
-async fn changes(run: &AnyRun, env: &Env, args: &[Datum], consumes: bool) -> SqlResult<Vec<Row>> {
+async fn changes(
+    run: &AnyExecutionContext,
+    env: &Env,
+    args: &[Datum],
+    consumes: bool,
+) -> SqlResult<Vec<Row>> {
     let run = run_of(run)?;
     let slots = &run.session.locks.slots;
     let context = &env.context;

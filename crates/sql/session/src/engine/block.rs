@@ -19,7 +19,7 @@ use super::cursor::CursorMark;
 use super::limits;
 use super::locks::changed_tables;
 use super::replay::{NoReplay, Step};
-use super::routines::Host;
+use super::routines::RoutineRuntime;
 use super::transaction::TransactionState;
 
 /// The memory of a savepoint without its settings. That of the first ones is not counted.
@@ -158,7 +158,7 @@ impl Mark {
         id: String,
         txn: &dyn store::Transaction,
         scope: &TransactionScope,
-        host: &Host,
+        host: &RoutineRuntime,
     ) -> SqlResult<Self> {
         txn.savepoint(id.clone()).await?;
         Ok(Self {
@@ -181,7 +181,7 @@ impl Mark {
         &self,
         txn: &dyn store::Transaction,
         scope: &TransactionScope,
-        host: &Host,
+        host: &RoutineRuntime,
         committed: &Catalog,
         catalog: &Catalog,
     ) -> SqlResult<()> {

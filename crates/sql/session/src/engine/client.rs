@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use super::Engine;
 use super::block::{Arrival, Block};
 use super::conflict_queue::LastConflict;
-use super::contended::Recorder;
+use super::contention_stats::Recorder;
 use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursors;
 use super::modes::Modes;

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::Engine;
 use super::client::EngineSession;
 use super::conflict_queue::Contender;
-use super::contended::Phase;
+use super::contention_stats::Phase;
 use super::notifications::{Lane, Listener};
 use super::transaction::{Redo, TransactionState, no_transaction};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_sql_executor::{has_firm_locks, may_read};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_monitor::contended::key_values;
+use meridian_sql_monitor::contention_stats::key_values;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlError};
 

@@ -9,7 +9,7 @@ mod tree;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_executor::{Effects, Run};
+use meridian_sql_executor::{Effects, ExecutionContext};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
@@ -73,7 +73,7 @@ impl EngineSession {
             let start = self.statement_start().await?;
             let began = (self.engine.clock)();
             nested.measure();
-            Run::drain(nested.rows()?).await?;
+            ExecutionContext::drain(nested.rows()?).await?;
             self.lock_writes(&nested.frame).await?;
             let must_restart = if is_alone {
                 self.commit_statement(&mut contender).await? == Committed::MustRestart
@@ -106,7 +106,7 @@ pub(super) async fn within(frame: &Frame, explain: &ast::Explain) -> SqlResult<V
     if options.is_analyzed {
         let began = clock();
         nested.measure();
-        Run::drain(nested.rows()?).await?;
+        ExecutionContext::drain(nested.rows()?).await?;
         explained.execution_micros = Some((clock() - began).max(0));
     }
     Ok(rows(explained, &nested, options))

@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_ddl::{self as ddl, NestedQuery};
-use meridian_sql_executor::{Measures, Rows, Run, produce};
+use meridian_sql_executor::{ExecutionContext, Measures, Rows, produce};
 use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::{Plan, QueryColumn};
@@ -33,7 +33,7 @@ const MAX_DEPTH: usize = 64;
 /// The environment of one running statement.
 #[derive(Clone)]
 pub(crate) struct Frame {
-    pub(crate) run: Arc<Run>,
+    pub(crate) run: Arc<ExecutionContext>,
     /// The user, the settings, the catalog and the values of the parameters.
     pub(crate) env: Arc<Env>,
     pub(crate) search_path: Arc<[Oid]>,
@@ -255,7 +255,7 @@ impl Frame {
         let env = self.env_for(plan, properties).await?;
         let command = properties.command;
         if command != Command::Select && columns.is_empty() {
-            Run::drain(self.run.rows(plan, env)).await?;
+            ExecutionContext::drain(self.run.rows(plan, env)).await?;
             return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
         }
         let rows = self.stream(plan.clone(), env, Destination::Client);
@@ -271,7 +271,7 @@ impl Frame {
 }
 
 impl ddl::Frame for Frame {
-    fn run(&self) -> &Run {
+    fn run(&self) -> &ExecutionContext {
         &self.run
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_executor::{BATCH_BYTES, Rows, Run, produce};
+use meridian_sql_executor::{BATCH_BYTES, ExecutionContext, Rows, produce};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory, size};
 use meridian_sql_types::session::{Batch, Execution, Portal};
@@ -19,13 +19,13 @@ use super::statement::Command;
 const READ_AHEAD_BYTES: usize = 256 << 20;
 
 /// For the replay log: the index of a step, the checksum of its whole result, and its run.
-pub(super) type Ending = (usize, u64, Arc<Run>);
+pub(super) type Ending = (usize, u64, Arc<ExecutionContext>);
 
 /// Rows that the client has not read yet.
 pub(super) struct OpenPortal {
     pub(super) rows: Rows<'static>,
     pub(super) command: Command,
-    pub(super) run: Option<Arc<Run>>,
+    pub(super) run: Option<Arc<ExecutionContext>>,
     /// Rows that were read but not asked for yet.
     pub(super) ready: VecDeque<Vec<Datum>>,
     pub(super) checksum: Checksum,

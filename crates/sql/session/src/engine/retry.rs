@@ -11,7 +11,7 @@ use super::client::EngineSession;
 use super::commit::Attempt;
 use super::conflict::explained;
 use super::conflict_queue::{Contender, deadlock_as_conflict};
-use super::contended::Phase;
+use super::contention_stats::Phase;
 use super::replay::NoReplay;
 use super::transaction::{Redo, TransactionState, no_transaction};
 

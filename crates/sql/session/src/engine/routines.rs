@@ -1,9 +1,9 @@
 //! Runs the functions and procedures of users.
 //!
 //! ```text
-//! executor ─call─> Host ─enter─> Spi <─statements─ the body, in its language
-//!     ^                           │
-//!     └──────── nested runs ──────┘
+//! executor ─call─> RoutineRuntime ─enter─> Spi <─statements─ the body, in its language
+//!     ^                                     │
+//!     └───────────── nested runs ───────────┘
 //! ```
 //!
 //! | module | purpose |
@@ -12,7 +12,7 @@
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `utility` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
-//! | `sql`, `formulas` | bodies in SQL; those of one expression |
+//! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
 //! | `interpreter` | what bodies in PL/pgSQL may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
@@ -22,9 +22,9 @@
 
 mod detached;
 mod embedded;
-mod formulas;
 pub(crate) mod inspection;
 mod interpreter;
+mod simple_functions;
 mod spi;
 pub(crate) mod sql;
 mod statements;
@@ -37,7 +37,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use meridian_sql_ddl::Numbers;
-use meridian_sql_executor::{ConstraintModes, Routines, Rows, Run, TriggerCall, produce};
+use meridian_sql_executor::{ConstraintModes, ExecutionContext, Routines, Rows, TriggerCall, produce};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Env, Row};
@@ -62,14 +62,14 @@ use super::statistics::TransactionStatistics;
 use super::transaction::TransactionState;
 
 /// What the routines of one transaction need of it.
-pub(crate) struct Host {
+pub(crate) struct RoutineRuntime {
     pub(super) workspace: Arc<Workspace>,
     pub(super) statistics: Arc<TransactionStatistics>,
     numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
-    formulas: Mutex<Vec<formulas::Formula>>,
+    formulas: Mutex<Vec<simple_functions::Formula>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
 }
@@ -108,7 +108,7 @@ impl Pending {
 }
 
 /// Lasts while a statement changes the catalog.
-pub(super) struct Changing<'a>(&'a Host);
+pub(super) struct Changing<'a>(&'a RoutineRuntime);
 
 impl Drop for Changing<'_> {
     fn drop(&mut self) {
@@ -116,7 +116,7 @@ impl Drop for Changing<'_> {
     }
 }
 
-impl Host {
+impl RoutineRuntime {
     pub(super) fn new(
         workspace: Arc<Workspace>,
         statistics: Arc<TransactionStatistics>,
@@ -146,7 +146,7 @@ impl Host {
     }
 }
 
-impl Routines for Host {
+impl Routines for RoutineRuntime {
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>> {
         self.by_formula(env, callee, args)
     }
@@ -166,7 +166,7 @@ impl Routines for Host {
     /// EXECUTE was checked when the trigger was created.
     fn call_trigger<'a>(
         self: Arc<Self>,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         env: &'a Env,
         routine: &'a Arc<Routine>,
         call: TriggerCall<'a>,
@@ -181,7 +181,7 @@ impl Routines for Host {
 
     fn call(
         self: Arc<Self>,
-        run: &Run,
+        run: &ExecutionContext,
         env: &Env,
         callee: &Arc<Callee>,
         args: Vec<Datum>,

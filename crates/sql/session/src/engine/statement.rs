@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_executor::{Effects, Rows, Run};
+use meridian_sql_executor::{Effects, ExecutionContext, Rows};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{Refusal, state};
@@ -65,7 +65,7 @@ impl Command {
     }
 
     /// The tag of CommandComplete.
-    pub(super) fn tag(self, rows: u64, run: Option<&Run>) -> String {
+    pub(super) fn tag(self, rows: u64, run: Option<&ExecutionContext>) -> String {
         let affected = run.map_or(0, |run| run.affected.load(Ordering::Relaxed));
         match self {
             Self::Select => format!("SELECT {rows}"),
@@ -391,7 +391,7 @@ impl EngineSession {
     }
 
     /// Logs a statement of the transaction, and returns its index.
-    pub(super) fn record(&mut self, mut step: Step, checksum: u64, run: &Run) -> Option<usize> {
+    pub(super) fn record(&mut self, mut step: Step, checksum: u64, run: &ExecutionContext) -> Option<usize> {
         step.constraints.clone_from(&self.block.constraints);
         let index = self.open.as_mut()?.log.add_step(step)?;
         self.complete(index, checksum, run);
@@ -399,7 +399,7 @@ impl EngineSession {
     }
 
     /// Logs the result of a statement of the transaction.
-    pub(super) fn complete(&mut self, index: usize, checksum: u64, run: &Run) {
+    pub(super) fn complete(&mut self, index: usize, checksum: u64, run: &ExecutionContext) {
         let steps = self.open.as_mut().map(|open| &mut open.log.steps);
         if let Some(step) = steps.and_then(|steps| steps.get_mut(index)) {
             step.checksum = checksum;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{
-    ConstraintModes, Effects, HeldLocks, Locking, Run, SequenceState, SessionLock, SessionLocks,
+    ConstraintModes, Effects, ExecutionContext, HeldLocks, Locking, SequenceState, SessionLock, SessionLocks,
     SessionScope, TransactionScope,
 };
 use meridian_sql_ir::catalog::Catalog;
@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 
 use super::Engine;
 use super::block::Savepoint;
-use super::contended::Origins;
+use super::contention_stats::Origins;
 use super::cursor::Cursors;
 use super::discards::Discardable;
 use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
 use super::replay::ReplayLog;
-use super::routines::Host;
+use super::routines::RoutineRuntime;
 use super::statistics::TransactionStatistics;
 
 /// The concurrency control of a transaction.
@@ -68,7 +68,7 @@ pub(super) struct TransactionState {
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,
-    pub(super) host: Arc<Host>,
+    pub(super) host: Arc<RoutineRuntime>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) log: ReplayLog,
@@ -193,7 +193,7 @@ impl Engine {
             self.statistics.clone(),
             begin.serializable,
         ));
-        let host = Host::new(
+        let host = RoutineRuntime::new(
             workspace.clone(),
             statistics.clone(),
             self.numbers.clone(),
@@ -233,7 +233,7 @@ impl Engine {
         open: &TransactionState,
         state: &Arc<Mutex<SequenceState>>,
         earlier: Effects,
-    ) -> Run {
+    ) -> ExecutionContext {
         open.log.sequences_before.get_or_init(|| state.lock().clone());
         open.show_catalogs();
         let session = SessionScope {
@@ -249,7 +249,7 @@ impl Engine {
             functions: meridian_sql_monitor::WAITING_FUNCTIONS,
             monitor: self.monitor.clone(),
         };
-        let mut run = Run::new(
+        let mut run = ExecutionContext::new(
             open.txn.clone(),
             session,
             open.scope.clone(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::names_objects;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
@@ -92,7 +92,7 @@ impl CopyIn {
         self.bytes = 0;
         let given = rows.len() as u64;
         self.frame.run.set_input(rows);
-        Run::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await?;
+        ExecutionContext::drain(self.frame.run.rows(&self.plan, self.frame.env.clone())).await?;
         let written = self.frame.run.affected.load(Ordering::Relaxed);
         self.count += written;
         self.frame.env.context.progress.update(|shown| {

@@ -87,7 +87,7 @@ fn finish(mut call: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
 
 impl Sandbox {
     async fn new(env: &Env) -> SqlResult<Self> {
-        let (store, budget) = (Nothing::default(), env.context.memory.clone());
+        let (store, budget) = (NullStore::default(), env.context.memory.clone());
         let directory = env.context.directory.clone();
         let engine = Engine::with_budget(
             Arc::new(store.clone()),
@@ -109,7 +109,7 @@ impl Sandbox {
 
 /// A store that is empty until a transaction has begun, and refuses everything afterwards.
 #[derive(Clone, Default)]
-struct Nothing {
+struct NullStore {
     is_closed: Arc<AtomicBool>,
 }
 
@@ -120,13 +120,13 @@ fn refused<'a, T: Send + 'a>() -> BoxFuture<'a, SqlResult<T>> {
     })
 }
 
-impl Store for Nothing {
+impl Store for NullStore {
     fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         Box::pin(async { Ok(Box::new(self.clone()) as Box<dyn Transaction>) })
     }
 }
 
-impl Transaction for Nothing {
+impl Transaction for NullStore {
     fn get(&self, keys: Vec<Bytes>, _: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         match self.is_closed.load(Ordering::Relaxed) {
             true => refused(),

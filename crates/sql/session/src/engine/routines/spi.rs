@@ -13,7 +13,7 @@ use std::task::Poll;
 
 use futures::future::BoxFuture;
 use meridian_sql_binder::Shape;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
@@ -28,7 +28,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
-use super::Host;
+use super::RoutineRuntime;
 use super::detached::Sandbox;
 use super::embedded::require_same_fields;
 use super::transactions::Control;
@@ -66,8 +66,8 @@ pub(crate) struct Spi {
 
 /// What a call has of its present transaction.
 pub(in crate::engine) struct Level {
-    pub(in crate::engine) host: Arc<Host>,
-    pub(in crate::engine) run: Run,
+    pub(in crate::engine) host: Arc<RoutineRuntime>,
+    pub(in crate::engine) run: ExecutionContext,
     /// The context without the requests.
     context: Arc<Context>,
 }
@@ -123,7 +123,12 @@ pub(super) fn apply_settings(context: &mut Context, routine: &Routine) -> SqlRes
 
 impl Spi {
     /// Begins a call from a statement with this run.
-    pub(crate) fn enter(host: Arc<Host>, run: &Run, env: &Env, routine: &Routine) -> SqlResult<Self> {
+    pub(crate) fn enter(
+        host: Arc<RoutineRuntime>,
+        run: &ExecutionContext,
+        env: &Env,
+        routine: &Routine,
+    ) -> SqlResult<Self> {
         let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
         let control = run
             .control
@@ -177,7 +182,7 @@ impl Spi {
     }
 
     /// Goes on in the transaction of this frame.
-    pub(super) fn move_to(&self, host: Arc<Host>, frame: &Frame) {
+    pub(super) fn move_to(&self, host: Arc<RoutineRuntime>, frame: &Frame) {
         host.calls.get_or_init(|| self.calls.clone());
         let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
         *self.level.lock() = Arc::new(Level { host, run, context });

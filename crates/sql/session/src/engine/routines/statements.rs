@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::{Rows, Run};
+use meridian_sql_executor::{ExecutionContext, Rows};
 use meridian_sql_ir::expr::{Env, Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
@@ -198,7 +198,7 @@ impl Spi {
     /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].
     pub(crate) async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
         let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
-        let returned = Run::drain(opened.rows).await?;
+        let returned = ExecutionContext::drain(opened.rows).await?;
         Ok(opened.changed.unwrap_or(returned))
     }
 

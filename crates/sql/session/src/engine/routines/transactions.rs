@@ -23,7 +23,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use super::{Host, Spi};
+use super::{RoutineRuntime, Spi};
 use crate::engine::client::EngineSession;
 use crate::engine::commit::Committed;
 use crate::engine::conflict_queue::Contender;
@@ -37,7 +37,7 @@ use crate::engine::transaction::Concurrency;
 pub(super) struct Control {
     endings: mpsc::UnboundedSender<Ending>,
     /// The present transaction, unless it is the first.
-    present: Mutex<Option<(Arc<Host>, Frame)>>,
+    present: Mutex<Option<(Arc<RoutineRuntime>, Frame)>>,
 }
 
 /// COMMIT or ROLLBACK.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::Transaction;
@@ -49,7 +49,7 @@ impl Statistics {
     /// For all tables of a catalog. `unreported`: the commits of all processes, by storage ids.
     pub(in crate::engine) async fn estimate_rows(
         &self,
-        run: &Run,
+        run: &ExecutionContext,
         catalog: &Catalog,
         unreported: &BTreeMap<u32, Vec<Commit>>,
     ) -> SqlResult<BTreeMap<Oid, RowEstimate>> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
@@ -24,7 +24,7 @@ impl DatabaseStatistics for Statistics {
 
     fn row_estimates<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         catalog: &'a Catalog,
         unreported: &'a BTreeMap<u32, Vec<Commit>>,
     ) -> BoxFuture<'a, SqlResult<BTreeMap<Oid, RowEstimate>>> {
@@ -33,7 +33,7 @@ impl DatabaseStatistics for Statistics {
 
     fn size_of_ranges<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         ranges: Vec<Range>,
         is_shared: bool,
     ) -> BoxFuture<'a, SqlResult<i64>> {
@@ -46,7 +46,7 @@ impl DatabaseStatistics for Statistics {
 
     fn size_of_database<'a>(
         &'a self,
-        run: &'a Run,
+        run: &'a ExecutionContext,
         env: &'a Env,
         database: &'a Database,
     ) -> BoxFuture<'a, SqlResult<i64>> {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_executor::Run;
+use meridian_sql_executor::ExecutionContext;
 use meridian_sql_executor::sample::{Limits, REQUEST_COST, draw};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::expr::Env;
@@ -32,7 +32,7 @@ const LIMITS: Limits = Limits {
 /// serializable transaction would conflict with all their writers.
 pub(super) async fn committed_size(
     statistics: &Statistics,
-    run: &Run,
+    run: &ExecutionContext,
     env: &Env,
     database: &Database,
 ) -> SqlResult<i64> {
@@ -97,7 +97,7 @@ impl Statistics {
 /// The sum of the sizes of ranges, without a cost.
 pub(super) async fn size(
     shared: Option<&Statistics>,
-    run: &Run,
+    run: &ExecutionContext,
     txn: &dyn Transaction,
     ranges: Vec<Range>,
 ) -> SqlResult<Size> {
@@ -116,7 +116,7 @@ pub(super) async fn size(
 /// The size of a range, in whole pages. `shared`: has the cache, if all see the same keys there.
 pub(super) async fn range_size(
     shared: Option<&Statistics>,
-    run: &Run,
+    run: &ExecutionContext,
     txn: &dyn Transaction,
     range: Range,
 ) -> SqlResult<Size> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, Run, decode, deferrable_prefix, load_row, pause};
+use meridian_sql_executor::{Entry, ExecutionContext, decode, deferrable_prefix, load_row, pause};
 use meridian_sql_ir::catalog::{ForeignKey, Index, keys};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::{KeyValue, Transaction};
@@ -25,7 +25,7 @@ const PAUSE_ROWS: usize = 64;
 
 pub(super) struct Checker<'a> {
     pub(super) txn: &'a dyn Transaction,
-    pub(super) run: &'a Run,
+    pub(super) run: &'a ExecutionContext,
     pub(super) rules: &'a Rules<'a>,
     pub(super) report: Report<'a>,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_binder::is_polymorphic;
-use meridian_sql_ir::catalog::notation::{Cast, Notation, Operator};
+use meridian_sql_ir::catalog::operators_and_casts::{Cast, Notation, Operator};
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter, Support};
 use meridian_sql_ir::catalog::{Object, PG_CATALOG, Routine};
 use meridian_sql_ir::features::Feature;

@@ -12,7 +12,7 @@ use meridian_sql_ir::expr::{Callee, Env};
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 use super::embedded::Planned;
-use super::{Embedded, Host, Spi};
+use super::{Embedded, RoutineRuntime, Spi};
 use crate::engine::tracking::NestedCall;
 
 /// The limit of a transaction's cache.
@@ -66,7 +66,7 @@ impl Spi {
     }
 }
 
-impl Host {
+impl RoutineRuntime {
     /// The result of a call, if the fast path applies.
     pub(super) fn by_formula(
         &self,

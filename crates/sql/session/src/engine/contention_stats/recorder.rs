@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Observer, Wait};
 use meridian_sql_monitor::Monitor;
-use meridian_sql_monitor::contended::{ContendedStatement, Counts};
+use meridian_sql_monitor::contention_stats::{ContendedStatement, Counts};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::Context;
 use meridian_sql_types::error::{Refusal, state};

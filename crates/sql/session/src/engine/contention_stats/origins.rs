@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_monitor::contended::row_beside;
+use meridian_sql_monitor::contention_stats::row_beside;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Statement;
 

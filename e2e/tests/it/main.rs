@@ -11,6 +11,7 @@ mod deleted_ranges;
 mod descriptors;
 mod failover;
 mod growing;
+mod idle;
 mod import;
 mod joining;
 mod journal_loss;

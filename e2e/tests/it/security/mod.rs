@@ -38,7 +38,7 @@ pub async fn grant(admin: &Client, user: &str, what: grant::What) {
 }
 
 /// The reason of an error; empty if there was none.
-fn reason<T>(result: &Result<T, Error>) -> &'static str {
+pub fn reason<T>(result: &Result<T, Error>) -> &'static str {
     match result {
         Ok(_) => "",
         Err(error) => error.kv().map_or("transport", |error| error.reason()),

@@ -1,0 +1,122 @@
+//! An unused cluster stops writing, and still does what becomes due.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+use meridian_client::Expiry;
+use meridian_client::proto::permission::Action;
+use meridian_e2e::Cluster;
+use meridian_e2e::pgbench::psql;
+use tokio::time::sleep;
+
+use crate::security::{add_user, grant, permission, reason};
+
+const NODES: [&str; 3] = ["main", "n2", "n3"];
+/// Two rounds of the periodic tasks of a quiescent process.
+const QUIET: Duration = Duration::from_secs(30);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(500);
+
+/// The size and the last change of each journal file; `None` if it has just been deleted.
+fn journal_files(cluster: &Cluster) -> BTreeMap<PathBuf, Option<(u64, SystemTime)>> {
+    let mut files = BTreeMap::new();
+    for node in NODES {
+        for entry in fs::read_dir(cluster.directory().join(node).join("journal")).unwrap() {
+            let path = entry.unwrap().path();
+            let found = fs::metadata(&path).ok();
+            files.insert(path, found.map(|file| (file.len(), file.modified().unwrap())));
+        }
+    }
+    files
+}
+
+async fn wait_until_journals_rest(cluster: &Cluster) {
+    let deadline = Instant::now() + QUIET_TIMEOUT;
+    let (mut before, mut changed_at) = (journal_files(cluster), Instant::now());
+    while changed_at.elapsed() < QUIET {
+        sleep(POLL).await;
+        let files = journal_files(cluster);
+        if files != before {
+            assert!(
+                Instant::now() + QUIET < deadline,
+                "the journals still change, from {before:?} to {files:?}"
+            );
+            (before, changed_at) = (files, Instant::now());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow, and needs psql: .ci/run slow-tests"]
+async fn an_idle_cluster_stops_writing_and_still_notices_a_revocation() {
+    let mut cluster = Cluster::start_alone(true).await;
+    cluster.wait_until_ready("main").await;
+    cluster.join("n2", "local");
+    cluster.join("n3", "local");
+    for node in NODES {
+        cluster.wait_until_ready(node).await;
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    while cluster.wait_until_grouped(1).await[0].len() < NODES.len() {
+        assert!(Instant::now() < deadline, "the journal does not grow");
+        sleep(POLL).await;
+    }
+    psql(
+        &cluster.postgres("main"),
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)",
+    );
+    let admin = cluster.client().await;
+    let day = Expiry::Ttl(Duration::from_secs(24 * 60 * 60));
+    admin.put_expiring("ann/key", "value", day).await.unwrap();
+    add_user(&admin, "ann").await;
+    grant(&admin, "ann", permission(Action::Read, "ann/")).await;
+    cluster.meridian(&["cert", "client", "ann"]);
+    let ann = cluster.builder_as("ann").endpoint(cluster.address("n2"));
+    let (ann, deadline) = (ann.connect_lazy().unwrap(), Instant::now() + TIMEOUT);
+    while let Err(error) = ann.get("ann/key").await {
+        assert!(Instant::now() < deadline, "the grant has no effect: {error}");
+        sleep(POLL).await;
+    }
+
+    wait_until_journals_rest(&cluster).await;
+
+    let at_rest = journal_files(&cluster);
+    // `kv_cli` calls the region's last router, n3.
+    cluster.kv_cli("local", &["user", "revoke", "ann", "read", "ann/"]);
+    assert_ne!(journal_files(&cluster), at_rest, "the files must show a commit");
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let read = ann.get("ann/key").await;
+        if reason(&read) == "PERMISSION_DENIED" {
+            break;
+        }
+        assert!(Instant::now() < deadline, "ann is not refused: {read:?}");
+        sleep(POLL).await;
+    }
+    assert!(admin.get("ann/key").await.unwrap().is_some());
+    assert_eq!(psql(&cluster.postgres("n2"), "SELECT id FROM t"), "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits for two minutes: .ci/run slow-tests"]
+async fn a_key_expires_after_the_reaper_has_gone_idle() {
+    // The reaper is active for 60 s after the write, and again from 20 s before the key is due.
+    let ttl = Duration::from_secs(120);
+    let cluster = Cluster::start_alone(false).await;
+    let client = cluster.client().await;
+    client
+        .put_expiring("key", "value", Expiry::Ttl(ttl))
+        .await
+        .unwrap();
+    assert!(client.get("key").await.unwrap().is_some());
+    // Polling before the key is due would keep the node awake.
+    sleep(ttl).await;
+    let deadline = Instant::now() + TIMEOUT;
+    while client.get("key").await.unwrap().is_some() {
+        assert!(Instant::now() < deadline, "the key is not deleted");
+        sleep(POLL).await;
+    }
+}

@@ -35,6 +35,8 @@ pub(crate) use server::LinkServer;
 
 /// The mean time from one probe of a peer to the next.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// A quiescent node reports so rarely that a shorter silence does not show its death (R34).
+const SAFE_SILENCE: Duration = Duration::from_secs(60);
 
 /// Watches the links of one node.
 pub(crate) struct Detector {
@@ -92,8 +94,9 @@ impl Detector {
         map.journal.groups.values().collect()
     }
 
-    /// Probes until the future is dropped.
-    pub(crate) async fn run(self: Arc<Self>) {
+    /// Probes until the future is dropped. Routers replace a node that is silent for
+    /// `replace_after`.
+    pub(crate) async fn run(self: Arc<Self>, replace_after: Duration) {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
         let activity = self.env.network.activity();
@@ -101,7 +104,7 @@ impl Detector {
         let has_unnoted_work = (self.roles.contains(&Role::Router) || self.roles.contains(&Role::Sql))
             && !self.roles.contains(&Role::Query);
         loop {
-            if has_unnoted_work {
+            if has_unnoted_work || replace_after < SAFE_SILENCE {
                 activity.note();
             }
             for node in self.needed() {

@@ -273,7 +273,12 @@ impl Node {
             &journals,
         );
         if is_process {
-            tokio::spawn(following.run_until_cancelled_owned(detector.clone().run()));
+            let nodes = start.file.nodes.iter().chain([start.node]);
+            let replace_after_ms = nodes.map(|node| node.settings.router.replace_after_ms).min();
+            let probes = detector
+                .clone()
+                .run(Duration::from_millis(replace_after_ms.unwrap_or_default()));
+            tokio::spawn(following.run_until_cancelled_owned(probes));
         }
         let link_server = LinkServer {
             identity: identity.clone(),

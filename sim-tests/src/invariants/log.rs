@@ -34,6 +34,8 @@ pub struct Log<'a> {
     pub loses_only_regions: bool,
     /// The writes that delete their key.
     pub tombstones: BTreeSet<(Key, Timestamp)>,
+    /// The end of each retired stream, by the first map that has it.
+    retired: BTreeMap<StreamId, Lsn>,
 }
 
 impl<'a> Log<'a> {
@@ -72,8 +74,12 @@ impl<'a> Log<'a> {
             storage: Vec::new(),
             loses_only_regions: false,
             tombstones: BTreeSet::new(),
+            retired: BTreeMap::new(),
         };
         log.maps.extend(log.changes().map(|map| (map.version, map)));
+        for (stream, end) in log.maps.values().flat_map(|map| &map.reshaping.retired) {
+            log.retired.entry(*stream).or_insert(end.last);
+        }
         let ranges = log.maps.values().flat_map(|map| &map.entries);
         log.ranges = ranges
             .map(|range| (range.id, (range.stream, &range.keys)))
@@ -120,8 +126,7 @@ impl<'a> Log<'a> {
 
     /// The last entry of a stream that was split or merged. No transaction's record follows it.
     pub fn retired(&self, stream: StreamId) -> Option<Lsn> {
-        let mut maps = self.maps.values();
-        maps.find_map(|map| Some(map.reshaping.retired.get(&stream)?.last))
+        self.retired.get(&stream).copied()
     }
 
     /// The sources of a stream that took over keys.

@@ -12,6 +12,7 @@ use meridian_rpc::internal::StreamLsn;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
 use meridian_types::{Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, StreamId};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,7 @@ use crate::journal_nodes::JournalNodes;
 use crate::metrics::Metrics;
 use crate::outdated::Outdated;
 use crate::round_trips::RoundTrips;
+use crate::young_ranges::YoungRanges;
 
 /// The settings of the process, and its connections to other nodes. Set once at the start.
 pub(crate) struct Context {
@@ -32,6 +34,7 @@ pub(crate) struct Context {
     pub(crate) logged: watch::Receiver<Logged>,
     pub(crate) journals: JournalNodes,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) young_ranges: Mutex<YoungRanges>,
     /// The owners of the other streams, as far as this process knows.
     pub(crate) owners: Owners,
     /// What the nearest journal node knows to be committed.

@@ -41,6 +41,7 @@ mod service;
 mod stream;
 mod takeover;
 mod timeout_check;
+mod young_ranges;
 
 use std::sync::Arc;
 
@@ -135,6 +136,7 @@ async fn launch(
         outdated: Outdated::default(),
         inheritance: inheritance::Inheritance::default(),
         round_trips: round_trips::RoundTrips::default(),
+        young_ranges: Default::default(),
         moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
         // A refusal that waits is an open request. Most of each connection stays free for others.
         parked: Arc::new(Semaphore::new(config.connection_requests / 2)),

@@ -1,5 +1,5 @@
-//! The round trips to the journal nodes, for the status. No message is sent to measure them: they
-//! come from the check at the start, and from the empty appends of owners.
+//! The round trips to the journal nodes. No message is sent to measure them: they come from the
+//! check at the start, and from the empty appends of owners.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -19,6 +19,11 @@ impl RoundTrips {
         let mut all = self.lock();
         let known = all.entry(journal).or_insert(took);
         *known = took.min((*known * 15 + took) / 16);
+    }
+
+    /// The round trip to the farthest node; zero before the first one is measured.
+    pub(crate) fn longest(&self) -> Duration {
+        self.lock().values().copied().max().unwrap_or_default()
     }
 
     /// In nanoseconds, by the names of the nodes.

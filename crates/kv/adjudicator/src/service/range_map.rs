@@ -18,6 +18,12 @@ impl Meta for AdjudicatorService {
             change: Change::from_wire(request)?,
             known_version,
         };
+        if let Change::Split(key) | Change::Merge(key) = &change.change {
+            let grace_end = self.ctx.young_ranges.lock().grace_end(key);
+            if let Some(end) = grace_end {
+                tokio::time::sleep_until(end).await;
+            }
+        }
         let handle = self.stream(StreamId::META.0)?;
         let answer = self.ask(&handle, |reply| Question::Change(change, reply)).await?;
         // Version 0: there was no answer, and it is not known whether the map has changed.

@@ -10,6 +10,7 @@ use meridian_rpc::internal::ChangeResponse;
 use meridian_rpc::meta;
 use meridian_types::{ClusterVersion, MAX_CARRIED_BARS, RangeMap};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::Owner;
 use crate::map_change::{Change, MapChangeRequest};
@@ -75,6 +76,11 @@ impl Owner {
             lsn = lsn.0, map = &payload[..]
         );
         self.log.append(lsn, |at| records::map(at, payload));
+        let round_trip = self.ctx.round_trips.longest();
+        self.ctx
+            .young_ranges
+            .lock()
+            .note(&next, round_trip, Instant::now());
         self.map = Some(next);
         self.answer_at(lsn, Answer::Changed(reply, version));
     }

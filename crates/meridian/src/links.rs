@@ -137,7 +137,9 @@ impl Detector {
         needed.map(|member| member.name.clone()).collect()
     }
 
-    /// Probes one node, and returns its name when it is no member any more.
+    /// Probes one node, and returns its name when it is no member any more. It goes on during
+    /// quiescence, because this process may pass sessions on to that node without any work of its
+    /// own.
     async fn watch(&self, node: NodeName) -> NodeName {
         let mut rng = self.env.rng();
         let mut due = Instant::now();
@@ -157,7 +159,6 @@ impl Detector {
             let finding = probe::examine(&self.env, &node, &route, relays, usual).await;
             self.measure(member, &finding, overslept);
             self.publish(&node, finding);
-            self.env.network.activity().rest().await;
             due = next.max(Instant::now());
             sleep_until(due).await;
         }

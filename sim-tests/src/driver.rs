@@ -13,8 +13,9 @@ pub use total::{SeedOutput, Total, summary, violated};
 
 /// How often the driver checks running seeds.
 const POLL: Duration = Duration::from_millis(10);
-/// A seed that takes longer than this in real time counts as hanging.
-const HANGS_AFTER: Duration = Duration::from_secs(300);
+/// A seed that takes longer than this in real time counts as hanging. One with hundreds of splits
+/// and merges needs several minutes.
+const HANGS_AFTER: Duration = Duration::from_secs(900);
 
 /// How to run a list of seeds.
 pub struct Job {
@@ -39,15 +40,20 @@ struct Running {
     child: Child,
     output: std::thread::JoinHandle<String>,
     began: Instant,
+    /// The time in the run queue, which the kernel forgets when a thread ends.
+    waited: Duration,
     /// The summary of the first run, if this is the second run of the seed.
     first: Option<String>,
 }
 
 impl Running {
     /// Time in the kernel's run queue does not count, because CI gives seeds the lowest priority.
-    fn hangs(&self) -> bool {
+    fn hangs(&mut self) -> bool {
         let elapsed = self.began.elapsed();
-        elapsed > HANGS_AFTER && elapsed > HANGS_AFTER + run_queue_wait(self.child.id())
+        if elapsed > HANGS_AFTER / 2 {
+            self.waited = self.waited.max(run_queue_wait(self.child.id()));
+        }
+        elapsed > HANGS_AFTER + self.waited
     }
 }
 
@@ -137,6 +143,7 @@ fn start(job: &Job, seed: u64, first: Option<String>) -> io::Result<Running> {
         child,
         output,
         began: Instant::now(),
+        waited: Duration::ZERO,
         first,
     })
 }

@@ -295,13 +295,22 @@ impl Simulation {
             )));
         }
         self.wait_for_placement(Shared::is_placed, "the placement has not settled")?;
+        self.wait_for_convergence()?;
+        self.wait_for_archive()?;
+        // The jobs of SQL nodes may have committed meanwhile.
+        self.wait_for_convergence()
+    }
+
+    /// If the replicas still differ, the convergence check reports it.
+    fn wait_for_convergence(&mut self) -> Result<(), Violation> {
+        let shared = self.shared.clone();
         let nodes = self.cluster.nodes.clone();
-        // If they still differ, the convergence check reports it. A comparison reads all stores.
         let end = shared.time.elapsed() + CONVERGE_LIMIT;
         while !agree(&contents::of(&shared, &nodes)) && shared.time.elapsed() < end {
+            // A comparison reads all stores.
             self.until(Duration::from_millis(50), || false)?;
         }
-        self.wait_for_archive()
+        Ok(())
     }
 
     /// Looks only now and then, because the condition takes long to compute.

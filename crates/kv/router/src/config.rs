@@ -36,7 +36,7 @@ pub struct Config {
     /// minutes later, when no transaction can be open in it.
     pub max_connection_age_ms: u64,
     /// How long a node must be silent before others take over its data, in milliseconds. Below a
-    /// minute, idle nodes keep probing and reporting at their full rate.
+    /// minute, idle nodes keep reporting at their full rate.
     pub replace_after_ms: u64,
     /// Raise the cluster version without an operator, unless an older program answers: the cluster
     /// was created by this program. Not read from the file.

@@ -152,7 +152,7 @@ impl Follower {
             if let Err(status) = self.follow().await {
                 tracing::debug!(journal = %self.journal, %status, "cannot follow the range map");
             }
-            // The pings of this connection find a fault before the probes of a quiescent process.
+            // A journal node that has restarted between two probes needs the periodic reports.
             self.network.activity().note();
             if self.after > before {
                 pauses = first_pauses.clone();

@@ -33,8 +33,10 @@ impl ClusterVersion {
     pub const ELASTIC: Self = Self(8);
     /// All members know the formats and messages of release 0.1.16, which docs/storage.md lists.
     pub const V9: Self = Self(9);
+    /// The claims of SQL nodes name their liveness leases.
+    pub const NODE_LIVENESS: Self = Self(10);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::V9;
+    pub const SUPPORTED: Self = Self::NODE_LIVENESS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

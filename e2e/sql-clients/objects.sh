@@ -22,6 +22,7 @@ cd "$scratch"
 
 # Runs the cluster of a directory, and lets clients connect to it.
 start_cluster() {
+    touch "$1.log"
     "$kv_cli" dev --no-shell --data "$1" --postgres 127.0.0.1:0 --listen 127.0.0.1:0 &>"$1.log" &
     cluster=$!
     for _ in {1..600}; do

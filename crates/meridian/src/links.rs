@@ -100,11 +100,8 @@ impl Detector {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
         let activity = self.env.network.activity();
-        // Only a query processor notes the work that routers and SQL nodes pass on.
-        let has_unnoted_work = (self.roles.contains(&Role::Router) || self.roles.contains(&Role::Sql))
-            && !self.roles.contains(&Role::Query);
         loop {
-            if has_unnoted_work || replace_after < SAFE_SILENCE {
+            if replace_after < SAFE_SILENCE {
                 activity.note();
             }
             for node in self.needed() {
@@ -137,9 +134,7 @@ impl Detector {
         needed.map(|member| member.name.clone()).collect()
     }
 
-    /// Probes one node, and returns its name when it is no member any more. It goes on during
-    /// quiescence, because this process may pass sessions on to that node without any work of its
-    /// own.
+    /// Probes one node, and returns its name when it is no member any more.
     async fn watch(&self, node: NodeName) -> NodeName {
         let mut rng = self.env.rng();
         let mut due = Instant::now();
@@ -159,6 +154,7 @@ impl Detector {
             let finding = probe::examine(&self.env, &node, &route, relays, usual).await;
             self.measure(member, &finding, overslept);
             self.publish(&node, finding);
+            self.env.network.activity().rest().await;
             due = next.max(Instant::now());
             sleep_until(due).await;
         }

@@ -4,8 +4,7 @@
 //! active ── nothing is noted for 10 s ──> quiescent: periodic tasks run together, every 15 s
 //!    ^──── a request, an entry or a fault is noted: they all run at once ────┘
 //! ```
-//! The probes of links never rest, so a fault is found as quickly during quiescence as otherwise.
-//! Safety never depends on the tasks that do.
+//! Safety never depends on these tasks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

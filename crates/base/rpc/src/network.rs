@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::BodyExt;
 use meridian_types::{NodeName, RangeMap, Role};
 use tokio::sync::watch;
 use tonic::Status;
@@ -45,6 +46,8 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// its other calls besides a dozen unread answers.
 const CLIENT_STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The calls of clients, which routers and SQL nodes pass on to a query processor.
+const KV_PATH: &str = "/meridian.v1.Kv/";
 
 /// Opens connections to nodes of other processes.
 pub trait Dialer: Send + Sync + 'static {
@@ -487,6 +490,9 @@ impl Service<Request<Body>> for Transport {
             }
             None => {}
         }
+        if request.uri().path().starts_with(KV_PATH) {
+            request = request.map(|body| noting(body, self.network.local.activity.clone()));
+        }
         let (route, calls) = self.network.links.for_call(&self.target, request.uri().path());
         match self.send(&route, request) {
             Some(answer) => links::until_stopped(answer, calls).boxed(),
@@ -500,6 +506,16 @@ impl Service<Request<Body>> for Transport {
             None => std::future::ready(Ok(unreachable(&self.target))).boxed(),
         }
     }
+}
+
+/// Notes a call and each of its messages. A process that only passes them on has no other work, but
+/// must notice as quickly that their receiver has failed.
+fn noting(body: Body, activity: Activity) -> Body {
+    activity.note();
+    Body::new(body.map_frame(move |frame| {
+        activity.note();
+        frame
+    }))
 }
 
 /// Nothing was sent, so this error may promise that nothing was applied.
@@ -530,6 +546,17 @@ mod tests {
     async fn code(answer: BoxFuture<'static, Result<Response<Body>, tonic::transport::Error>>) -> Code {
         let answer = answer.await.unwrap();
         Status::from_header_map(answer.headers()).unwrap().code()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_in_an_old_session_ends_quiescence() {
+        let activity = Activity::default();
+        let mut session = noting(Body::new("begin".to_owned()), activity.clone());
+        assert!(!activity.is_quiescent());
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert!(activity.is_quiescent());
+        session.frame().await.unwrap().unwrap();
+        assert!(!activity.is_quiescent());
     }
 
     #[tokio::test]

@@ -50,13 +50,12 @@ use meridian_rpc::carry;
 use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
-use meridian_rpc::{Env, Listener, ServiceFailure, Started, serve};
+use meridian_rpc::{Env, ServiceFailure, Started};
 use meridian_types::{NodeName, RangeMap};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
 
 pub use config::{Balance, Config, Lead};
 pub use error::ConfigError;
@@ -154,29 +153,6 @@ async fn launch(
     });
     let stopped = tokio::spawn(supervise(ctx, registry));
     Ok(Started { service, stopped })
-}
-
-/// Starts an adjudicator like [`start`], and serves it alone on `listener`.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    map: watch::Receiver<Arc<RangeMap>>,
-    journals: Vec<NodeName>,
-    committed: CommittedWatch,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let started = start(config, env, map, journals, committed, shutdown.clone()).await?;
-    let mut routes = RoutesBuilder::default();
-    started.service.register(&mut routes);
-    let failure = |what: String| ServiceFailure { role: ROLE, what };
-    serve(listener, routes.routes(), shutdown)
-        .await
-        .map_err(|error| failure(error.to_string()))?;
-    started
-        .stopped
-        .await
-        .map_err(|error| failure(error.to_string()))?
 }
 
 /// Runs the links, and a task for each stream of the range map and for the meta stream, until

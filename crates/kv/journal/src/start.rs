@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_protocol::events;
-use meridian_rpc::guard::{Identity, guarded};
-use meridian_rpc::{Env, Listener, ServiceFailure, Started};
+use meridian_rpc::{Env, ServiceFailure, Started};
 use meridian_types::mutation::PATHS;
 use meridian_types::{DiskId, NodeName, StreamId};
 use rand::RngCore;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
 
 use crate::config::{Config, Writer};
 use crate::disk::{self, DiskIdentity};
@@ -114,39 +112,6 @@ pub(crate) fn lock(files: &dyn Files) -> Result<Arc<dyn Send + Sync>, StartError
         _ => StartError::io("lock", &files.describe("."), error),
     })?;
     Ok(lock.into())
-}
-
-/// Starts a journal node and serves only it, until `shutdown` is cancelled or the node fails.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let peer = Identity {
-        cluster: identity.cluster,
-        node: env.node.clone(),
-        region: env.region.clone(),
-    };
-    let serving = shutdown.child_token();
-    let started = start(config, env, identity, replicas, files, shutdown).await?;
-    let mut routes = RoutesBuilder::default();
-    started.service.register(&mut routes);
-    let served = tokio::spawn(meridian_rpc::serve(
-        listener,
-        guarded(routes.routes(), peer),
-        serving.clone(),
-    ));
-    let stopped = started.stopped.await.map_err(|error| failure(error.to_string()));
-    serving.cancel();
-    match served.await {
-        Ok(Ok(())) => stopped?,
-        Ok(Err(error)) => Err(failure(format!("cannot serve: {error}"))),
-        Err(error) => Err(failure(error.to_string())),
-    }
 }
 
 /// A recovered log.

@@ -42,20 +42,18 @@ mod status;
 mod upload;
 mod version;
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_rpc::figure;
 use meridian_rpc::internal::joining_server::JoiningServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::v1::admin_server::AdminServer;
-use meridian_rpc::{Env, Listener, Service, ServiceFailure, Started};
+use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_types::{Member, NodeName, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::service::{Routes, RoutesBuilder};
+use tonic::service::RoutesBuilder;
 
 pub use config::Config;
 pub use error::ConfigError;
@@ -66,9 +64,6 @@ use admin::AdminService;
 use error::ROLE;
 use proxy::Proxy;
 use router::Router;
-
-/// How long connections may take to close after all calls have ended.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts a router and returns immediately.
 ///
@@ -119,40 +114,6 @@ async fn launch(
         service: Arc::new(service),
         stopped,
     })
-}
-
-/// Runs a router alone on `listener` until `shutdown`. While it drains it keeps listening, so that
-/// open transactions are served and new ones are refused with the reason.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    queries: Vec<NodeName>,
-    nodes: Vec<Member>,
-    map: watch::Receiver<Arc<RangeMap>>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let failed = |what: String| ServiceFailure { role: ROLE, what };
-    // The router stops too if its listener fails.
-    let stop = shutdown.child_token();
-    let _stop_at_the_end = stop.clone().drop_guard();
-    let mut started = start(config, env, queries, nodes, map, stop).await?;
-    let mut routes = Routes::builder();
-    started.service.register(&mut routes);
-    let drained = CancellationToken::new();
-    let mut served = pin!(meridian_rpc::serve(listener, routes.routes(), drained.clone()));
-    let ended = tokio::select! {
-        biased;
-        ended = &mut started.stopped => ended,
-        served = &mut served => {
-            let why = served.err().map_or_else(|| "it ended".to_owned(), |error| error.to_string());
-            return Err(failed(format!("the listener failed: {why}")));
-        }
-    };
-    drained.cancel();
-    // Connections that take longer are dropped.
-    let _ = tokio::time::timeout(CLOSE_TIMEOUT, served).await;
-    ended.map_err(|error| failed(error.to_string()))?
 }
 
 struct RouterService {

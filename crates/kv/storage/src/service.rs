@@ -9,7 +9,7 @@ use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::storage_server::StorageServer;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::ServiceStatus;
-use meridian_rpc::{Env, Listener, Service, ServiceFailure, Started};
+use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_types::{NodeName, limits};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -137,35 +137,6 @@ fn launch(
         service: Arc::new(StorageService { node, clock }),
         stopped,
     })
-}
-
-/// Starts a storage node and serves only it on `listener`, until `shutdown` is cancelled or the
-/// node fails.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    owners: Owners,
-    journals: Vec<NodeName>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let own = shutdown.child_token();
-    let started = start(config, env, owners, journals, own.clone()).await?;
-    let mut routes = RoutesBuilder::default();
-    started.service.register(&mut routes);
-    let serving = meridian_rpc::serve(listener, routes.routes(), own.clone());
-    let mut stopped = started.stopped;
-    let (served, ended) = tokio::select! {
-        biased;
-        ended = &mut stopped => (Ok(()), ended),
-        served = serving => {
-            own.cancel();
-            (served, stopped.await)
-        }
-    };
-    own.cancel();
-    ended.map_err(failure)??;
-    served.map_err(failure)
 }
 
 fn failure(what: impl ToString) -> ServiceFailure {

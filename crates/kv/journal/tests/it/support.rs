@@ -18,12 +18,12 @@ use meridian_rpc::internal::{
     FeedStart, FenceRequest, FenceResponse, Position, ReadRequest, ReplicaPosition, StateRequest,
     StreamState,
 };
-use meridian_rpc::{Env, LocalNodes, Network, Started, TcpDialer, Transport};
+use meridian_rpc::{Env, LocalNodes, Network, Service, Started, TcpDialer, Transport};
 use meridian_types::{ClusterId, DiskId, NodeName, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
+use tonic::service::{Routes, RoutesBuilder};
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
@@ -78,6 +78,18 @@ pub struct Node {
     pub shutdown: CancellationToken,
 }
 
+/// The service behind the guard of a node.
+pub fn guarded_routes(service: &dyn Service, env: &Env) -> Routes {
+    let mut routes = RoutesBuilder::default();
+    service.register(&mut routes);
+    let identity = Identity {
+        cluster: cluster_id(),
+        node: env.node.clone(),
+        region: String::new(),
+    };
+    guarded(routes.routes(), identity)
+}
+
 impl World {
     pub fn env(&self, node: &str) -> Env {
         let identity = Identity {
@@ -109,15 +121,8 @@ impl World {
             shutdown.clone(),
         )
         .await?;
-        let mut routes = RoutesBuilder::default();
-        started.service.register(&mut routes);
-        let identity = Identity {
-            cluster: cluster_id(),
-            node: node.into(),
-            region: String::new(),
-        };
-        self.local
-            .register(node.into(), guarded(routes.routes(), identity));
+        let routes = guarded_routes(&*started.service, &self.env(node));
+        self.local.register(node.into(), routes);
         Ok(Node { started, shutdown })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_journal::run;
+use meridian_journal::start;
 use meridian_rpc::guard::Identity;
 use meridian_rpc::internal::FenceRequest;
 use meridian_rpc::internal::append_reply::Result as Reply;
@@ -36,15 +36,23 @@ async fn fencing_and_previous_positions_hold_over_tcp() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap().to_string();
     let shutdown = CancellationToken::new();
-    let running = tokio::spawn(run(
+    let env = World::default().env("j1");
+    let started = start(
         small_config(),
-        World::default().env("j1"),
-        Listener::Tcp(socket),
+        env.clone(),
         identity("j1", 1),
         names(),
         Arc::new(registered("j1", 1)),
         shutdown.clone(),
+    );
+    let started = started.await.unwrap();
+    let routes = guarded_routes(&*started.service, &env);
+    tokio::spawn(meridian_rpc::serve(
+        Listener::Tcp(socket),
+        routes,
+        shutdown.clone(),
     ));
+    let running = started.stopped;
     let fence = |epoch| FenceRequest {
         stream: STREAM,
         epoch,

@@ -216,15 +216,23 @@ impl World {
         let address = socket.local_addr().unwrap().to_string();
         let network = self.network("client", Some(("alone", address)));
         let (env, queries) = (self.env("alone"), self.queries());
-        let run = meridian_router::run(
-            config,
-            env,
-            Listener::Tcp(socket),
-            queries,
-            vec![],
-            self.map.subscribe(),
-            shutdown,
-        );
+        let started = meridian_router::start(config, env, queries, vec![], self.map.subscribe(), shutdown);
+        let run = async move {
+            let started = started.await?;
+            let mut routes = tonic::service::Routes::builder();
+            started.service.register(&mut routes);
+            let drained = CancellationToken::new();
+            let served = tokio::spawn(meridian_rpc::serve(
+                Listener::Tcp(socket),
+                routes.routes(),
+                drained.clone(),
+            ));
+            let ended = started.stopped.await.unwrap();
+            drained.cancel();
+            // Connections that take longer are dropped.
+            let _ = tokio::time::timeout(Duration::from_secs(1), served).await;
+            ended
+        };
         (client(network.transport(&"alone".into())), tokio::spawn(run))
     }
 }

@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use meridian_rpc::Listener;
 use meridian_rpc::internal::ScanKeys;
 use meridian_storage::Config;
 use meridian_storage::store::{AppliedBatch, Direction, FjallStore, SledStore, VersionStore, VersionWrite};
@@ -14,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::world::{BOUND, NOW, World, eventually};
 
 #[tokio::test]
-async fn run_ends_at_shutdown_or_with_the_fatal_error() {
+async fn a_node_ends_at_shutdown_or_with_the_fatal_error() {
     let world = World::new();
     let dir = tempfile::tempdir().unwrap();
     let run = |shutdown: CancellationToken| {
@@ -23,7 +22,8 @@ async fn run_ends_at_shutdown_or_with_the_fatal_error() {
             data_dir: dir.path().join("versions"),
             ..world.config()
         };
-        meridian_storage::run(config, env, Listener::Local, owners, vec!["j1".into()], shutdown)
+        let started = meridian_storage::start(config, env, owners, vec!["j1".into()], shutdown);
+        async { started.await?.stopped.await.unwrap() }
     };
     let shutdown = CancellationToken::new();
     let running = tokio::spawn(run(shutdown.clone()));

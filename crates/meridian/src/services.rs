@@ -113,7 +113,7 @@ async fn journal(
     sql.names = node.file.with_role(Role::Sql);
     sql.version = Some(common.map.borrow().cluster_version);
     let env = common.env.clone();
-    let started = meridian_journal::start_with_sql(sql, config, env, identity, replicas, files, shutdown);
+    let started = meridian_journal::start(sql, config, env, identity, replicas, files, shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
 }
 
@@ -126,7 +126,7 @@ async fn adjudicator(
     let journals = nearest(node, Role::Journal);
     let (env, map, committed) = (common.env.clone(), common.map.clone(), common.committed.clone());
     let logged = common.logged.clone();
-    Ok(meridian_adjudicator::start_checked(config, env, map, logged, journals, committed, shutdown).await?)
+    Ok(meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown).await?)
 }
 
 async fn storage(
@@ -153,7 +153,7 @@ async fn storage(
         let scheduler = common.scheduler.clone();
         let turns =
             scheduler.map(|scheduler| -> TakeTurns { Arc::new(move |step| scheduler.take_turns(step)) });
-        return Ok(meridian_storage::start_scheduled(turns, config, env, owners, journals, shutdown).await?);
+        return Ok(meridian_storage::start(turns, config, env, owners, journals, shutdown).await?);
     };
     config.disk_space = None;
     let disks = machine.storage.clone();

@@ -87,72 +87,51 @@ impl From<ConfigError> for ServiceFailure {
 ///
 /// After `shutdown` it stops deciding, hands its ranges over with a `Released` record (within
 /// [`Config::release_timeout_ms`]) and ends.
+///
+/// The map may be from elsewhere than the journal. The adjudicator takes over no range, and changes
+/// no map, until `logged` reaches it.
 pub fn start(
     config: Config,
     env: Env,
     map: watch::Receiver<Arc<RangeMap>>,
-    journals: Vec<NodeName>,
-    committed: CommittedWatch,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    let (_, logged) = watch::channel(Logged::ALL);
-    start_checked(config, env, map, logged, journals, committed, shutdown)
-}
-
-/// [`start`] with a map that may be from elsewhere than the journal. The adjudicator takes over no
-/// range, and changes no map, until `logged` reaches it.
-pub fn start_checked(
-    config: Config,
-    env: Env,
-    map: watch::Receiver<Arc<RangeMap>>,
     logged: watch::Receiver<Logged>,
     journals: Vec<NodeName>,
     committed: CommittedWatch,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    Box::pin(launch(config, env, map, logged, journals, committed, shutdown))
-}
-
-async fn launch(
-    config: Config,
-    env: Env,
-    map: watch::Receiver<Arc<RangeMap>>,
-    logged: watch::Receiver<Logged>,
-    journals: Vec<NodeName>,
-    committed: CommittedWatch,
-    shutdown: CancellationToken,
-) -> Result<Started, ServiceFailure> {
-    config.check()?;
-    if journals.is_empty() {
-        return Err(ConfigError::NoJournals.into());
-    }
-    let registry = Arc::new(Registry::new());
-    let ctx = Arc::new(Context {
-        owners: Owners::new(env.network.clone(), map.clone()),
-        committed,
-        metrics: Arc::default(),
-        exchange: Exchange::new(env.clone(), registry.clone()),
-        outdated: Outdated::default(),
-        inheritance: inheritance::Inheritance::default(),
-        round_trips: round_trips::RoundTrips::default(),
-        young_ranges: Default::default(),
-        moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
-        // A refusal that waits is an open request. Most of each connection stays free for others.
-        parked: Arc::new(Semaphore::new(config.connection_requests / 2)),
-        config,
-        env,
-        map,
-        logged,
-        journals: JournalNodes::new(journals),
-        started: Instant::now(),
-        shutdown,
-    });
-    let service = Arc::new(AdjudicatorService {
-        ctx: ctx.clone(),
-        registry: registry.clone(),
-    });
-    let stopped = tokio::spawn(supervise(ctx, registry));
-    Ok(Started { service, stopped })
+    Box::pin(async move {
+        config.check()?;
+        if journals.is_empty() {
+            return Err(ConfigError::NoJournals.into());
+        }
+        let registry = Arc::new(Registry::new());
+        let ctx = Arc::new(Context {
+            owners: Owners::new(env.network.clone(), map.clone()),
+            committed,
+            metrics: Arc::default(),
+            exchange: Exchange::new(env.clone(), registry.clone()),
+            outdated: Outdated::default(),
+            inheritance: inheritance::Inheritance::default(),
+            round_trips: round_trips::RoundTrips::default(),
+            young_ranges: Default::default(),
+            moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
+            // A refusal that waits is an open request. Most of each connection stays free for others.
+            parked: Arc::new(Semaphore::new(config.connection_requests / 2)),
+            config,
+            env,
+            map,
+            logged,
+            journals: JournalNodes::new(journals),
+            started: Instant::now(),
+            shutdown,
+        });
+        let service = Arc::new(AdjudicatorService {
+            ctx: ctx.clone(),
+            registry: registry.clone(),
+        });
+        let stopped = tokio::spawn(supervise(ctx, registry));
+        Ok(Started { service, stopped })
+    })
 }
 
 /// Runs the links, and a task for each stream of the range map and for the meta stream, until

@@ -47,7 +47,7 @@ pub use error::{StartError, WriteError};
 pub use journal::slots::SqlNodes;
 pub use meridian_files as files;
 pub use meridian_files::{Files, RealFiles};
-pub use start::{start, start_with_sql};
+pub use start::start;
 
 /// The name of the service in status and errors.
 pub const ROLE: &str = "journal";

@@ -29,28 +29,9 @@ use crate::writer::LogWriter;
 /// Starts a journal node on the registered disk `files`, and locks it. `replicas` are the journal
 /// nodes that the cluster was created with. Returns when the log is recovered. `Started.stopped`
 /// ends when the node has stopped, with an error if its disk failed.
+///
+/// If `sql` names nodes, nothing is trimmed until one has reported on the replication slots.
 pub fn start(
-    config: Config,
-    env: Env,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, StartError>> {
-    start_with_sql(
-        SqlNodes::default(),
-        config,
-        env,
-        identity,
-        replicas,
-        files,
-        shutdown,
-    )
-}
-
-/// Like [`start`], for a node that trims nothing until an SQL node has reported on the replication
-/// slots, if there is such a node.
-pub fn start_with_sql(
     sql: SqlNodes,
     config: Config,
     env: Env,
@@ -59,48 +40,38 @@ pub fn start_with_sql(
     files: Arc<dyn Files>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, StartError>> {
-    Box::pin(launch(sql, config, env, identity, replicas, files, shutdown))
-}
-
-async fn launch(
-    sql: SqlNodes,
-    config: Config,
-    env: Env,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> Result<Started, StartError> {
-    config.check()?;
-    let lock = lock(&*files)?;
-    let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
-    let label = label_of(&identity);
-    let parts = JournalParts {
-        config,
-        identity,
-        replicas: replicas.clone(),
-        clock: env.clock.clone(),
-        segments: Segments::new(files.clone()),
-        active_segment: wal.active(),
-    };
-    let journal = Arc::new(Journal::new(parts, streams));
-    journal.recover_committed();
-    journal.recover_slots(sql)?;
-    journal.recover_histories()?;
-    let divergence = Divergence::open(
-        journal.clone(),
-        env.network.clone(),
-        replicas,
-        label.disk.to_string(),
-    )?;
-    let watching = divergence.clone().run(lock.clone());
-    let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
-    let activity = env.network.activity().clone();
-    let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
-    let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
-    let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
-    let service = Arc::new(JournalService::new(journal, divergence, activity));
-    Ok(Started { service, stopped })
+    Box::pin(async move {
+        config.check()?;
+        let lock = lock(&*files)?;
+        let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
+        let label = label_of(&identity);
+        let parts = JournalParts {
+            config,
+            identity,
+            replicas: replicas.clone(),
+            clock: env.clock.clone(),
+            segments: Segments::new(files.clone()),
+            active_segment: wal.active(),
+        };
+        let journal = Arc::new(Journal::new(parts, streams));
+        journal.recover_committed();
+        journal.recover_slots(sql)?;
+        journal.recover_histories()?;
+        let divergence = Divergence::open(
+            journal.clone(),
+            env.network.clone(),
+            replicas,
+            label.disk.to_string(),
+        )?;
+        let watching = divergence.clone().run(lock.clone());
+        let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
+        let activity = env.network.activity().clone();
+        let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
+        let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
+        let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
+        let service = Arc::new(JournalService::new(journal, divergence, activity));
+        Ok(Started { service, stopped })
+    })
 }
 
 /// Locks the directory against other processes.

@@ -79,40 +79,31 @@ pub fn start(
     map: watch::Receiver<Arc<RangeMap>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    Box::pin(launch(config, env, queries, nodes, map, shutdown))
-}
-
-async fn launch(
-    config: Config,
-    env: Env,
-    queries: Vec<NodeName>,
-    nodes: Vec<Member>,
-    map: watch::Receiver<Arc<RangeMap>>,
-    shutdown: CancellationToken,
-) -> Result<Started, ServiceFailure> {
-    if queries.is_empty() {
-        return Err(ConfigError::NoQueryProcessors.into());
-    }
-    config.check()?;
-    let router = Arc::new(Router::new(config, env, &queries, nodes, map, shutdown));
-    let service = RouterService {
-        router: router.clone(),
-    };
-    let stopped = tokio::spawn(async move {
-        tokio::select! {
-            biased;
-            never = members::follow(&router) => match never {},
-            () = router.run() => {}
-            never = members::complete_changes(&router) => match never {},
-            never = journal_groups::run(&router) => match never {},
-            never = placement::run(&router) => match never {},
-            never = version::raise_when_possible(&router) => match never {},
+    Box::pin(async move {
+        if queries.is_empty() {
+            return Err(ConfigError::NoQueryProcessors.into());
         }
-        Ok(())
-    });
-    Ok(Started {
-        service: Arc::new(service),
-        stopped,
+        config.check()?;
+        let router = Arc::new(Router::new(config, env, &queries, nodes, map, shutdown));
+        let service = RouterService {
+            router: router.clone(),
+        };
+        let stopped = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                never = members::follow(&router) => match never {},
+                () = router.run() => {}
+                never = members::complete_changes(&router) => match never {},
+                never = journal_groups::run(&router) => match never {},
+                never = placement::run(&router) => match never {},
+                never = version::raise_when_possible(&router) => match never {},
+            }
+            Ok(())
+        });
+        Ok(Started {
+            service: Arc::new(service),
+            stopped,
+        })
     })
 }
 

@@ -58,5 +58,5 @@ pub use config::{Config, DiskSpace, Origin, Peer, Writer};
 pub use disks::{Disks, OpenError, ReplicaDisk};
 pub use error::{FeedFault, StoreError};
 pub use reads::TakeTurns;
-pub use service::{start, start_on, start_scheduled};
+pub use service::{start, start_on};
 pub use store::Engine;

@@ -32,18 +32,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 /// Starts a storage node in `config.data_dir`. Returns when the store of its configured replica is
 /// open; the node then catches up with the journal. `journals` are the journal nodes, the nearest
 /// first.
+///
+/// With `turns`, the programs of long scans run on threads of their own.
 pub fn start(
-    config: Config,
-    env: Env,
-    owners: Owners,
-    journals: Vec<NodeName>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    start_scheduled(None, config, env, owners, journals, shutdown)
-}
-
-/// Like [`start`]. With `turns`, the programs of long scans run on threads of their own.
-pub fn start_scheduled(
     turns: Option<TakeTurns>,
     config: Config,
     env: Env,

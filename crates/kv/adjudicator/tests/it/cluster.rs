@@ -14,6 +14,7 @@ use meridian_rpc::internal::closures_client;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::*;
+use meridian_rpc::meta::Logged;
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_rpc::{Dialer, Env, Identity, LocalNodes, Network, Started, Transport};
@@ -196,9 +197,11 @@ impl Cluster {
         let committed = CommittedWatch::start(&env, journals.clone(), shutdown.clone());
         let config = self.config.clone();
         let network = env.network.clone();
-        let started = meridian_adjudicator::start(config, env, map, journals, committed, shutdown.clone())
-            .await
-            .unwrap();
+        let (_, logged) = watch::channel(Logged::ALL);
+        let started =
+            meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown.clone())
+                .await
+                .unwrap();
         let mut routes = RoutesBuilder::default();
         started.service.register(&mut routes);
         self.local.register(name.into(), routes.routes());

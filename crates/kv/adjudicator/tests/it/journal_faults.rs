@@ -10,6 +10,7 @@ use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::LocateRequest;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::refused::Reason;
+use meridian_rpc::meta::Logged;
 use meridian_rpc::{Dialer, Identity, LocalNodes, Network};
 use meridian_types::{NodeName, RangeMap};
 use tokio::sync::watch;
@@ -262,9 +263,11 @@ async fn a_link_task_that_panics_ends_the_process() {
     let shutdown = CancellationToken::new();
     let journals = vec!["j1".into()];
     let committed = CommittedWatch::default();
-    let started = meridian_adjudicator::start(Config::default(), env, map, journals, committed, shutdown)
-        .await
-        .unwrap();
+    let (_, logged) = watch::channel(Logged::ALL);
+    let started =
+        meridian_adjudicator::start(Config::default(), env, map, logged, journals, committed, shutdown)
+            .await
+            .unwrap();
     let ended = tokio::time::timeout(Duration::from_secs(5), started.stopped).await;
     let failure = ended.expect("the process ends").unwrap().unwrap_err();
     assert!(failure.what.contains("journal"), "{failure:?}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_adjudicator::Config;
 use meridian_journal::files::MemoryFiles;
-use meridian_journal::{DiskIdentity, StartError, Writer, disk};
+use meridian_journal::{DiskIdentity, SqlNodes, StartError, Writer, disk};
 use meridian_rpc::Started;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
@@ -119,7 +119,16 @@ impl RealJournal {
         let (env, _) = cluster.env(name);
         let files = Arc::new(node.files.clone());
         let identity = node.identity.clone();
-        let started = meridian_journal::start(config, env, identity, names, files, shutdown.clone()).await?;
+        let started = meridian_journal::start(
+            SqlNodes::default(),
+            config,
+            env,
+            identity,
+            names,
+            files,
+            shutdown.clone(),
+        )
+        .await?;
         let mut routes = RoutesBuilder::default();
         started.service.register(&mut routes);
         cluster.local.register(name.into(), routes.routes());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_clock::ManualClock;
 use meridian_journal::files::{Files, MemoryFiles};
-use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start_with_sql};
+use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start};
 use meridian_rpc::guard::{Identity, guarded};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
@@ -111,7 +111,7 @@ impl World {
     ) -> Result<Node, StartError> {
         let shutdown = CancellationToken::new();
         let found = disk::load_from(&*files)?;
-        let started = start_with_sql(
+        let started = start(
             self.sql.clone(),
             config,
             self.env(node),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_journal::start;
+use meridian_journal::{SqlNodes, start};
 use meridian_rpc::guard::Identity;
 use meridian_rpc::internal::FenceRequest;
 use meridian_rpc::internal::append_reply::Result as Reply;
@@ -38,6 +38,7 @@ async fn fencing_and_previous_positions_hold_over_tcp() {
     let shutdown = CancellationToken::new();
     let env = World::default().env("j1");
     let started = start(
+        SqlNodes::default(),
         small_config(),
         env.clone(),
         identity("j1", 1),

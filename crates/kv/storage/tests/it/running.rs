@@ -22,7 +22,7 @@ async fn a_node_ends_at_shutdown_or_with_the_fatal_error() {
             data_dir: dir.path().join("versions"),
             ..world.config()
         };
-        let started = meridian_storage::start(config, env, owners, vec!["j1".into()], shutdown);
+        let started = meridian_storage::start(None, config, env, owners, vec!["j1".into()], shutdown);
         async { started.await?.stopped.await.unwrap() }
     };
     let shutdown = CancellationToken::new();
@@ -45,7 +45,7 @@ async fn an_invalid_setting_is_refused_by_name() {
         page_keys: 0,
         ..world.config()
     };
-    let started = meridian_storage::start(config, env, owners, vec![], CancellationToken::new()).await;
+    let started = meridian_storage::start(None, config, env, owners, vec![], CancellationToken::new()).await;
     let error = started.err().unwrap().to_string();
     assert!(error.contains("storage.page_keys"), "{error}");
 }
@@ -193,7 +193,7 @@ async fn a_directory_of_another_cluster_is_refused() {
         let shutdown = CancellationToken::new();
         async move {
             let started =
-                meridian_storage::start(config, env, owners, vec!["j1".into()], shutdown.clone()).await;
+                meridian_storage::start(None, config, env, owners, vec!["j1".into()], shutdown.clone()).await;
             match started {
                 Ok(started) => {
                     shutdown.cancel();

@@ -201,8 +201,7 @@ impl World {
         let (env, owners) = self.env(name);
         let shutdown = CancellationToken::new();
         let journals = vec!["j1".into(), "j2".into()];
-        let started =
-            meridian_storage::start_scheduled(turns, config, env.clone(), owners, journals, shutdown.clone());
+        let started = meridian_storage::start(turns, config, env.clone(), owners, journals, shutdown.clone());
         Ok(self.node(name.into(), env, started.await?, shutdown))
     }
 

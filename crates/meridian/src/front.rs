@@ -9,17 +9,13 @@
 //! another router ────────────────────────────────^
 //! ```
 
-use std::convert::Infallible;
-use std::task::{Context, Poll};
-
-use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::Request;
 use meridian_rpc::guard::is_from_node;
+use meridian_rpc::middleware::intercept;
 use tonic::body::Body;
 use tonic::service::Routes;
-use tower::{BoxError, Layer, Service};
+use tower::Service;
 
 /// Implemented by routers and query processors.
 pub(crate) const KV: &str = "/meridian.v1.Kv/";
@@ -28,68 +24,20 @@ const OF_ROUTERS: [&str; 2] = ["/meridian.v1.Admin/", "/meridian.internal.v1.Joi
 
 /// Sends clients' calls of the public interface to `front`, all others to `back`.
 pub(crate) fn combine(front: Routes, back: Routes) -> Routes {
-    Routes::from(
-        front
-            .prepare()
-            .into_axum_router()
-            .layer(FrontLayer { back: back.prepare() }),
-    )
+    let mut back = back.prepare();
+    intercept(front, move |request, front| {
+        if is_for_front(&request) {
+            let answer = front.call(request);
+            return async move { Ok(answer.await?.map(Body::new)) }.boxed();
+        }
+        back.call(request).boxed()
+    })
 }
 
 fn is_for_front<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     OF_ROUTERS.iter().any(|service| path.starts_with(service))
         || (path.starts_with(KV) && !is_from_node(request.headers()))
-}
-
-#[derive(Clone)]
-struct FrontLayer {
-    back: Routes,
-}
-
-impl<S> Layer<S> for FrontLayer {
-    type Service = Front<S>;
-
-    fn layer(&self, front: S) -> Front<S> {
-        Front {
-            front,
-            back: self.back.clone(),
-        }
-    }
-}
-
-#[derive(Clone)]
-struct Front<S> {
-    front: S,
-    back: Routes,
-}
-
-impl<S, B, R> Service<Request<B>> for Front<S>
-where
-    S: Service<Request<B>, Response = Response<R>, Error = Infallible>,
-    S::Future: Send + 'static,
-    B: http_body::Body<Data = Bytes> + Send + 'static,
-    B::Error: Into<BoxError>,
-    R: http_body::Body<Data = Bytes> + Send + 'static,
-    R::Error: Into<BoxError>,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // Routes are always ready.
-        self.front.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        if is_for_front(&request) {
-            let answer = self.front.call(request);
-            return async move { Ok(answer.await?.map(Body::new)) }.boxed();
-        }
-        let answer = self.back.call(request);
-        answer.boxed()
-    }
 }
 
 #[cfg(test)]

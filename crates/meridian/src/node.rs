@@ -343,7 +343,7 @@ impl Node {
         let nodes = start.file.nodes.iter();
         let addresses = nodes.map(|node| (node.node_name(), node.address.clone()));
         let copy_detector = guard::CopyDetector::new(without_address, addresses.collect());
-        routes = guard::guarded_for_members(routes, identity, copy_detector, membership.clone());
+        routes = guard::guarded(routes, identity, copy_detector, membership.clone());
         if let Some(access) = start.access {
             routes = meridian_access::protect(routes, access);
         }

@@ -6,11 +6,11 @@
 //! store through the same interface, so its statements are held too.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, Either};
+use futures::future::Either;
 use http::Request;
+use meridian_rpc::middleware::intercept;
 use meridian_types::{ClusterVersion, RangeMap};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -66,44 +66,17 @@ impl VersionGate {
     /// Lets the calls of the key-value interface wait while the gate is closed.
     pub(crate) fn hold(&self, routes: Routes) -> Routes {
         let gate = self.clone();
-        let layer = tower::layer::layer_fn(move |inner| Held {
-            inner,
-            gate: gate.clone(),
-        });
-        Routes::from(routes.prepare().into_axum_router().layer(layer))
-    }
-}
-
-#[derive(Clone)]
-struct Held<S> {
-    inner: S,
-    gate: VersionGate,
-}
-
-impl<S, B> Service<Request<B>> for Held<S>
-where
-    S: Service<Request<B>> + Clone + Send + 'static,
-    S::Future: Send,
-    B: Send + 'static,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = Either<S::Future, BoxFuture<'static, Result<S::Response, S::Error>>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        if !request.uri().path().starts_with(KV) || self.gate.is_open() {
-            return Either::Left(self.inner.call(request));
-        }
-        // Routes are always ready, so a clone is, too.
-        let (mut inner, opened) = (self.inner.clone(), self.gate.0.clone());
-        Either::Right(Box::pin(async move {
-            opened.cancelled().await;
-            inner.call(request).await
-        }))
+        intercept(routes, move |request, route| {
+            if !request.uri().path().starts_with(KV) || gate.is_open() {
+                return Either::Left(route.call(request));
+            }
+            let mut route = route.clone();
+            let opened = gate.0.clone();
+            Either::Right(Box::pin(async move {
+                opened.cancelled().await;
+                route.call(request).await
+            }))
+        })
     }
 }
 

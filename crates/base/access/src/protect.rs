@@ -7,21 +7,20 @@
 //! | with a user's certificate | that user |
 //! | otherwise | nobody: refused, or allowed everything while a cluster moves to TLS |
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 
-use futures::future::{Either, Ready, ready};
+use futures::future::{Either, ready};
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request};
 use meridian_rpc::error::KvResult;
+use meridian_rpc::middleware::intercept;
 use meridian_rpc::{Connection, KvError, LocalCall};
 use meridian_tls::Peer;
 use tonic::Status;
 use tonic::service::Routes;
-use tower::{Layer, Service};
+use tower::Service;
 
 use crate::requirement::{Requirement, requirement};
 use crate::rights::{Rights, User};
@@ -56,54 +55,18 @@ enum Origin {
 
 /// Checks all calls to these services.
 pub fn protect(routes: Routes, access: Access) -> Routes {
-    Routes::from(routes.prepare().into_axum_router().layer(ProtectLayer(access)))
+    intercept(routes, move |mut request, route| {
+        match admit(&access, &mut request) {
+            Ok(()) => Either::Right(route.call(request)),
+            Err(error) => Either::Left(ready(Ok(Status::from(error).into_http()))),
+        }
+    })
 }
 
 /// Marks a call from this process as one of a client who need not log in. Without the mark it would
 /// be one of a node, which also sees the keys that are reserved for the system.
 pub fn as_open_client(headers: &mut HeaderMap) {
     headers.insert(OPEN, HeaderValue::from_static("1"));
-}
-
-#[derive(Clone)]
-struct ProtectLayer(Access);
-
-impl<S> Layer<S> for ProtectLayer {
-    type Service = Protected<S>;
-
-    fn layer(&self, inner: S) -> Protected<S> {
-        Protected {
-            inner,
-            access: self.0.clone(),
-        }
-    }
-}
-
-#[derive(Clone)]
-struct Protected<S> {
-    inner: S,
-    access: Access,
-}
-
-impl<S, B, R> Service<Request<B>> for Protected<S>
-where
-    S: Service<Request<B>, Response = Response<R>, Error = Infallible>,
-    R: Default,
-{
-    type Response = Response<R>;
-    type Error = Infallible;
-    type Future = Either<Ready<Result<Response<R>, Infallible>>, S::Future>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        match admit(&self.access, &mut request) {
-            Ok(()) => Either::Right(self.inner.call(request)),
-            Err(error) => Either::Left(ready(Ok(Status::from(error).into_http()))),
-        }
-    }
 }
 
 /// Whether a connection's login is in the audit log.

@@ -11,18 +11,18 @@ mod membership;
 
 use std::str::FromStr;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Either, Ready, ready};
-use http::{HeaderMap, HeaderValue, Request, Response};
+use futures::future::{Either, ready};
+use http::{HeaderMap, HeaderValue, Response};
 use meridian_types::{ClusterId, ClusterVersion, NodeName};
 use tonic::Status;
 use tonic::service::Routes;
-use tower::{Layer, Service};
+use tower::Service;
 
 use crate::FORMAT_VERSION;
 use crate::error::KvError;
+use crate::middleware::intercept;
 use membership::check_callee;
 
 pub use copy_detector::CopyDetector;
@@ -122,117 +122,51 @@ pub fn is_from_node(headers: &HeaderMap) -> bool {
     headers.contains_key(NODE)
 }
 
-/// Adds the check to a node's services.
-pub fn guarded(routes: Routes, identity: Identity) -> Routes {
-    guarded_with(routes, identity, None, None)
-}
-
-/// Like [`guarded`], but also refuses callers that belong to a copy of the cluster, and nodes that
-/// cannot be members.
-pub fn guarded_for_members(
+/// Adds the check to a node's services. It also refuses callers that belong to a copy of the
+/// cluster, and nodes that cannot be members.
+pub fn guarded(
     routes: Routes,
     identity: Identity,
     copy_detector: CopyDetector,
     membership: Arc<Membership>,
 ) -> Routes {
-    guarded_with(routes, identity, Some(Arc::new(copy_detector)), Some(membership))
-}
-
-fn guarded_with(
-    routes: Routes,
-    identity: Identity,
-    copy_detector: Option<Arc<CopyDetector>>,
-    membership: Option<Arc<Membership>>,
-) -> Routes {
-    Routes::from(routes.prepare().into_axum_router().layer(GuardLayer {
-        identity: Arc::new(identity),
-        copy_detector,
-        membership,
-    }))
-}
-
-#[derive(Clone)]
-struct GuardLayer {
-    identity: Arc<Identity>,
-    copy_detector: Option<Arc<CopyDetector>>,
-    membership: Option<Arc<Membership>>,
-}
-
-impl<S> Layer<S> for GuardLayer {
-    type Service = Guard<S>;
-
-    fn layer(&self, inner: S) -> Guard<S> {
-        Guard {
-            inner,
-            identity: self.identity.clone(),
-            copy_detector: self.copy_detector.clone(),
-            membership: self.membership.clone(),
+    let identity = Arc::new(identity);
+    let copy_detector = Arc::new(copy_detector);
+    intercept(routes, move |request, route| {
+        let path = request.uri().path();
+        if let Err(error) = check_caller(&identity, &membership, path, request.headers()) {
+            return Either::Left(Either::Left(ready(Ok(refuse(&identity, path, error)))));
         }
-    }
-}
-
-#[derive(Clone)]
-struct Guard<S> {
-    inner: S,
-    identity: Arc<Identity>,
-    copy_detector: Option<Arc<CopyDetector>>,
-    membership: Option<Arc<Membership>>,
-}
-
-impl<S, B, R> Service<Request<B>> for Guard<S>
-where
-    S: Service<Request<B>, Response = Response<R>> + Clone + Send + 'static,
-    S::Future: Send,
-    B: Send + 'static,
-    R: Default,
-{
-    type Response = Response<R>;
-    type Error = S::Error;
-    /// Boxed only if the caller's address must be checked.
-    type Future = Either<
-        Either<Ready<Result<Response<R>, S::Error>>, S::Future>,
-        BoxFuture<'static, Result<Response<R>, S::Error>>,
-    >;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (path, headers) = (request.uri().path(), request.headers());
-        let is_member = || match &self.membership {
-            // The status stays open to all nodes, so that `doctor` can show who differs.
-            Some(membership) if path.starts_with(INTERNAL_PATH) => {
-                membership.check(&self.identity.node, headers)?;
-                check_callee(&self.identity.node, path, headers)?;
-                membership.check_not_removed(path, headers)
-            }
-            _ => Ok(()),
+        let Some(caller) = copy_detector.moved_caller(request.headers()) else {
+            return Either::Left(Either::Right(route.call(request)));
         };
-        if let Err(error) = self.identity.check(path, headers).and_then(|()| is_member()) {
-            let refused = refuse(&self.identity, path, error);
-            return Either::Left(Either::Left(ready(Ok(refused))));
-        }
-        let moved = self.copy_detector.as_ref().and_then(|copy_detector| {
-            let caller = copy_detector.moved_caller(request.headers())?;
-            Some((copy_detector.clone(), caller))
-        });
-        let Some((copy_detector, caller)) = moved else {
-            return Either::Left(Either::Right(self.inner.call(request)));
-        };
-        // Only the instance that `poll_ready` was called on may be called, so it moves into the
-        // future.
-        let next = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, next);
-        let identity = self.identity.clone();
+        let mut route = route.clone();
+        let identity = identity.clone();
+        let copy_detector = copy_detector.clone();
         let served = async move {
             match copy_detector.check(&identity, caller).await {
-                Ok(()) => inner.call(request).await,
+                Ok(()) => route.call(request).await,
                 Err(error) => Ok(refuse(&identity, request.uri().path(), error)),
             }
         };
         Either::Right(served.boxed())
+    })
+}
+
+fn check_caller(
+    identity: &Identity,
+    membership: &Membership,
+    path: &str,
+    headers: &HeaderMap,
+) -> Result<(), KvError> {
+    identity.check(path, headers)?;
+    // The status stays open to all nodes, so that `doctor` can show who differs.
+    if !path.starts_with(INTERNAL_PATH) {
+        return Ok(());
     }
+    membership.check(&identity.node, headers)?;
+    check_callee(&identity.node, path, headers)?;
+    membership.check_not_removed(path, headers)
 }
 
 fn refuse<R: Default>(identity: &Identity, path: &str, error: KvError) -> Response<R> {

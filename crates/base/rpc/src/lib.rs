@@ -32,6 +32,7 @@ pub mod lost_commits;
 pub mod members;
 pub mod meta;
 pub mod metered;
+pub mod middleware;
 pub mod network;
 pub mod owner;
 mod placement;

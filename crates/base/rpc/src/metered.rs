@@ -8,8 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::BoxFuture;
-use http::{HeaderMap, Request, Response};
+use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use meridian_metrics::{Counter, Counters, Gauge, Histogram, names};
 use prost::Message;
@@ -18,10 +17,11 @@ use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
-use tower::{Layer, Service};
+use tower::Service;
 
 use crate::DESCRIPTORS;
 use crate::error::{DOMAIN, KvError};
+use crate::middleware::intercept;
 
 /// Services that every node has besides those of its roles.
 const COMMON_SERVICES: [&str; 1] = ["meridian.v1.Node"];
@@ -66,7 +66,18 @@ fn services_of(role: &str) -> &'static [&'static str] {
 /// Adds the metrics to these routes. `roles`: the node's roles.
 pub fn metered(routes: Routes, roles: &[&str]) -> Routes {
     let methods = Arc::new(Methods::of(roles));
-    Routes::from(routes.prepare().into_axum_router().layer(MeterLayer { methods }))
+    intercept(routes, move |request, route| {
+        let mut call = methods.begin(request.uri().path());
+        let answer = route.call(request);
+        Box::pin(async move {
+            let response = answer.await?;
+            // An answer without a body has its status in the headers.
+            if response.headers().contains_key("grpc-status") {
+                call.end(reason(response.headers()));
+            }
+            Ok(response.map(|inner| MeteredBody { inner, call }))
+        })
+    })
 }
 
 /// The methods that a node serves.
@@ -203,56 +214,6 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.end(Some("CANCELLED"));
-    }
-}
-
-#[derive(Clone)]
-struct MeterLayer {
-    methods: Arc<Methods>,
-}
-
-impl<S> Layer<S> for MeterLayer {
-    type Service = Meter<S>;
-
-    fn layer(&self, inner: S) -> Meter<S> {
-        Meter {
-            inner,
-            methods: self.methods.clone(),
-        }
-    }
-}
-
-#[derive(Clone)]
-struct Meter<S> {
-    inner: S,
-    methods: Arc<Methods>,
-}
-
-impl<S, B, R> Service<Request<B>> for Meter<S>
-where
-    S: Service<Request<B>, Response = Response<R>>,
-    S::Future: Send + 'static,
-    R: Body,
-{
-    type Response = Response<MeteredBody<R>>;
-    type Error = S::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let mut call = self.methods.begin(request.uri().path());
-        let answer = self.inner.call(request);
-        Box::pin(async move {
-            let response = answer.await?;
-            // An answer without a body has its status in the headers.
-            if response.headers().contains_key("grpc-status") {
-                call.end(reason(response.headers()));
-            }
-            Ok(response.map(|inner| MeteredBody { inner, call }))
-        })
     }
 }
 

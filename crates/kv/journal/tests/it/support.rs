@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meridian_clock::ManualClock;
 use meridian_journal::files::{Files, MemoryFiles};
 use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start};
-use meridian_rpc::guard::{Identity, guarded};
+use meridian_rpc::guard::{CopyDetector, Identity, Membership, guarded};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
@@ -19,7 +19,7 @@ use meridian_rpc::internal::{
     StreamState,
 };
 use meridian_rpc::{Env, LocalNodes, Network, Service, Started, TcpDialer, Transport};
-use meridian_types::{ClusterId, DiskId, NodeName, Timestamp};
+use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,9 @@ pub fn guarded_routes(service: &dyn Service, env: &Env) -> Routes {
         node: env.node.clone(),
         region: String::new(),
     };
-    guarded(routes.routes(), identity)
+    let copy_detector = CopyDetector::new(env.network.clone(), Default::default());
+    let membership = Membership::new(names(), ClusterVersion::FIRST);
+    guarded(routes.routes(), identity, copy_detector, Arc::new(membership))
 }
 
 impl World {

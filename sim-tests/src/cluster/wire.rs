@@ -79,8 +79,8 @@ impl SimDialer {
         })
         .await?;
         let stream = match &self.sockets {
-            Some(sockets) => Io::new(sockets.connect(host.clone()).await?),
-            None => Io::new(TcpStream::connect((host.to_string(), PORT)).await?),
+            Some(sockets) => Box::pin(sockets.connect(host.clone()).await?) as Io,
+            None => Box::pin(TcpStream::connect((host.to_string(), PORT)).await?),
         };
         Ok(Wire {
             stream: Some(stream),
@@ -176,15 +176,15 @@ impl AsyncWrite for Wire {
 /// The connections that `node` accepts.
 pub fn accept(node: Arc<str>, sockets: &Sockets, trace: Trace) -> BoxStream<'static, io::Result<Io>> {
     let accepted = sockets.listen().map(move |(stream, peer)| {
-        Ok(Io::new(Wire {
-            stream: Some(Io::new(stream)),
+        Ok(Box::pin(Wire {
+            stream: Some(Box::pin(stream)),
             from: node.clone(),
             to: peer.into(),
             trace: trace.clone(),
             breaks: None,
             filter: None,
             cuts: Arc::default(),
-        }))
+        }) as Io)
     });
     accepted.boxed()
 }

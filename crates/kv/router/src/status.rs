@@ -3,7 +3,6 @@
 //! tonic panics when it reads `grpc-status-details-bin` that is not valid base64. Without this
 //! check, a faulty node could crash the router, or a client behind it.
 
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -11,7 +10,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::HeaderName;
 use http::{HeaderMap, Request, Response};
-use http_body::{Body as HttpBody, Frame};
+use http_body::Frame;
+use http_body_util::BodyExt;
 use meridian_rpc::Transport;
 use tonic::Status;
 use tonic::body::Body;
@@ -53,33 +53,17 @@ impl Service<Request<Body>> for SafeTransport {
         async move {
             let mut response = answer.await?;
             remove_broken_details(response.headers_mut());
-            Ok(response.map(|body| Body::new(SafeBody(body))))
+            Ok(response.map(|body| Body::new(body.map_frame(safe_frame))))
         }
         .boxed()
     }
 }
 
-struct SafeBody(Body);
-
-impl HttpBody for SafeBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Pin::new(&mut self.0).poll_frame(cx).map_ok(|mut frame| {
-            if let Some(trailers) = frame.trailers_mut() {
-                remove_broken_details(trailers);
-            }
-            frame
-        })
+fn safe_frame(mut frame: Frame<Bytes>) -> Frame<Bytes> {
+    if let Some(trailers) = frame.trailers_mut() {
+        remove_broken_details(trailers);
     }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
+    frame
 }
 
 #[cfg(test)]

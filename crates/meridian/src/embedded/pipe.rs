@@ -33,7 +33,7 @@ pub(super) fn connect(there: OneWayLink, back: OneWayLink, breaks: [Cancellation
             _ = async { tokio::join!(carry(near_read, far_write, there), carry(far_read, near_write, back)) } => {}
         }
     });
-    (Io::new(near), Io::new(far))
+    (Box::pin(near), Box::pin(far))
 }
 
 /// Carries bytes in one direction until the sender closes it, then closes it for the receiver.

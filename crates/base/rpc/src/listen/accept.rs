@@ -15,13 +15,17 @@ use futures::stream::unfold;
 use meridian_tls::NodeTls;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 use super::connection::{Accepted, Connection, Remote, WeakConnection};
-use super::socket::Socket;
 use crate::descriptors::{self, DescriptorPermit};
 use handshakes::Handshakes;
 
 mod handshakes;
+
+/// A plain or an encrypted connection.
+type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// A connection without a call for this long may be closed to make room.
 const MIN_IDLE: Duration = Duration::from_secs(1);
@@ -75,7 +79,7 @@ impl Acceptor {
                         address: Some(address),
                         peer: None,
                     };
-                    Accepted::new(Socket::Plain(stream), remote, Some(permit))
+                    Accepted::new(Either::Left(stream), remote, Some(permit))
                 }
                 Some(handshakes) => tokio::select! {
                     biased;

@@ -141,7 +141,7 @@ mod tests {
         shutdown: CancellationToken,
     ) -> (SendRequest<Body>, JoinHandle<std::io::Result<()>>) {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let incoming = stream::iter([Ok(Io::new(far))]).chain(stream::pending());
+        let incoming = stream::iter([Ok(Box::pin(far) as Io)]).chain(stream::pending());
         let listener = Listener::Incoming(incoming.boxed());
         let server = tokio::spawn(serve_with_max_age(listener, Routes::new(Slow), max_age, shutdown));
         let (client, connection) = handshake(Executor, TokioIo::new(near)).await.unwrap();

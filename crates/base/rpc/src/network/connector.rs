@@ -45,8 +45,8 @@ impl Encryption {
 
     async fn encrypt(&self, host: &str, stream: TcpStream) -> io::Result<Io> {
         Ok(match self {
-            Self::Client(tls) => Io::new(tls.connect(host, stream).await?),
-            Self::Node { tls, .. } => Io::new(tls.connect(host, stream).await?),
+            Self::Client(tls) => Box::pin(tls.connect(host, stream).await?),
+            Self::Node { tls, .. } => Box::pin(tls.connect(host, stream).await?),
         })
     }
 }
@@ -71,7 +71,7 @@ impl Connector {
         {
             tracing::info!(%uri, %error, "the node cannot be called with TLS yet; using an open connection");
             let stream = self.tcp.oneshot(uri).await?.into_inner();
-            return Ok(TokioIo::new(Io::new(stream)));
+            return Ok(TokioIo::new(Box::pin(stream)));
         }
         Err(format!("TLS with {host} failed: {error}").into())
     }

@@ -14,10 +14,11 @@ use meridian_tls::{NodeTls, Peer, TLS_FIRST_BYTE};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
+use tokio_util::either::Either;
 
+use super::Socket;
 use crate::descriptors::DescriptorPermit;
 use crate::listen::connection::{Accepted, Remote};
-use crate::listen::socket::Socket;
 
 /// How long a client may take until its first call can begin.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,8 +110,8 @@ async fn shake_hands(tls: &NodeTls, stream: TcpStream) -> io::Result<(Socket, Op
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if first != [TLS_FIRST_BYTE] {
-        return Ok((Socket::Plain(stream), None));
+        return Ok((Either::Left(stream), None));
     }
     let (stream, peer) = tls.accept(stream).await?;
-    Ok((Socket::Tls(Box::new(stream)), Some(peer)))
+    Ok((Either::Right(Box::new(stream)), Some(peer)))
 }

@@ -38,7 +38,7 @@ mod timer;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -48,6 +48,7 @@ use meridian_clock::SharedClock;
 use meridian_console::SqlServer;
 use meridian_rpc::{Listener, ServiceFailure};
 use meridian_types::{ClusterId, ClusterVersion, NodeName};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use tokio_util::sync::CancellationToken;
@@ -376,11 +377,7 @@ impl Cluster {
 impl Inner {
     async fn start_node(&self, name: &str) -> Result<(), Error> {
         let section = self.file.node(name)?;
-        let seed = self
-            .seeds
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .next_u64();
+        let seed = self.seeds.lock().next_u64();
         let node = Node::start(NodeStart {
             file: &self.file,
             node: section,
@@ -394,10 +391,7 @@ impl Inner {
         })
         .await?;
         self.hub.register(&section.node_name(), node.routes.clone());
-        self.nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(name.to_owned(), Arc::new(node));
+        self.nodes.lock().insert(name.to_owned(), Arc::new(node));
         Ok(())
     }
 
@@ -438,11 +432,7 @@ impl Inner {
 
     /// Makes a node unreachable and returns it, if it was running.
     fn remove_node(&self, name: &str) -> Option<Arc<Node>> {
-        let removed = self
-            .nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(name);
+        let removed = self.nodes.lock().remove(name);
         if removed.is_some() {
             self.hub.remove(&name.into());
         }
@@ -450,20 +440,11 @@ impl Inner {
     }
 
     fn node(&self, name: &str) -> Option<Arc<Node>> {
-        self.nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(name)
-            .cloned()
+        self.nodes.lock().get(name).cloned()
     }
 
     fn running(&self) -> Vec<Arc<Node>> {
-        self.nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values()
-            .cloned()
-            .collect()
+        self.nodes.lock().values().cloned().collect()
     }
 }
 

@@ -33,7 +33,7 @@ mod throttle;
 mod token;
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -44,6 +44,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::LoginResponse;
 use meridian_tls::Peer;
 use meridian_types::{NodeName, Timestamp};
+use parking_lot::RwLock;
 use tokio::sync::{Semaphore, watch};
 
 pub use audit::Audit;
@@ -116,7 +117,7 @@ impl Access {
 
     /// Uses this catalogue if it is newer than the current one.
     pub fn learn(&self, catalogue: Catalogue) {
-        let mut current = self.0.catalogue.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.catalogue.write();
         if current
             .as_ref()
             .is_none_or(|current| current.version() < catalogue.version())
@@ -147,7 +148,7 @@ impl Access {
 
     /// The current users and roles.
     pub fn catalogue(&self) -> KvResult<Arc<Catalogue>> {
-        let current = self.0.catalogue.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.0.catalogue.read();
         current.clone().ok_or_else(|| {
             KvError::unavailable(format!(
                 "node {} has not read the users of the cluster yet; it needs a query processor and a readable range",

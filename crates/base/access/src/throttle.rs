@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_types::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The backoff after the second wrong password. Each further one doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ pub(crate) struct Throttle(Mutex<BTreeMap<Source, Failures>>);
 
 impl Throttle {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Source, Failures>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// During a flood, the time after which to try again. For protocols in which one connection can

@@ -19,14 +19,15 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::DerefMut;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::task::{JoinHandle, coop};
 use tokio::time::Instant;
@@ -151,7 +152,7 @@ impl Primitives for Native {
     }
 
     fn lock(&self) -> impl DerefMut<Target = Work> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+        self.work.lock()
     }
 
     fn register_home(&self, waker: &Waker) {

@@ -2,11 +2,11 @@
 //! a stream open: a message on it costs much less than a call.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_types::NodeName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -52,7 +52,7 @@ impl ClosureStreams {
     }
 
     fn kept(&self) -> MutexGuard<'_, KeptStreams> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     async fn ask_on_stream(

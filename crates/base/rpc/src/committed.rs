@@ -17,10 +17,11 @@
 mod follower;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_types::{Epoch, Lsn, NodeName, Position, RangeMap, StreamId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -225,7 +226,7 @@ fn status_of(last: Position, wanted: Position) -> Option<RecordStatus> {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, WatchState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

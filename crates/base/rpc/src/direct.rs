@@ -11,12 +11,13 @@
 //! Caveat: the limit on the size of a message does not apply to direct streams.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
+use parking_lot::Mutex;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The messages of one direction.
@@ -45,7 +46,7 @@ impl<T: 'static> Offer<T> {
     }
 
     fn take(&self) -> Option<BoxStream<'static, T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 
     fn take_from(extensions: &Extensions) -> Option<BoxStream<'static, T>> {

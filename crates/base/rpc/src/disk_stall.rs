@@ -1,9 +1,9 @@
 //! Disk stalls: how a service notices that a write or sync does not return, and how it keeps such a
 //! call from stopping the other tasks of its process.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl StallDetector {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.writing_since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing_since.lock()
     }
 }
 

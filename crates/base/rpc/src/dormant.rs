@@ -4,12 +4,13 @@
 //! closed channel, each such poll takes a lock that other threads share.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A future that is polled only after it has woken its task. Create it outside of a loop. After
 /// its end it may be polled again only if the inner future allows that; an `async` block does not.
@@ -28,7 +29,7 @@ struct Alarm {
 
 impl Alarm {
     fn task(&self) -> MutexGuard<'_, Waker> {
-        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+        self.task.lock()
     }
 }
 

@@ -6,9 +6,10 @@
 mod search;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use meridian_types::{Epoch, NodeName, RangeMap, StreamId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::error::{KvError, KvResult};
@@ -91,7 +92,7 @@ impl Owners {
     /// Records the owner that a refusal named. Ignores an older epoch than the known one; an empty
     /// name removes the entry.
     pub fn learn(&self, stream: StreamId, node: &str, epoch: Epoch) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if node.is_empty() {
             known.remove(&stream);
         } else if known.get(&stream).is_none_or(|owner| owner.epoch <= epoch) {
@@ -107,7 +108,7 @@ impl Owners {
 
     /// Removes an owner that did not answer, unless a newer one is known.
     pub fn forget(&self, stream: StreamId, epoch: Epoch) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.get(&stream).is_some_and(|owner| owner.epoch <= epoch) {
             known.remove(&stream);
         }
@@ -117,7 +118,6 @@ impl Owners {
     pub fn known(&self, stream: StreamId) -> Option<Owner> {
         self.known
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .get(&stream)
             .filter(|owner| !self.network.links().has_failed(&owner.node))
             .cloned()

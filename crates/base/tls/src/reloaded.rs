@@ -5,8 +5,10 @@
 //! previous value stays.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
 
 use crate::Error;
 
@@ -62,7 +64,7 @@ impl<T> Reloaded<T> {
 
     /// The value, built from the current files if they can be used.
     pub(crate) fn current(&self) -> Arc<T> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.checked.elapsed() < CHECK_INTERVAL {
             return state.value.clone();
         }

@@ -3,7 +3,7 @@
 //! The index names the keys of each part. It is written last, so a layer appears atomically.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -11,6 +11,7 @@ use meridian_changes::Transaction;
 use meridian_protocol::deletions::{Deleted, RangeDeletion};
 use meridian_rpc::internal::DeletedRange;
 use meridian_types::{Key, KeyRange, Timestamp};
+use parking_lot::Mutex;
 use prost::Message;
 
 use crate::archive::{Archive, CONCURRENCY};
@@ -197,7 +198,7 @@ impl Layer {
         let Some(wanted) = numbers.first() else {
             return Ok(None);
         };
-        let cached = || self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = || self.cached.lock();
         if let Some((_, part)) = cached().iter().find(|(number, _)| number == wanted) {
             return Ok(Some(part.clone()));
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt;
 use hyper_util::rt::TokioIo;
@@ -11,6 +11,7 @@ use meridian_rpc::listen::Io;
 use meridian_rpc::network::tuned;
 use meridian_rpc::{Dialer, Identity, Listener, LocalNodes, Network};
 use meridian_types::{ClusterId, NodeName};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -130,7 +131,7 @@ impl Hub {
     }
 
     fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -15,11 +15,11 @@
 //! identity of its own (`meridian init --new-identity`) reliably separates a copy.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use http::HeaderMap;
 use meridian_types::NodeName;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{ADDRESS, Identity, NODE};
@@ -155,12 +155,12 @@ impl CopyDetector {
     }
 
     fn known(&self, caller: &Caller) -> Option<Finding> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known.get(caller).copied()
     }
 
     fn remember(&self, caller: Caller, found: Finding) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.len() >= MAX_KNOWN {
             known.clear();
         }

@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use futures::task::AtomicWaker;
 use http::Extensions;
 use meridian_tls::Peer;
 use meridian_types::NodeName;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -60,10 +61,6 @@ impl WeakConnection {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connection {
     pub(super) fn new(remote: Remote) -> Self {
         Self(Arc::new(Inner {
@@ -94,7 +91,7 @@ impl Connection {
     /// The data that a service keeps for this connection's client, shared by all of its calls.
     /// Created when it is first asked for.
     pub fn client_data<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut client_data = lock(&self.0.client_data);
+        let mut client_data = self.0.client_data.lock();
         client_data.get_or_insert_default::<Arc<T>>().clone()
     }
 
@@ -103,13 +100,13 @@ impl Connection {
     }
 
     pub(super) fn on_call_end(&self) {
-        *lock(&self.0.last_used) = Instant::now();
+        *self.0.last_used.lock() = Instant::now();
         self.0.calls.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// How long it has had no open call; `None` while it has one.
     pub(super) fn idle(&self) -> Option<Duration> {
-        (self.calls() == 0).then(|| lock(&self.0.last_used).elapsed())
+        (self.calls() == 0).then(|| self.0.last_used.lock().elapsed())
     }
 
     /// Closes it as if the peer had: open calls on it break.
@@ -125,7 +122,7 @@ impl Connection {
     /// The channel to a node that carries only this connection's calls; `dial` opens it. `None` if
     /// `dial` fails or descriptors are short.
     pub(crate) fn channel(&self, node: &NodeName, dial: impl FnOnce() -> Option<Channel>) -> Option<Channel> {
-        let mut channels = lock(&self.0.channels);
+        let mut channels = self.0.channels.lock();
         if let Some((channel, _)) = channels.get(node) {
             return Some(channel.clone());
         }

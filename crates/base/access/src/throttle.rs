@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use meridian_types::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The backoff after the second wrong password. Each further one doubles it.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -54,14 +54,10 @@ impl Failures {
 pub(crate) struct Throttle(Mutex<BTreeMap<Source, Failures>>);
 
 impl Throttle {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Source, Failures>> {
-        self.0.lock()
-    }
-
     /// During a flood, the time after which to try again. For protocols in which one connection can
     /// carry many logins at once, so that delays alone would not bound their rate.
     pub(crate) fn flood(&self, user: &str, address: Option<IpAddr>, now: Timestamp) -> Option<Duration> {
-        let drained = self.lock().get(&(user.to_owned(), address))?.drained;
+        let drained = self.0.lock().get(&(user.to_owned(), address))?.drained;
         drained.since(now).checked_sub(LONGEST_DELAY)
     }
 
@@ -74,7 +70,7 @@ impl Throttle {
         now: Timestamp,
     ) -> Duration {
         let source = (user.to_owned(), address);
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         let recent = known.get(&source).filter(|failures| !failures.is_forgotten(now));
         let mut failures = recent.copied().unwrap_or(Failures {
             count: 0,
@@ -157,7 +153,7 @@ mod tests {
         for number in 0..3 * MAX_KNOWN {
             throttle.delay(&number.to_string(), None, false, NOW);
         }
-        assert!(throttle.lock().len() <= MAX_KNOWN);
+        assert!(throttle.0.lock().len() <= MAX_KNOWN);
         assert_eq!(throttle.delay("ann", None, true, NOW), LONGEST_DELAY);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{File, Files};
 
@@ -68,29 +68,29 @@ impl MemoryFiles {
 
     /// Sets which operations fail from now on, instead of those set before.
     pub fn set_fault(&self, fault: Fault) {
-        self.disk().fault = fault;
+        self.disk.lock().fault = fault;
     }
 
     /// The number of attempted writes of file data.
     pub fn writes(&self) -> u64 {
-        self.disk().writes
+        self.disk.lock().writes
     }
 
     /// The number of attempted syncs of files.
     pub fn syncs(&self) -> u64 {
-        self.disk().syncs
+        self.disk.lock().syncs
     }
 
     /// The total size of all files in bytes.
     pub fn used_bytes(&self) -> u64 {
-        self.disk().used_bytes()
+        self.disk.lock().used_bytes()
     }
 
     /// A copy of the directory as a power loss leaves it: all synced data, and those unsynced
     /// blocks and names for which `survives` returns true. The copy has no faults and is not
     /// locked. The original does not change.
     pub fn after_power_loss(&self, mut survives: impl FnMut() -> bool) -> Self {
-        let mut disk = self.disk().clone();
+        let mut disk = self.disk.lock().clone();
         if !survives() {
             disk.names = disk.durable_names.clone();
         }
@@ -110,7 +110,7 @@ impl MemoryFiles {
     /// A copy of the directory as a killed process leaves it: all data, of which the unsynced part
     /// can still be lost later. The copy has no faults and is not locked.
     pub fn after_process_death(&self) -> Self {
-        let mut disk = self.disk().clone();
+        let mut disk = self.disk.lock().clone();
         disk.fault = Fault::default();
         Self {
             disk: Arc::new(Mutex::new(disk)),
@@ -120,14 +120,14 @@ impl MemoryFiles {
 
     /// A file's bytes.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        let disk = self.disk();
+        let disk = self.disk.lock();
         let id = disk.names.get(name)?;
         Some(disk.contents.get(id)?.live.clone())
     }
 
     /// Replaces a file's bytes durably, for tests that damage it.
     pub fn set_content(&self, name: &str, bytes: Vec<u8>) {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         let Some(id) = disk.names.get(name).copied() else {
             return;
         };
@@ -139,10 +139,6 @@ impl MemoryFiles {
                 forgotten: BTreeSet::new(),
             },
         );
-    }
-
-    fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock()
     }
 
     fn file(&self, id: u64) -> Box<dyn File> {
@@ -239,7 +235,7 @@ fn count_down(left: &mut Option<u64>) -> io::Result<()> {
 
 impl Files for MemoryFiles {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         if disk.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -251,30 +247,30 @@ impl Files for MemoryFiles {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let id = self.disk().names.get(name).copied();
+        let id = self.disk.lock().names.get(name).copied();
         Ok(self.file(id.ok_or(io::ErrorKind::NotFound)?))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.disk().names.keys().cloned().collect())
+        Ok(self.disk.lock().names.keys().cloned().collect())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         // The content stays, because a crash before the directory is synced brings the file back.
         disk.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
         Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         let id = disk.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         disk.names.insert(to.to_owned(), id);
         Ok(())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         count_down(&mut disk.fault.fail_sync_after)?;
         disk.durable_names = disk.names.clone();
         Ok(())
@@ -305,15 +301,9 @@ struct MemoryFile {
     id: u64,
 }
 
-impl MemoryFile {
-    fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock()
-    }
-}
-
 impl File for MemoryFile {
     fn write_all_at(&self, offset: u64, parts: &[Bytes]) -> io::Result<()> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         disk.writes += 1;
         count_down(&mut disk.fault.fail_write_after)?;
         let mut data: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
@@ -342,7 +332,7 @@ impl File for MemoryFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         let content = disk.content(self.id)?;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let source = content.live.get(start..).unwrap_or_default();
@@ -354,12 +344,12 @@ impl File for MemoryFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.disk().content(self.id)?.live.len() as u64)
+        Ok(self.disk.lock().content(self.id)?.live.len() as u64)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         if disk.room_for(self.id, len)? < len {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -376,7 +366,7 @@ impl File for MemoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut disk = self.disk();
+        let mut disk = self.disk.lock();
         disk.syncs += 1;
         if disk.fault.full_syncs > 0 {
             disk.fault.full_syncs -= 1;

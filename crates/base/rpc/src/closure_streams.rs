@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_types::NodeName;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -51,24 +51,20 @@ impl ClosureStreams {
         Ok(Box::pin(client.close_through(request)).await?.into_inner())
     }
 
-    fn kept(&self) -> MutexGuard<'_, KeptStreams> {
-        self.kept.lock()
-    }
-
     async fn ask_on_stream(
         &self,
         owner: &NodeName,
         request: CloseThroughRequest,
     ) -> Option<CloseThroughResponse> {
         let id = request.stream;
-        let way = self.kept().take(id, owner);
+        let way = self.kept.lock().take(id, owner);
         let answered = match way {
             Way::Stream(stream) => stream.ask(request).await,
             Way::NewStream => Box::pin(ClosureStream::open(self.network.transport(owner), request)).await,
             Way::SingleCall => return None,
         };
         let (answer, stream) = answered.unzip();
-        self.kept().keep(id, owner, stream);
+        self.kept.lock().keep(id, owner, stream);
         answer
     }
 }

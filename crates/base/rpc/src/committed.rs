@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_types::{Epoch, Lsn, NodeName, Position, RangeMap, StreamId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -120,7 +120,7 @@ impl CommittedWatch {
     async fn wait_since(&self, stream: StreamId, wanted: Position, since: Option<Instant>) -> RecordStatus {
         let key = (wanted, self.shared.next_waiter.fetch_add(1, Ordering::Relaxed));
         let answered = {
-            let mut state = self.shared.lock();
+            let mut state = self.shared.state.lock();
             if let Some(status) = state.last.get(&stream).and_then(|last| status_of(*last, wanted)) {
                 return status;
             }
@@ -143,12 +143,12 @@ impl CommittedWatch {
 
     /// The last entry of a stream that is known to be committed.
     pub fn last(&self, stream: StreamId) -> Option<Position> {
-        self.shared.lock().last.get(&stream).copied()
+        self.shared.state.lock().last.get(&stream).copied()
     }
 
     /// Records that all entries of the stream up to this one are committed.
     pub fn learn(&self, stream: StreamId, position: Position) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let is_new = match state.last.get(&stream) {
             Some(last) => *last < position,
             None => state.last.len() < MAX_STREAMS,
@@ -172,7 +172,7 @@ impl CommittedWatch {
 
     /// For each stream, the first entry that a task has been waiting for since `before` or longer.
     fn overdue_since(&self, before: Instant) -> BTreeMap<StreamId, Position> {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let late = |waiters: &Waiters| {
             let mut late = waiters
                 .iter()
@@ -186,7 +186,7 @@ impl CommittedWatch {
     }
 
     fn positions(&self) -> BTreeMap<StreamId, Position> {
-        self.shared.lock().last.clone()
+        self.shared.state.lock().last.clone()
     }
 }
 
@@ -224,12 +224,6 @@ fn status_of(last: Position, wanted: Position) -> Option<RecordStatus> {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, WatchState> {
-        self.state.lock()
-    }
-}
-
 /// Removes a waiter when its caller stops waiting.
 struct RemoveOnDrop<'a> {
     shared: &'a Shared,
@@ -239,7 +233,7 @@ struct RemoveOnDrop<'a> {
 
 impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         if let Some(waiters) = state.waiters.get_mut(&self.stream) {
             waiters.remove(&self.key);
             if waiters.is_empty() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -26,12 +26,12 @@ pub struct StallDetector {
 impl StallDetector {
     /// Notes that a write begins.
     pub fn begin(&self) {
-        *self.lock() = Some(Instant::now());
+        *self.writing_since.lock() = Some(Instant::now());
     }
 
     /// Notes that it has returned.
     pub fn end(&self) {
-        let took = self.lock().take().map(|since| since.elapsed());
+        let took = self.writing_since.lock().take().map(|since| since.elapsed());
         if let Some(took) = took.filter(|took| *took >= STALLED_AFTER) {
             tracing::warn!(?took, "the disk had stalled, and answers again");
         }
@@ -39,7 +39,7 @@ impl StallDetector {
 
     /// For how long the disk has stalled, if it has.
     pub fn stalled_for(&self) -> Option<Duration> {
-        Some(self.lock().as_ref()?.elapsed()).filter(|waited| *waited >= STALLED_AFTER)
+        Some(self.writing_since.lock().as_ref()?.elapsed()).filter(|waited| *waited >= STALLED_AFTER)
     }
 
     /// The status of the writer's service, with a stall if there is one.
@@ -49,10 +49,6 @@ impl StallDetector {
             status.figures.insert(FIGURE.to_owned(), waited.as_secs());
         }
         status
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.writing_since.lock()
     }
 }
 

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// A future that is polled only after it has woken its task. Create it outside of a loop. After
 /// its end it may be polled again only if the inner future allows that; an `async` block does not.
@@ -27,16 +27,10 @@ struct Alarm {
     task: Mutex<Waker>,
 }
 
-impl Alarm {
-    fn task(&self) -> MutexGuard<'_, Waker> {
-        self.task.lock()
-    }
-}
-
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
         self.has_rung.store(true, Ordering::Release);
-        let task = self.task().clone();
+        let task = self.task.lock().clone();
         task.wake();
     }
 }
@@ -62,7 +56,7 @@ impl<T> Future for Dormant<'_, T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         if !self.task.will_wake(cx.waker()) {
             self.task.clone_from(cx.waker());
-            self.alarm.task().clone_from(cx.waker());
+            self.alarm.task.lock().clone_from(cx.waker());
         }
         if !self.alarm.has_rung.load(Ordering::Acquire) {
             return Poll::Pending;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use hdrhistogram::Histogram;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
@@ -82,12 +82,8 @@ struct Put {
 struct Puts(Mutex<Vec<Put>>);
 
 impl Puts {
-    fn lock(&self) -> MutexGuard<'_, Vec<Put>> {
-        self.0.lock()
-    }
-
     fn begin(&self) -> usize {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         all.push(Put {
             sent: Instant::now(),
             acknowledged: None,
@@ -98,13 +94,13 @@ impl Puts {
 
     fn on_acknowledged(&self, number: usize) {
         let now = Instant::now();
-        if let Some(put) = self.lock().get_mut(number) {
+        if let Some(put) = self.0.lock().get_mut(number) {
             put.acknowledged = Some(now);
         }
     }
 
     fn on_event(&self, value: &[u8]) {
-        let (now, mut all) = (Instant::now(), self.lock());
+        let (now, mut all) = (Instant::now(), self.0.lock());
         if let Some(put) = number_of(value).and_then(|number| all.get_mut(number)) {
             put.event.get_or_insert(now);
         }
@@ -112,7 +108,7 @@ impl Puts {
 
     /// How many were acknowledged, and have no event.
     fn missing(&self) -> usize {
-        let all = self.lock();
+        let all = self.0.lock();
         all.iter()
             .filter(|put| put.acknowledged.is_some() && put.event.is_none())
             .count()
@@ -121,7 +117,7 @@ impl Puts {
     /// Counts the puts that were acknowledged in the window, however late their events are.
     fn delivered(&self, puts: Summary, window: Window) -> Delivered {
         let (mut since_sent, mut since_ack) = (latency_histogram(), latency_histogram());
-        for put in self.lock().iter() {
+        for put in self.0.lock().iter() {
             if let (Some(acknowledged), Some(event)) = (put.acknowledged, put.event)
                 && (window.begin..window.end).contains(&acknowledged)
             {

@@ -19,7 +19,7 @@ use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{ExchangeBatch, ExchangeMessage};
 use meridian_rpc::{Backoff, Env};
 use meridian_types::{NodeName, StreamId, limits};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -54,10 +54,6 @@ impl Exchange {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, BTreeMap<NodeName, mpsc::Sender<ExchangeMessage>>> {
-        self.queues.lock()
-    }
-
     /// Sends a message to a node, which may be this one. The message may get lost; it does if the
     /// map does not name the node.
     pub(crate) fn send(&self, node: &NodeName, message: ExchangeMessage) {
@@ -65,7 +61,7 @@ impl Exchange {
             deliver(&self.registry, message);
             return;
         }
-        let sent = match self.queues().get(node) {
+        let sent = match self.queues.lock().get(node) {
             Some(queue) => queue.try_send(message).is_ok(),
             None => false,
         };
@@ -81,7 +77,7 @@ impl Exchange {
         node: &NodeName,
         stop: &CancellationToken,
     ) -> Option<impl Future<Output = ()> + Send + 'static> {
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         if *node == self.env.node || queues.contains_key(node) {
             return None;
         }

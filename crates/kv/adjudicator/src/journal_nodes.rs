@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use meridian_protocol::quorum::Voters;
 use meridian_rpc::{Env, internal};
 use meridian_types::{NodeName, Position, RangeMap, Role, StreamId};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 /// The journal nodes by their numbers.
@@ -31,22 +31,18 @@ impl JournalNodes {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Vec<NodeName>> {
-        self.names.read()
-    }
-
     /// The voters of a log that names none.
     pub(crate) fn founders(&self) -> &Voters {
         &self.founders
     }
 
     pub(crate) fn name(&self, replica: usize) -> NodeName {
-        self.read().get(replica).cloned().unwrap_or_default()
+        self.names.read().get(replica).cloned().unwrap_or_default()
     }
 
     /// The number of a node, if it has one.
     pub(crate) fn find(&self, node: &str) -> Option<usize> {
-        self.read().iter().position(|name| name.0 == node)
+        self.names.read().iter().position(|name| name.0 == node)
     }
 
     fn number(&self, node: &str) -> usize {

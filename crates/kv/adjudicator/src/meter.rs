@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use meridian_rpc::internal::{LoadSample, StreamLoad};
 use meridian_types::{Key, KeyRange, StreamId, TableKey};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -43,14 +43,10 @@ impl Meter {
         }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Counts a request from this region. Each has the same chance to be in the sample.
     /// `has_mirrors`: whether both parts of a split table would know its control keys (R36).
     pub(crate) fn count(&self, work: &CommitWork, region: &str, has_mirrors: impl Fn() -> bool) {
-        let state = &mut *self.lock();
+        let state = &mut *self.0.lock();
         state.requests += 1;
         if state.samples.len() < SAMPLES {
             state.samples.push(sample(work, region, has_mirrors()));
@@ -60,7 +56,7 @@ impl Meter {
     }
 
     pub(crate) fn end_interval(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let length = std::mem::replace(&mut state.began, Instant::now()).elapsed();
         let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1);
         state.last.requests_per_s = (std::mem::take(&mut state.requests) as u64 * 1_000).div_ceil(millis);
@@ -69,7 +65,7 @@ impl Meter {
 
     /// The load of the last interval, if there was any.
     pub(crate) fn load(&self) -> Option<StreamLoad> {
-        Some(&self.lock().last)
+        Some(&self.0.lock().last)
             .filter(|last| last.requests_per_s > 0)
             .cloned()
     }
@@ -80,7 +76,7 @@ impl Meter {
             requests_per_s,
             samples,
             ..
-        } = &self.lock().last;
+        } = &self.0.lock().last;
         let rate = |count: usize| (count as u64 * requests_per_s).div_ceil(samples.len() as u64);
         let writers = writers(samples).into_iter();
         writers

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use meridian_rpc::internal::{AppendReply, AppendRequest, Closure, Entry};
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::{Epoch, LogBase, Position, StreamId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -116,16 +116,12 @@ impl Registry {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     pub(crate) fn stream(&self, stream: StreamId) -> Option<StreamHandle> {
-        self.lock().streams.get(&stream).cloned()
+        self.inner.lock().streams.get(&stream).cloned()
     }
 
     pub(crate) fn streams(&self) -> Vec<(StreamId, StreamHandle)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner
             .streams
             .iter()
@@ -135,7 +131,7 @@ impl Registry {
 
     /// Adds a stream, unless it is there. Returns the connections that are open now.
     pub(crate) fn add(&self, stream: StreamId, handle: StreamHandle) -> Option<Vec<Option<Connection>>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.streams.contains_key(&stream) {
             return None;
         }
@@ -145,22 +141,26 @@ impl Registry {
 
     /// Whether the connection to a journal node is open.
     pub(crate) fn is_connected(&self, replica: usize) -> bool {
-        self.lock().connections.get(replica).is_some_and(Option::is_some)
+        self.inner
+            .lock()
+            .connections
+            .get(replica)
+            .is_some_and(Option::is_some)
     }
 
     /// A majority of the journal nodes has reported how far the logs reach.
     pub(crate) fn note_logs(&self) {
-        self.lock().knows_logs = true;
+        self.inner.lock().knows_logs = true;
     }
 
     /// Whether it is known how far the logs reach.
     pub(crate) fn knows_logs(&self) -> bool {
-        self.lock().knows_logs
+        self.inner.lock().knows_logs
     }
 
     /// A number for a new connection.
     pub(crate) fn next_connection(&self) -> ConnectionId {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let id = ConnectionId(inner.next_id);
         inner.next_id += 1;
         id
@@ -168,7 +168,7 @@ impl Registry {
 
     /// Notes that a connection opened or closed. Returns the streams to notify.
     pub(crate) fn set_connection(&self, replica: usize, connection: Option<Connection>) -> Vec<StreamHandle> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.connections.len() <= replica {
             inner.connections.resize(replica + 1, None);
         }

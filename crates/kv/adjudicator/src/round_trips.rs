@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::journal_nodes::JournalNodes;
 
@@ -16,28 +16,24 @@ impl RoundTrips {
     /// Records one. A shorter one replaces the known value immediately. A longer one may have
     /// waited behind a sync, so it raises the value gradually.
     pub(crate) fn note(&self, journal: usize, took: Duration) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.entry(journal).or_insert(took);
         *known = took.min((*known * 15 + took) / 16);
     }
 
     /// The round trip to the farthest node; zero before the first one is measured.
     pub(crate) fn longest(&self) -> Duration {
-        self.lock().values().copied().max().unwrap_or_default()
+        self.0.lock().values().copied().max().unwrap_or_default()
     }
 
     /// In nanoseconds, by the names of the nodes.
     pub(crate) fn by_name(&self, journals: &JournalNodes) -> HashMap<String, u64> {
-        let all = self.lock().clone();
+        let all = self.0.lock().clone();
         let named = all.into_iter().map(|(journal, took)| {
             let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
             (journals.name(journal).0, nanos)
         });
         named.collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Duration>> {
-        self.0.lock()
     }
 }
 

@@ -160,7 +160,7 @@ impl Divergence {
 
     /// The figures of the alarms, for the node's status.
     pub fn figures(&self) -> BTreeMap<String, u64> {
-        self.lock().alarms.figures()
+        self.state.lock().alarms.figures()
     }
 
     fn committed_elsewhere(&self, id: StreamId) -> Lsn {
@@ -235,12 +235,12 @@ impl Divergence {
             alarm.commits += commits;
             alarm.spans.push(span);
         }
-        self.lock().alarms.merge(&[alarm]);
+        self.state.lock().alarms.merge(&[alarm]);
         self.journal.comparison_due.notify_one();
     }
 
     fn obey_alarm(&self) {
-        let is_named = self.lock().alarms.names(&self.disk);
+        let is_named = self.state.lock().alarms.names(&self.disk);
         if is_named && !self.journal.has_diverged() {
             self.quarantine();
         }
@@ -258,20 +258,20 @@ impl Divergence {
 
     async fn store_alarms(self: &Arc<Self>) -> io::Result<()> {
         let is_stored = |state: MutexGuard<'_, State>| state.alarms == state.stored;
-        if is_stored(self.lock()) {
+        if is_stored(self.state.lock()) {
             return Ok(());
         }
         let stored = self.write(|this| {
-            let alarms = this.lock().alarms.clone();
+            let alarms = this.state.lock().alarms.clone();
             alarms.store(this.journal.files())?;
-            this.lock().stored = alarms;
+            this.state.lock().stored = alarms;
             Ok(())
         });
         stored.await
     }
 
     async fn copy_lost_commits(self: &Arc<Self>) -> io::Result<()> {
-        let alarms = self.lock().alarms.clone();
+        let alarms = self.state.lock().alarms.clone();
         let Some(alarm) = alarms.uncopied(&self.disk, self.journal.files()).cloned() else {
             return Ok(());
         };
@@ -314,10 +314,6 @@ impl Divergence {
             Writer::Task => checked(),
             Writer::Thread => tokio::task::spawn_blocking(checked).await?,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
 use meridian_rpc::dormant::Dormant;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -83,14 +83,10 @@ impl Upload {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock()
-    }
-
     /// Gives the body to a query processor. Bodies given out before break.
     pub(crate) fn lend(&self) -> Body {
         let turn = {
-            let mut shared = self.lock();
+            let mut shared = self.shared.lock();
             shared.lent += 1;
             shared.lent
         };
@@ -103,7 +99,7 @@ impl Upload {
 
     /// Whether no part of it was forwarded.
     pub(crate) fn is_unsent(&self) -> bool {
-        !self.lock().sent
+        !self.shared.lock().sent
     }
 
     /// Why it broke, if it did.
@@ -113,7 +109,7 @@ impl Upload {
 
     /// Whether the client has sent the whole body.
     pub(crate) fn is_complete(&self) -> bool {
-        self.lock().is_complete()
+        self.shared.lock().is_complete()
     }
 
     /// Reads until `enough` returns a value for the bytes so far. They do not count as forwarded.
@@ -121,7 +117,7 @@ impl Upload {
     pub(crate) async fn read_ahead<T>(&self, mut enough: impl FnMut(&[u8]) -> Option<T>) -> Option<T> {
         let mut read = BytesMut::new();
         loop {
-            let frame = poll_fn(|cx| Pin::new(&mut self.lock().rest).poll_frame(cx)).await;
+            let frame = poll_fn(|cx| Pin::new(&mut self.shared.lock().rest).poll_frame(cx)).await;
             let data = frame?.ok()?.into_data().ok()?;
             let (found, bytes) = if read.is_empty() {
                 // The first piece is usually enough, so avoid copying it.
@@ -137,7 +133,7 @@ impl Upload {
                 (found, bytes.unwrap_or_default())
             };
             if found.is_some() {
-                self.lock().ahead = Some(bytes);
+                self.shared.lock().ahead = Some(bytes);
                 return found;
             }
         }
@@ -168,7 +164,7 @@ impl HttpBody for LentBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut shared = self.upload.lock();
+        let mut shared = self.upload.shared.lock();
         if shared.lent != self.turn || self.upload.call.has_ended() {
             return Poll::Ready(Some(Err(over())));
         }
@@ -185,7 +181,7 @@ impl HttpBody for LentBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        let shared = self.upload.lock();
+        let shared = self.upload.shared.lock();
         shared.lent == self.turn && !self.upload.call.has_ended() && shared.is_complete()
     }
 }

@@ -11,7 +11,7 @@ use meridian_rpc::listen::Io;
 use meridian_rpc::network::tuned;
 use meridian_rpc::{Dialer, Identity, Listener, LocalNodes, Network};
 use meridian_types::{ClusterId, NodeName};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -62,7 +62,7 @@ impl Hub {
     /// The network of a node that is about to start.
     pub(super) fn node_network(&self, node: &NodeName) -> Network {
         let power = CancellationToken::new();
-        self.lock().power.insert(node.clone(), power.clone());
+        self.state.lock().power.insert(node.clone(), power.clone());
         let region = self.regions.get(node).cloned().unwrap_or_default();
         self.network(node.clone(), region, power, true)
     }
@@ -83,7 +83,7 @@ impl Hub {
             node,
             region: region.clone(),
         };
-        let local = self.lock().local(&region);
+        let local = self.state.lock().local(&region);
         let dialer = HubDialer {
             hub: self.clone(),
             region,
@@ -96,7 +96,7 @@ impl Hub {
     /// Makes a node reachable.
     pub(super) fn register(&self, node: &NodeName, routes: Routes) {
         let region = self.regions.get(node).cloned().unwrap_or_default();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.local(&region).register(node.clone(), routes.clone());
         if self.regions.values().all(|other| *other == region) {
             return;
@@ -113,7 +113,7 @@ impl Hub {
 
     /// Makes a node unreachable.
     pub(super) fn remove(&self, node: &NodeName) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(region) = self.regions.get(node) {
             state.local(region).remove(node);
         }
@@ -125,13 +125,9 @@ impl Hub {
     /// Breaks all connections between the node and other regions. It makes no new ones until it is
     /// started again.
     pub(super) fn cut_power(&self, node: &NodeName) {
-        if let Some(power) = self.lock().power.get(node) {
+        if let Some(power) = self.state.lock().power.get(node) {
             power.cancel();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.state.lock()
     }
 }
 
@@ -179,7 +175,7 @@ impl HubDialer {
         let mut back = links.one_way(region, &self.region, self.can_be_cut);
         there.arrival(there.due()).await;
         let found = {
-            let state = self.hub.lock();
+            let state = self.hub.state.lock();
             let acceptor = state.acceptors.get(node);
             let connections = acceptor.map(|acceptor| acceptor.connections.clone());
             connections.zip(state.power.get(node).cloned())

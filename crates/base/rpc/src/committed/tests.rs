@@ -168,7 +168,7 @@ async fn waiters_are_answered_in_any_order_and_removed_when_dropped() {
     assert_eq!(newer.await.unwrap(), RecordStatus::Committed);
     other.abort();
     assert!(other.await.is_err());
-    assert!(watch.shared.lock().waiters.is_empty());
+    assert!(watch.shared.state.lock().waiters.is_empty());
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use meridian_types::{Lsn, Position, StreamId, Timestamp, limits};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -30,20 +30,16 @@ struct ReadSoFar {
 }
 
 impl StandbyLog {
-    fn lock(&self) -> MutexGuard<'_, ReadSoFar> {
-        self.0.lock()
-    }
-
     /// Takes everything out, for a takeover.
     pub(super) fn take(&self) -> Reading<'_> {
-        let end = std::mem::take(&mut *self.lock()).end.unwrap_or_default();
+        let end = std::mem::take(&mut *self.0.lock()).end.unwrap_or_default();
         Reading { log: self, end }
     }
 
     /// The last entry that was read. Before the first read: the entry that was the last committed
     /// one at the first call.
     fn read_up_to(&self, committed: Position) -> Lsn {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         let began_at = *known.began_at.get_or_insert(committed.lsn);
         known.end.as_ref().map_or(began_at, |end| end.log.last().lsn)
     }
@@ -74,7 +70,7 @@ impl StandbyLog {
 
     /// Frees the memory of outcomes that are too old, also if the stream has no new entries.
     fn forget_before(&self, horizon: Timestamp) {
-        if let Some(end) = &mut self.lock().end {
+        if let Some(end) = &mut self.0.lock().end {
             end.forget_before(horizon);
         }
     }
@@ -82,7 +78,7 @@ impl StandbyLog {
     async fn read(&self, ctx: &Context, stream: StreamId, to: Position) -> Result<(), Status> {
         let horizon = horizon(ctx);
         let replica = ctx.nearest_voter(stream);
-        let known = self.lock().end.take();
+        let known = self.0.lock().end.take();
         let is_new = known.is_none();
         let mut reading = Reading {
             log: self,
@@ -97,7 +93,7 @@ impl StandbyLog {
         };
         match &read {
             // Also if no entry was recent enough to be read.
-            Ok(()) => self.lock().began_at = Some(to.lsn),
+            Ok(()) => self.0.lock().began_at = Some(to.lsn),
             // This replica's log differs from what was read before.
             Err(status) if status.code() == Code::DataLoss => reading.end = LogEnd::default(),
             Err(_) => {}

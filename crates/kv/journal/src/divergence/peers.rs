@@ -66,7 +66,7 @@ impl Divergence {
 
     /// How many of these nodes were reached at the last attempt.
     pub(super) fn count_reached(&self, nodes: &[NodeName]) -> usize {
-        let state = self.lock();
+        let state = self.state.lock();
         let peers = nodes.iter().filter_map(|node| state.peers.get(node));
         peers.filter(|peer| peer.is_reached).count()
     }
@@ -74,7 +74,7 @@ impl Divergence {
     /// The peers that were not reached, or lack an alarm or a dismissal.
     pub(super) fn uninformed(&self) -> Vec<NodeName> {
         let mut nodes = self.peers();
-        let state = self.lock();
+        let state = self.state.lock();
         let lacks_news = |answer: &Answer| state.alarms.has_news_for(&answer.alarms);
         let is_due = |peer: &Peer| !peer.is_reached || peer.answer.as_ref().is_some_and(lacks_news);
         nodes.retain(|node| state.peers.get(node).is_none_or(is_due));
@@ -83,7 +83,7 @@ impl Divergence {
 
     /// The histories that the peers have just sent.
     pub(super) fn fresh_histories(&self) -> BTreeMap<NodeName, Arc<Histories>> {
-        let state = self.lock();
+        let state = self.state.lock();
         let fresh = state.peers.iter().filter_map(|(node, peer)| {
             let answer = peer
                 .answer
@@ -96,7 +96,7 @@ impl Divergence {
 
     /// Tells the journal what the peers know of the replication slots.
     pub(super) fn pass_on_slots(&self) {
-        let told = |node: &NodeName| self.lock().peers.get(node)?.answer.as_ref()?.slots;
+        let told = |node: &NodeName| self.state.lock().peers.get(node)?.answer.as_ref()?.slots;
         self.journal
             .learn_slots(&Vec::from_iter(self.peers().iter().map(told)));
     }
@@ -120,7 +120,7 @@ impl Divergence {
 
     /// Starts a call, unless one is in flight.
     fn call(self: &Arc<Self>, node: &NodeName) -> (Instant, CancellationToken) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let peer = state.peers.entry(node.clone()).or_default();
         let call = peer.call.get_or_insert_with(|| {
             let ended = self.journal.ended().child_token();
@@ -137,7 +137,7 @@ impl Divergence {
     async fn exchange(self: Arc<Self>, node: NodeName) {
         let answer = lost_commits::compare(&self.network, &node, self.comparison(), CALL_TIMEOUT).await;
         let failure = answer.map(|answer| self.receive(answer)).err();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let peer = state.peers.entry(node).or_default();
         let is_reached = failure.is_none_or(|status| status.code() == Code::Unimplemented);
         if peer.is_reached && !is_reached {
@@ -155,14 +155,14 @@ impl Divergence {
         Comparison {
             node: self.network.node().0.clone(),
             streams: history::to_wire(&self.journal.histories()),
-            alarms: self.lock().alarms.to_vec(),
+            alarms: self.state.lock().alarms.to_vec(),
             slots,
         }
     }
 
     /// Takes what another node has told, in a call or in an answer.
     pub(super) fn receive(&self, told: Comparison) {
-        let mut has_news = self.lock().alarms.merge(&told.alarms);
+        let mut has_news = self.state.lock().alarms.merge(&told.alarms);
         if !told.node.is_empty() {
             let node = NodeName(told.node);
             let answer = Answer {
@@ -171,11 +171,11 @@ impl Divergence {
                 alarms: told.alarms,
                 slots: told.slots,
             };
-            self.lock().peers.entry(node.clone()).or_default().answer = Some(answer);
+            self.state.lock().peers.entry(node.clone()).or_default().answer = Some(answer);
             self.pass_on_slots();
             has_news |= self.judge();
             // Only now, because requests stop waiting when enough peers are reached.
-            self.lock().peers.entry(node).or_default().is_reached = true;
+            self.state.lock().peers.entry(node).or_default().is_reached = true;
         }
         if has_news {
             self.journal.comparison_due.notify_one();

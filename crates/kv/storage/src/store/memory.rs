@@ -10,7 +10,7 @@ use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{
     AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, Visit, VisitVersion,
@@ -157,7 +157,7 @@ impl MemoryStore {
 
     /// Simulates a crash: of the unflushed changes, only the first `kept` survive.
     pub fn crash(&self, kept: usize) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let tail = std::mem::take(&mut inner.unflushed);
         for change in tail.iter().take(kept) {
             inner.flushed.change(change);
@@ -167,7 +167,7 @@ impl MemoryStore {
 
     /// An independent store that holds what was flushed, as a snapshot of the disk does.
     pub fn copy_of_flushed(&self) -> Self {
-        let flushed = self.lock().flushed.clone();
+        let flushed = self.inner.lock().flushed.clone();
         let inner = Inner {
             now: flushed.clone(),
             flushed,
@@ -180,11 +180,7 @@ impl MemoryStore {
 
     /// The number of unflushed changes.
     pub fn unflushed(&self) -> usize {
-        self.lock().unflushed.len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
+        self.inner.lock().unflushed.len()
     }
 }
 
@@ -201,12 +197,12 @@ fn rest(range: &KeyRange, key: &Key, direction: Direction) -> Option<KeyRange> {
 
 impl VersionStore for MemoryStore {
     fn apply(&self, batch: &AppliedBatch) -> Result<()> {
-        self.lock().change(Change::Applied(batch.clone()));
+        self.inner.lock().change(Change::Applied(batch.clone()));
         Ok(())
     }
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
-        Ok(self.lock().now.newest(&key.into(), at))
+        Ok(self.inner.lock().now.newest(&key.into(), at))
     }
 
     fn walk(
@@ -217,7 +213,7 @@ impl VersionStore for MemoryStore {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut remaining = Some(range.clone());
         for _ in 0..max_steps.max(1) {
             let Some(range) = remaining else { return Ok(None) };
@@ -244,7 +240,7 @@ impl VersionStore for MemoryStore {
         horizon: Timestamp,
         max_steps: usize,
     ) -> Result<(Swept, Option<Key>)> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let mut remaining = Some(range.clone());
         let mut swept = Swept::default();
         let mut version_keys = Vec::new();
@@ -282,7 +278,7 @@ impl VersionStore for MemoryStore {
 
     /// Behaves as if files with every other key had just been compacted.
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.now.horizon = inner.now.horizon.max(horizon);
         let before = inner.now.versions.len();
         inner.now.drop_hidden(horizon, horizon.0.is_multiple_of(2));
@@ -296,7 +292,7 @@ impl VersionStore for MemoryStore {
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let start = after.map_or(Bound::Unbounded, |(key, timestamp)| {
             Bound::Excluded((key.clone(), Reverse(*timestamp)))
         });
@@ -315,11 +311,11 @@ impl VersionStore for MemoryStore {
     }
 
     fn deletions(&self) -> Result<Vec<RangeDeletion>> {
-        Ok(self.lock().now.deletions.iter().cloned().collect())
+        Ok(self.inner.lock().now.deletions.iter().cloned().collect())
     }
 
     fn purge(&self, keys: &KeyRange, before: Timestamp, max_steps: usize) -> Result<(u64, Option<Key>)> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let mut remaining = (!keys.is_empty()).then(|| keys.clone());
         let mut version_keys = Vec::new();
         for _ in 0..max_steps.max(1) {
@@ -345,17 +341,17 @@ impl VersionStore for MemoryStore {
     }
 
     fn forget_deletions(&self, deletions: &[RangeDeletion]) -> Result<()> {
-        self.lock().change(Change::Forgotten(deletions.to_vec()));
+        self.inner.lock().change(Change::Forgotten(deletions.to_vec()));
         Ok(())
     }
 
     fn begin_restore(&self) -> Result<()> {
-        self.lock().change(Change::RestoreBegan);
+        self.inner.lock().change(Change::RestoreBegan);
         Ok(())
     }
 
     fn clear(&self, max_steps: usize) -> Result<bool> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let first = inner.now.versions.keys().take(max_steps.max(1));
         let version_keys: Vec<VersionKey> = first.cloned().collect();
         let horizon = inner.now.horizon;
@@ -368,29 +364,31 @@ impl VersionStore for MemoryStore {
 
     fn end_restore(&self, progress: &BTreeMap<StreamId, Progress>, horizon: Timestamp) -> Result<()> {
         let progress = progress.clone();
-        self.lock().change(Change::RestoreEnded { progress, horizon });
+        self.inner
+            .lock()
+            .change(Change::RestoreEnded { progress, horizon });
         Ok(())
     }
 
     fn is_incomplete(&self) -> Result<bool> {
-        Ok(self.lock().now.is_incomplete)
+        Ok(self.inner.lock().now.is_incomplete)
     }
 
     fn progress(&self) -> Result<BTreeMap<StreamId, Progress>> {
-        Ok(self.lock().now.progress.clone())
+        Ok(self.inner.lock().now.progress.clone())
     }
 
     fn horizon(&self) -> Result<Timestamp> {
-        Ok(self.lock().now.horizon)
+        Ok(self.inner.lock().now.horizon)
     }
 
     fn flush(&self) -> Result<()> {
-        self.lock().flush();
+        self.inner.lock().flush();
         Ok(())
     }
 
     fn disk_bytes(&self) -> u64 {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let bytes = inner.now.versions.iter().map(|((key, _), value)| {
             key.0.len() + size_of::<Timestamp>() + value.as_ref().map_or(0, Bytes::len)
         });

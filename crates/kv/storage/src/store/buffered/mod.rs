@@ -23,7 +23,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
@@ -171,10 +171,6 @@ impl<T: Tree> Buffered<T> {
 }
 
 impl<T: Tree> Shared<T> {
-    fn lock(&self) -> MutexGuard<'_, State<T::Slice>> {
-        self.state.lock()
-    }
-
     fn write_until_closed(&self) {
         while self.wait_until_due() && self.write_table().is_ok() {}
     }
@@ -183,7 +179,7 @@ impl<T: Tree> Shared<T> {
     fn wait_until_due(&self) -> bool {
         let may_wait = |state: &mut State<_>| state.frozen.is_none() && !state.is_closing;
         let is_idle = |state: &mut State<_>| may_wait(state) && state.active.bytes() == 0;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.changed.wait_while(&mut state, is_idle);
         self.changed
             .wait_while_for(&mut state, may_wait, self.limits.interval);
@@ -193,7 +189,7 @@ impl<T: Tree> Shared<T> {
     /// Gives the oldest table to the engine.
     fn write_table(&self) -> Result<(), Failure> {
         let _turn = self.writing.lock();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.check()?;
         state.freeze();
         let Some(table) = state.frozen.clone() else {
@@ -208,7 +204,7 @@ impl<T: Tree> Shared<T> {
                 what: "the engine panicked in a write".to_owned(),
             }),
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &written {
             Ok(()) => state.frozen = None,
             Err(failure) => state.failure = Some(failure.clone()),
@@ -230,7 +226,7 @@ impl<T: Tree> Shared<T> {
 
 impl<T: Tree> Drop for Buffered<T> {
     fn drop(&mut self) {
-        self.shared.lock().is_closing = true;
+        self.shared.state.lock().is_closing = true;
         self.shared.changed.notify_all();
         if let Some(writer) = self.writer.take() {
             let _ = writer.join();
@@ -248,7 +244,7 @@ impl<T: Tree> Tree for Buffered<T> {
     type Error = Failure;
 
     fn get(&self, key: &[u8]) -> Result<Option<T::Slice>, Failure> {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let mut tables = std::iter::once(&state.active).chain(&state.frozen);
         if let Some(value) = tables.find_map(|table| table.get(key)) {
             return Ok(value);
@@ -264,7 +260,7 @@ impl<T: Tree> Tree for Buffered<T> {
         direction: Direction,
     ) -> impl Iterator<Item = Result<(T::Slice, T::Slice), Failure>> + 'static {
         let (active, frozen, stored) = loop {
-            let state = self.shared.lock();
+            let state = self.shared.state.lock();
             let newest = state.active.clone();
             let [active, frozen] = [Some(&newest), state.frozen.as_ref()]
                 .map(|table| table::range(table.cloned(), &start, &end, direction));
@@ -272,7 +268,7 @@ impl<T: Tree> Tree for Buffered<T> {
             drop(state);
             let stored = self.shared.engine.range(start.clone(), end.clone(), direction);
             // Otherwise the engine's snapshot may be newer than the tables.
-            if Arc::ptr_eq(&newest, &self.shared.lock().active) {
+            if Arc::ptr_eq(&newest, &self.shared.state.lock().active) {
                 break (active, frozen, stored);
             }
         };
@@ -294,7 +290,7 @@ impl<T: Tree> Tree for Buffered<T> {
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {
         let Shared { limits, changed, .. } = &*self.shared;
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         if state.is_stalled(limits) {
             blocking(|| changed.wait_while(&mut state, |state| state.is_stalled(limits)));
         }
@@ -310,7 +306,7 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn is_write_stalled(&self) -> bool {
-        self.shared.lock().is_stalled(&self.shared.limits)
+        self.shared.state.lock().is_stalled(&self.shared.limits)
     }
 
     fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use smallvec::SmallVec;
 
 use crate::store::Direction;
@@ -69,10 +69,6 @@ impl<S> Table<S> {
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
-
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TableKey, Slot<S>>> {
-        self.changes.read()
-    }
 }
 
 impl<S: AsRef<[u8]> + Clone> Table<S> {
@@ -102,12 +98,12 @@ impl<S: AsRef<[u8]> + Clone> Table<S> {
 
     /// The change of this key, if there is one.
     pub fn get(&self, key: &[u8]) -> Option<Option<S>> {
-        Some(self.read().get(key)?.value().cloned())
+        Some(self.changes.read().get(key)?.value().cloned())
     }
 
     /// Visits all changes in the order of their keys.
     pub fn for_each(&self, mut visit: impl FnMut(&[u8], Option<&S>)) {
-        for (key, slot) in self.read().iter() {
+        for (key, slot) in self.changes.read().iter() {
             visit(key, slot.value());
         }
     }
@@ -151,7 +147,7 @@ impl<S: Clone> Range<S> {
         let Some(table) = self.table.take().filter(|_| !self.is_empty()) else {
             return;
         };
-        let changes = table.read();
+        let changes = table.changes.read();
         let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
         let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
         let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());

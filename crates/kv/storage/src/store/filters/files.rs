@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use fastbloom::BloomFilter;
 use fjall::{AbstractTree, AnyTree};
 use lsm_tree::{Table, TableId};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 
 use super::{FilterLimits, KeyHash};
 use crate::store::budget::Sharers;
@@ -82,20 +82,16 @@ impl FileFilters {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Files> {
-        self.files.read()
-    }
-
     /// `false` only if the file has no record of the key, not even a removal.
     pub fn may_hold(&self, file: &Table, key: KeyHash) -> bool {
-        let files = self.read();
+        let files = self.files.read();
         let filter = files.get(&file.id()).and_then(|state| state.filter.get());
         filter.is_none_or(|filter| filter.contains_hash(key.0))
     }
 
     /// Counts a search that found nothing in the file.
     pub fn note_miss(&self, file: &Table, tree: &AnyTree) {
-        let known = self.read().get(&file.id()).cloned();
+        let known = self.files.read().get(&file.id()).cloned();
         let state = known.unwrap_or_else(|| self.add(file, tree));
         let records = file.metadata.item_count;
         let misses = state.misses.fetch_add(1, Relaxed);
@@ -120,7 +116,7 @@ impl FileFilters {
 
     /// The memory of all filters.
     pub fn bytes(&self) -> u64 {
-        let files = self.read();
+        let files = self.files.read();
         let filters = files.values().filter_map(|state| state.filter.get());
         filters.map(|filter| filter.num_bits() as u64 / 8).sum()
     }

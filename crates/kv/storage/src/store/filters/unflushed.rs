@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fastbloom::AtomicBloomFilter;
 use fjall::{AbstractTree, AnyTree, Database, SeqNo};
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::KeyHash;
 
@@ -55,10 +55,6 @@ impl UnflushedKeys {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Filters> {
-        self.filters.read()
-    }
-
     /// Adds the keys of a commit. The caller holds the guard until fjall has numbered that commit.
     pub fn add(&self, keys: &[KeyHash], tree: &AnyTree, database: &Database) -> MutexGuard<'_, usize> {
         let mut records = self.records.lock();
@@ -72,7 +68,7 @@ impl UnflushedKeys {
             *records = 0;
         }
         drop(filters);
-        let filters = self.read();
+        let filters = self.filters.read();
         for key in keys {
             filters.current.insert_hash(key.0);
         }
@@ -88,7 +84,7 @@ impl UnflushedKeys {
             }
             self.may_have_replayed.store(false, Ordering::Release);
         }
-        let filters = self.read();
+        let filters = self.filters.read();
         let mut full = filters.full.iter().map(|(filter, _)| filter);
         filters.current.contains_hash(key.0) || full.any(|filter| filter.contains_hash(key.0))
     }

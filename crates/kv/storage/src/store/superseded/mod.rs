@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 
 pub use mover::Mover;
 pub use records::Records;
@@ -109,10 +109,6 @@ impl Superseded {
         Timestamp(at.0 - at.0 % self.period)
     }
 
-    fn control(&self) -> MutexGuard<'_, Control> {
-        self.control.lock()
-    }
-
     fn runs(&self) -> Arc<[Arc<Run>]> {
         self.runs.read().clone()
     }
@@ -134,7 +130,7 @@ impl Superseded {
 
     /// Opens the runs of a store that has the format, and allows compactions to add more.
     pub(super) fn open(&self) -> io::Result<()> {
-        let mut control = self.control();
+        let mut control = self.control.lock();
         let listed = list::read(&self.dir)?;
         list::remove_others(&self.dir, &listed)?;
         control.next = listed.iter().map(|run| run.number + 1).max().unwrap_or_default();
@@ -150,13 +146,13 @@ impl Superseded {
     /// The first call after a start or a restore also rules out everything until `now`: earlier
     /// programs and unfinished restores leave no note of what they removed.
     pub(super) fn advance(&self, through: Timestamp, now: Timestamp) {
-        let mut control = self.control();
+        let mut control = self.control.lock();
         control.after = Some(control.after.unwrap_or(now).max(through).max(control.cleared));
     }
 
     /// Whether a run, complete or not, may have a version at or before `horizon`.
     pub(super) fn reaches(&self, horizon: Timestamp) -> bool {
-        let control = self.control();
+        let control = self.control.lock();
         control.writing.values().any(|after| *after < horizon)
             || self.runs().iter().any(|run| run.summary.oldest <= horizon)
     }
@@ -167,13 +163,13 @@ impl Superseded {
             true => run.summary.oldest > horizon,
             false => run.summary.until >= self.period_start(horizon),
         };
-        self.retain(&self.control(), is_needed)
+        self.retain(&self.control.lock(), is_needed)
     }
 
     /// Deletes all runs, including those that are being written. The engine is about to remove its
     /// versions, of which the newest has the timestamp `cleared`.
     pub(super) fn delete_all(&self, cleared: Timestamp) -> io::Result<()> {
-        let mut control = self.control();
+        let mut control = self.control.lock();
         (control.after, control.cleared) = (None, cleared);
         control.writing.clear();
         self.retain(&control, |_| false)
@@ -209,7 +205,7 @@ impl Superseded {
     /// Reserves a run. Returns its number, and after which timestamp its versions must lie.
     fn begin_run(&self) -> Option<(u64, Timestamp)> {
         self.is_wanted.store(true, Ordering::Relaxed);
-        let mut control = self.control();
+        let mut control = self.control.lock();
         let runs = self.runs();
         let has_room = runs.len() + control.writing.len() < MAX_RUNS
             && runs.iter().map(|run| run.index_bytes()).sum::<usize>() < MAX_INDEX_BYTES;
@@ -222,7 +218,7 @@ impl Superseded {
 
     /// Adds a complete run durably, unless the store was emptied meanwhile.
     fn add(&self, run: Run) -> io::Result<()> {
-        let mut control = self.control();
+        let mut control = self.control.lock();
         if control.writing.remove(&run.summary.number).is_none() {
             run.delete_when_unused();
             return Ok(());

@@ -33,6 +33,10 @@ impl ClusterVersion {
     pub const ELASTIC: Self = Self(8);
     /// All members know the formats and messages of release 0.1.16, which docs/storage.md lists.
     pub const V9: Self = Self(9);
+    /// The owner of a sealed stream sends its state to the owners of the streams that follow.
+    pub const INHERITED_STATE: Self = Self::V9;
+    /// A commit may change its home, because every node asks the other streams for its outcome too.
+    pub const CHANGING_HOMES: Self = Self::V9;
     /// The claims of SQL nodes name their liveness leases.
     pub const NODE_LIVENESS: Self = Self(10);
     /// The highest version that this program supports.

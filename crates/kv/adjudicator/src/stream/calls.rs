@@ -204,7 +204,7 @@ pub(super) async fn pass_on(ctx: &Arc<Context>, sealed: Arc<HandedOver>) {
     let target = map
         .pending_of(sealed.stream)
         .and_then(|pending| pending.targets.first());
-    let Some(target) = target.filter(|_| map.cluster_version >= ClusterVersion::V9) else {
+    let Some(target) = target.filter(|_| map.cluster_version >= ClusterVersion::INHERITED_STATE) else {
         return;
     };
     let send = |node: &NodeName| {

@@ -300,7 +300,7 @@ impl Processor {
 /// The client may hold a token with the first home, so every node must know that it has to ask the
 /// other streams too (R22).
 fn may_change_home(map: &RangeMap) -> bool {
-    map.cluster_version >= ClusterVersion::V9
+    map.cluster_version >= ClusterVersion::CHANGING_HOMES
 }
 
 /// The timestamp at which another copy has committed, if one has.

@@ -11,6 +11,7 @@ use std::fmt;
 
 use super::lines::Lines;
 use super::{File, NodeSection, Role};
+use crate::security::host;
 
 /// The longest name of a node, in bytes. The name is sent in a header of every call.
 const MAX_NAME_BYTES: usize = 64;
@@ -88,7 +89,7 @@ struct Checker<'a> {
     problems: Vec<Problem>,
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
     fn cluster_problem(&mut self, is_error: bool, path: &[&str], what: impl Into<String>) {
         let line = self.lines.cluster(path);
         let field = ["cluster"]
@@ -129,8 +130,28 @@ impl Checker<'_> {
         });
     }
 
-    fn nodes(&self) -> impl Iterator<Item = (usize, &NodeSection)> {
+    fn nodes(&self) -> impl Iterator<Item = (usize, &'a NodeSection)> + use<'a> {
         self.file.nodes.iter().enumerate()
+    }
+
+    /// Reports an error at `path` for each node in which `problem` finds one.
+    fn each_node<W: Into<String>>(&mut self, path: &[&str], problem: impl Fn(&NodeSection) -> Option<W>) {
+        for (index, node) in self.nodes() {
+            if let Some(what) = problem(node) {
+                self.node_problem(true, index, path, what);
+            }
+        }
+    }
+
+    /// Reports the nodes of one machine that have the same address in `field`.
+    fn shared_ports(&mut self, field: &str, address: impl Fn(&NodeSection) -> Option<String>) {
+        self.duplicates(
+            &[field],
+            |node| Some((host(&node.address).to_owned(), address(node)?)),
+            |other| {
+                format!("node {other:?} on the same machine already has this address: choose another port")
+            },
+        );
     }
 
     /// Reports each node whose key equals that of an earlier node.
@@ -141,61 +162,37 @@ impl Checker<'_> {
         what: impl Fn(&str) -> String,
     ) {
         let mut first: BTreeMap<K, &str> = BTreeMap::new();
-        let mut found = Vec::new();
-        let file = self.file;
-        for (index, node) in file.nodes.iter().enumerate() {
+        for (index, node) in self.nodes() {
             let Some(key) = key(node) else { continue };
             match first.get(&key) {
-                Some(other) => found.push((index, what(other))),
+                Some(other) => self.node_problem(true, index, path, what(other)),
                 None => {
                     first.insert(key, &node.name);
                 }
             }
         }
-        for (index, what) in found {
-            self.node_problem(true, index, path, what);
-        }
     }
 
     fn names(&mut self) {
-        let unfit: Vec<usize> = self
-            .nodes()
-            .filter(|(_, node)| !is_valid_name(&node.name))
-            .map(|(index, _)| index)
-            .collect();
-        for index in unfit {
-            let what =
-                format!("is not a valid name: use 1 to {MAX_NAME_BYTES} letters, digits, '.', '_' or '-'");
-            self.node_problem(true, index, &["name"], what);
-        }
+        self.each_node(&["name"], |node| {
+            (!is_valid_name(&node.name)).then(|| {
+                format!("is not a valid name: use 1 to {MAX_NAME_BYTES} letters, digits, '.', '_' or '-'")
+            })
+        });
         self.duplicates(
             &["name"],
             |node| Some(node.name.clone()),
             |_| "another node already has this name: names must differ".to_owned(),
         );
-        let nameless: Vec<usize> = self
-            .nodes()
-            .filter(|(_, node)| node.region.is_empty())
-            .map(|(index, _)| index)
-            .collect();
-        for index in nameless {
-            self.node_problem(
-                true,
-                index,
-                &["region"],
-                "is empty: name the region, or leave the field out",
-            );
-        }
+        self.each_node(&["region"], |node| {
+            node.region
+                .is_empty()
+                .then_some("is empty: name the region, or leave the field out")
+        });
     }
 
     fn addresses(&mut self) {
-        let wrong: Vec<(usize, String)> = self
-            .nodes()
-            .filter_map(|(index, node)| Some((index, address_problem(&node.address)?)))
-            .collect();
-        for (index, what) in wrong {
-            self.node_problem(true, index, &["address"], what);
-        }
+        self.each_node(&["address"], |node| address_problem(&node.address));
         self.duplicates(
             &["address"],
             |node| Some(node.address.clone()),
@@ -204,82 +201,51 @@ impl Checker<'_> {
     }
 
     fn metrics(&mut self) {
-        let wrong: Vec<(usize, String)> = self
-            .nodes()
-            .filter_map(|(index, node)| Some((index, own_address_problem(node, node.metrics.as_deref()?)?)))
-            .collect();
-        for (index, what) in wrong {
-            self.node_problem(true, index, &["metrics"], what);
-        }
-        self.duplicates(
-            &["metrics"],
-            |node| Some((host(&node.address).to_owned(), node.metrics.clone()?)),
-            |other| {
-                format!("node {other:?} on the same machine already has this address: choose another port")
-            },
-        );
+        self.each_node(&["metrics"], |node| {
+            own_address_problem(node, node.metrics.as_deref()?)
+        });
+        self.shared_ports("metrics", |node| node.metrics.clone());
     }
 
     /// Where PostgreSQL clients connect. Needed by the role `sql`, and useless without it.
     fn postgres(&mut self) {
-        let wrong: Vec<(usize, String)> = self
-            .nodes()
-            .filter_map(|(index, node)| {
-                let problem = match (&node.postgres, node.has(Role::Sql)) {
-                    (None, false) => None,
-                    (None, true) => Some(
-                        "is missing: the role sql needs an address for PostgreSQL clients, for example postgres = \"0.0.0.0:5433\""
-                            .to_owned(),
-                    ),
-                    (Some(_), false) => Some("has no effect without the role sql: add it to roles".to_owned()),
-                    (Some(postgres), true) => own_address_problem(node, postgres),
-                };
-                Some((index, problem?))
-            })
-            .collect();
-        for (index, what) in wrong {
-            self.node_problem(true, index, &["postgres"], what);
-        }
-        self.duplicates(
-            &["postgres"],
-            |node| Some((host(&node.address).to_owned(), node.postgres.clone()?)),
-            |other| {
-                format!("node {other:?} on the same machine already has this address: choose another port")
-            },
-        );
+        self.each_node(&["postgres"], |node| {
+            match (&node.postgres, node.has(Role::Sql)) {
+                (None, false) => None,
+                (None, true) => Some(
+                    "is missing: the role sql needs an address for PostgreSQL clients, for example \
+                 postgres = \"0.0.0.0:5433\""
+                        .to_owned(),
+                ),
+                (Some(_), false) => Some("has no effect without the role sql: add it to roles".to_owned()),
+                (Some(postgres), true) => own_address_problem(node, postgres),
+            }
+        });
+        self.shared_ports("postgres", |node| node.postgres.clone());
     }
 
     fn roles(&mut self) {
-        let mut found = Vec::new();
         for (index, node) in self.nodes() {
             if node.roles.is_empty() {
-                found.push((index, "is empty: name at least one role".to_owned()));
+                self.node_problem(true, index, &["roles"], "is empty: name at least one role");
             }
             let mut roles = node.roles.clone();
             roles.sort();
             let before = roles.len();
             roles.dedup();
             if roles.len() != before {
-                found.push((index, "names a role twice".to_owned()));
+                self.node_problem(true, index, &["roles"], "names a role twice");
             }
-        }
-        for (index, what) in found {
-            self.node_problem(true, index, &["roles"], what);
         }
     }
 
     fn directories(&mut self) {
-        let without: Vec<(usize, Role)> = self
-            .nodes()
-            .filter(|(_, node)| node.data_dir.is_none())
-            .filter_map(|(index, node)| {
-                Some((index, node.roles.iter().copied().find(|role| role.keeps_files())?))
-            })
-            .collect();
-        for (index, role) in without {
-            let what = format!("is missing: a {role} node keeps files and needs a directory");
-            self.node_problem(true, index, &["data_dir"], what);
-        }
+        self.each_node(&["data_dir"], |node| {
+            let role = node.roles.iter().find(|role| role.keeps_files())?;
+            node.data_dir
+                .is_none()
+                .then(|| format!("is missing: a {role} node keeps files and needs a directory"))
+        });
         // The same path is fine on two machines, but not on one.
         self.duplicates(
             &["data_dir"],
@@ -291,19 +257,10 @@ impl Checker<'_> {
     }
 
     fn disk_ids(&mut self) {
-        let misplaced: Vec<usize> = self
-            .nodes()
-            .filter(|(_, node)| node.disk_id.is_some() && !node.has(Role::Journal))
-            .map(|(index, _)| index)
-            .collect();
-        for index in misplaced {
-            self.node_problem(
-                true,
-                index,
-                &["disk_id"],
-                "only journal nodes have a disk id: remove it",
-            );
-        }
+        self.each_node(&["disk_id"], |node| {
+            (node.disk_id.is_some() && !node.has(Role::Journal))
+                .then_some("only journal nodes have a disk id: remove it")
+        });
         self.duplicates(
             &["disk_id"],
             |node| node.disk_id,
@@ -328,21 +285,14 @@ impl Checker<'_> {
                 self.cluster_problem(false, &[], what);
             }
         }
-        let lonely: Vec<(usize, String)> = self
-            .nodes()
-            .filter(|(_, node)| node.has(Role::Query))
-            .filter(|(_, node)| {
-                !self
-                    .nodes()
-                    .any(|(_, other)| other.has(Role::Storage) && other.region == node.region)
+        let nodes = &self.file.nodes;
+        self.each_node(&["region"], |node| {
+            let region = &node.region;
+            let is_near_storage = |other: &NodeSection| other.has(Role::Storage) && other.region == *region;
+            (node.has(Role::Query) && !nodes.iter().any(is_near_storage)).then(|| {
+                format!("region {region:?} has a query processor but no storage node to read from: add one")
             })
-            .map(|(index, node)| (index, node.region.clone()))
-            .collect();
-        for (index, region) in lonely {
-            let what =
-                format!("region {region:?} has a query processor but no storage node to read from: add one");
-            self.node_problem(true, index, &["region"], what);
-        }
+        });
     }
 }
 
@@ -350,10 +300,6 @@ impl Checker<'_> {
 fn is_valid_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(fits)
-}
-
-fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 fn address_problem(address: &str) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Finds the line of a field in the configuration file, for messages.
 
-use toml_edit::{Document, Item};
+use toml_edit::{Document, Item, Table};
 
 /// The positions of a file's fields.
 pub(super) struct Lines<'a> {
@@ -34,33 +34,16 @@ impl<'a> Lines<'a> {
 
     /// The line of a field of the n-th `[[node]]`, or of the section. Counts from 1.
     pub(super) fn node(&self, index: usize, path: &[&str]) -> Option<usize> {
-        let node = self
-            .document
-            .as_ref()?
-            .get("node")?
-            .as_array_of_tables()?
-            .get(index)?;
+        let node = self.node_table(index)?;
         // The table's own span begins with its header.
         let section = node.span().map(|span| self.line_at(span.start));
-        let mut item = node.get(path.first()?)?;
-        for name in &path[1..] {
-            match item.get(name) {
-                Some(inner) => item = inner,
-                None => break,
-            }
-        }
-        item.span().map(|span| self.line_at(span.start)).or(section)
+        self.line(node.get(path.first()?)?, &path[1..]).or(section)
     }
 
     /// Whether the n-th `[[node]]` has the field.
     pub(super) fn node_has(&self, index: usize, path: &[&str]) -> bool {
         let has = || {
-            let node = self
-                .document
-                .as_ref()?
-                .get("node")?
-                .as_array_of_tables()?
-                .get(index)?;
+            let node = self.node_table(index)?;
             let mut item = node.get(path.first()?)?;
             for name in path.get(1..)? {
                 item = item.get(name)?;
@@ -68,6 +51,11 @@ impl<'a> Lines<'a> {
             Some(())
         };
         has().is_some()
+    }
+
+    fn node_table(&self, index: usize) -> Option<&Table> {
+        let nodes = self.document.as_ref()?.get("node")?;
+        nodes.as_array_of_tables()?.get(index)
     }
 
     fn line(&self, section: &Item, path: &[&str]) -> Option<usize> {

@@ -49,11 +49,11 @@ pub struct File {
 pub struct ClusterSection {
     /// The cluster's id, written by `meridian init`. A node refuses calls from nodes of another
     /// cluster.
-    #[serde(default, deserialize_with = "cluster_id")]
+    #[serde(default, deserialize_with = "parsed")]
     pub id: Option<ClusterId>,
     /// The cluster id that the stored data carries, if it differs from `id` because this cluster is
     /// a copy. Written by `meridian init --new-identity`.
-    #[serde(default, deserialize_with = "cluster_id")]
+    #[serde(default, deserialize_with = "parsed")]
     pub data_id: Option<ClusterId>,
     /// The cluster version, written by `meridian init` and by nodes when it is raised. Programs
     /// that do not support it refuse the file.
@@ -150,7 +150,7 @@ pub struct NodeSection {
     pub data_dir: Option<PathBuf>,
     /// The id of a journal node's disk, written by `meridian init`. The node refuses a directory
     /// with another id, so a lost disk cannot come back under its old id.
-    #[serde(default, deserialize_with = "disk_id")]
+    #[serde(default, deserialize_with = "parsed")]
     pub disk_id: Option<DiskId>,
     /// A fixed range of keys for its storage service. Together, the storage nodes of an active
     /// region must hold all keys; they may overlap. Default: the shards that the cluster places
@@ -201,14 +201,6 @@ fn roles<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Role>, D::Error> {
     let names = Vec::<String>::deserialize(input)?;
     let roles: Result<_, String> = names.iter().map(|name| name.parse()).collect();
     roles.map_err(serde::de::Error::custom)
-}
-
-fn cluster_id<'de, D: Deserializer<'de>>(input: D) -> Result<Option<ClusterId>, D::Error> {
-    parsed(input)
-}
-
-fn disk_id<'de, D: Deserializer<'de>>(input: D) -> Result<Option<DiskId>, D::Error> {
-    parsed(input)
 }
 
 impl NodeSection {

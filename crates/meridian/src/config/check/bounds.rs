@@ -58,45 +58,28 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         );
         checker.cluster_problem(true, &["settings", "retention_s"], what);
     }
-    let too_wide: Vec<(usize, Duration)> = checker
-        .nodes()
-        .filter_map(|(index, node)| Some((index, node.clock.stated_bound()?)))
-        .filter(|(_, bound)| *bound > settings.max_clock_error())
-        .collect();
-    for (index, bound) in too_wide {
-        let what = format!(
-            "{bound:?} is wider than cluster.settings.max_clock_error_ms ({:?}): the node would take no transactions",
-            settings.max_clock_error()
-        );
-        checker.node_problem(true, index, &["clock", "bound_us"], what);
+    checker.each_node(&["clock", "bound_us"], |node| {
+        let limit = settings.max_clock_error();
+        let bound = node.clock.stated_bound().filter(|bound| *bound > limit)?;
+        Some(format!(
+            "{bound:?} is wider than cluster.settings.max_clock_error_ms ({limit:?}): the node would take \
+             no transactions"
+        ))
+    });
+    for (index, _) in checker.nodes() {
+        for (service, field, where_to) in AGREED {
+            let path = ["settings", service, field];
+            if checker.lines.node_has(index, &path) {
+                checker.node_problem(true, index, &path, format!("{where_to}: remove it here"));
+            }
+        }
     }
-    let misplaced: Vec<(usize, [&str; 3], &str)> = checker
-        .nodes()
-        .flat_map(|(index, _)| {
-            AGREED
-                .iter()
-                .map(move |&(service, field, where_to)| (index, ["settings", service, field], where_to))
-        })
-        .filter(|(index, path, _)| checker.lines.node_has(*index, path))
-        .collect();
-    for (index, path, where_to) in misplaced {
-        checker.node_problem(true, index, &path, format!("{where_to}: remove it here"));
-    }
-    let unusable: Vec<(usize, &str, String)> = checker
-        .nodes()
-        .flat_map(|(index, node)| {
-            let storage = node
-                .settings
-                .storage
-                .check()
-                .err()
-                .map(|what| (index, "storage", what));
-            let adjudicator = node.settings.adjudicator.check().err();
-            let adjudicator = adjudicator.map(|error| (index, "adjudicator", error.to_string()));
-            storage.into_iter().chain(adjudicator)
-        })
-        .collect();
-    for (index, service, what) in unusable {
-        checker.node_problem(true, index, &["settings", service], what);
+    for (index, node) in checker.nodes() {
+        if let Err(what) = node.settings.storage.check() {
+            checker.node_problem(true, index, &["settings", "storage"], what);
+        }
+        if let Err(error) = node.settings.adjudicator.check() {
+            checker.node_problem(true, index, &["settings", "adjudicator"], error.to_string());
+        }
     }
 }

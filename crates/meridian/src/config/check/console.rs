@@ -15,11 +15,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
             checker.node_problem(true, index, &["console_hosts"], what);
         }
     }
-    checker.duplicates(
-        &["console"],
-        |node| Some((host(&node.address).to_owned(), node.console.clone()?)),
-        |other| format!("node {other:?} on the same machine already has this address: choose another port"),
-    );
+    checker.shared_ports("console", |node| node.console.clone());
 }
 
 fn address_problem(node: &NodeSection) -> Option<String> {

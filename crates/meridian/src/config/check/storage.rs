@@ -9,11 +9,7 @@ use crate::config::{KeysSection, NodeSection, Role};
 
 pub(super) fn check(checker: &mut Checker<'_>) {
     let file = checker.file;
-    for (index, node) in file.nodes.iter().enumerate() {
-        if let Some(what) = problem(node) {
-            checker.node_problem(true, index, &["storage_keys"], what);
-        }
-    }
+    checker.each_node(&["storage_keys"], problem);
     if !checker.is_whole {
         return;
     }

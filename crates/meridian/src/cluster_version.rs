@@ -107,11 +107,7 @@ fn write_config(path: &Path, version: ClusterVersion, membership: &Membership) -
     if is_recorded(&Loaded::read(path)?) {
         return Ok(());
     }
-    let failed = |source| Error::Io {
-        what: "lock the configuration",
-        path: path.to_owned(),
-        source,
-    };
+    let failed = Error::io("lock the configuration", path);
     // The nodes of one machine share the file, and all learn the version at the same moment. The
     // file itself is replaced, so the lock is on its directory.
     let path = path.canonicalize().map_err(failed)?;

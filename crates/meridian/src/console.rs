@@ -67,10 +67,7 @@ impl Console {
             return Ok(None);
         };
         let socket = TcpListener::bind(address.as_str()).await;
-        let socket = socket.map_err(|source| Error::Listen {
-            address: address.clone(),
-            source,
-        })?;
+        let socket = socket.map_err(Error::listen(address))?;
         tracing::info!(node = %node.node.name, %address, "web console");
         let cluster = FromNode {
             env: common.env.clone(),

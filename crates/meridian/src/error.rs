@@ -1,6 +1,6 @@
 //! Errors in setting up, starting and running a node or a cluster. Each message says what to do.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use meridian_rpc::ServiceFailure;
 
@@ -53,6 +53,25 @@ pub enum Error {
         /// The services that are not ready.
         what: String,
     },
+}
+
+impl Error {
+    /// For `map_err`: the attempt to do `what` with `path` has failed.
+    pub(crate) fn io(what: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |source| Self::Io {
+            what,
+            path: path.to_owned(),
+            source,
+        }
+    }
+
+    /// For `map_err`: listening on `address` has failed.
+    pub(crate) fn listen(address: impl ToString + Copy) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |source| Self::Listen {
+            address: address.to_string(),
+            source,
+        }
+    }
 }
 
 impl From<meridian_archive::Error> for Error {

@@ -22,11 +22,7 @@ pub(crate) fn write_durably(path: &Path, text: &str) -> Result<(), Error> {
 
 /// `mode` applies to a file that does not exist yet.
 pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result<(), Error> {
-    let io_error = |source| Error::Io {
-        what: "write a file",
-        path: path.to_owned(),
-        source,
-    };
+    let io_error = Error::io("write a file", path);
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);
@@ -53,4 +49,12 @@ pub(crate) fn write_as(path: &Path, text: impl AsRef<[u8]>, mode: u32) -> Result
     std::fs::File::open(parent)
         .and_then(|dir| dir.sync_all())
         .map_err(io_error)
+}
+
+/// The text of a file, or `None` if it does not exist. `what` names the attempt in an error.
+pub(crate) fn read_if_present(path: &Path, what: &'static str) -> Result<Option<String>, Error> {
+    match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(Error::io(what, path)),
+    }
 }

@@ -216,11 +216,7 @@ fn create_certificates(loaded: &Loaded, options: &InitOptions, report: &mut Repo
 
 /// Writes the file atomically: after a crash it is complete or missing.
 fn copy_template(template: &Path, config: &Path, report: &mut Report) -> Result<(), Error> {
-    let text = std::fs::read_to_string(template).map_err(|source| Error::Io {
-        what: "read the template",
-        path: template.to_owned(),
-        source,
-    })?;
+    let text = std::fs::read_to_string(template).map_err(Error::io("read the template", template))?;
     write_as(config, &text, PUBLIC_FILE)?;
     report.push(format!("{} copied to {}", template.display(), config.display()));
     Ok(())
@@ -397,11 +393,7 @@ fn create_data_dir(node: &NodeSection, cluster: &ClusterSection) -> Result<(), E
 /// Creates a directory that only its owner may read. Returns whether it is new.
 pub(crate) fn create_dir(dir: &Path) -> Result<bool, Error> {
     let is_new = !dir.exists();
-    create_private_dir(dir).map_err(|source| Error::Io {
-        what: "create a data directory",
-        path: dir.to_owned(),
-        source,
-    })?;
+    create_private_dir(dir).map_err(Error::io("create a data directory", dir))?;
     Ok(is_new)
 }
 

@@ -22,11 +22,7 @@ impl DirectoryLock {
     /// Locks an existing directory. Returns [`Error::InUse`] if another process holds the lock.
     pub fn acquire(directory: &Path) -> Result<Self, Error> {
         let path = directory.join(LOCK_FILE);
-        let io_error = |source| Error::Io {
-            what: "lock the data directory",
-            path: path.clone(),
-            source,
-        };
+        let io_error = Error::io("lock the data directory", &path);
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)

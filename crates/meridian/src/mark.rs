@@ -8,7 +8,7 @@ use std::path::Path;
 use meridian_types::{ClusterId, ClusterVersion};
 
 use crate::error::Error;
-use crate::files::write_durably;
+use crate::files::{read_if_present, write_durably};
 
 const MARK_FILE: &str = "CLUSTER_ID";
 const VERSION_PREFIX: &str = "cluster version ";
@@ -26,13 +26,8 @@ pub(crate) struct Mark {
 impl Mark {
     pub(crate) fn read(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(MARK_FILE);
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
-            Err(source) => {
-                let what = "read the directory's cluster id";
-                return Err(Error::Io { what, path, source });
-            }
+        let Some(text) = read_if_present(&path, "read the directory's cluster id")? else {
+            return Ok(Self::default());
         };
         Self::parse(&text).ok_or_else(|| {
             Error::Usage(format!(

@@ -41,10 +41,7 @@ struct Labels {
 impl Metrics {
     /// Binds the address and installs the recorder. Works once per process.
     pub async fn listen(node: &NodeSection, address: &str) -> Result<Self, Error> {
-        let listen_error = |source| Error::Listen {
-            address: address.to_owned(),
-            source,
-        };
+        let listen_error = Error::listen(address);
         let socket = TcpListener::bind(address).await.map_err(listen_error)?;
         let labels = Labels {
             node: node.name.clone(),

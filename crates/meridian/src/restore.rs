@@ -218,11 +218,7 @@ async fn fill(
     };
     init::create_dir(&dir)?;
     let _lock = DirectoryLock::acquire(data_dir)?;
-    let failed = |source| Error::Io {
-        what: "write the restored keys",
-        path: dir.clone(),
-        source,
-    };
+    let failed = Error::io("write the restored keys", &dir);
     let mut wanted = node.storage_keys.range().unwrap_or_default();
     let cluster = file.cluster.stored_id().unwrap_or_default();
     let opened = InitialCheckpoint::open(&dir, cluster, wanted.clone(), view.at(), rand::random());

@@ -90,10 +90,7 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     fit_memory(&mut section, &loaded);
 
     let listen = options.listen.as_deref().unwrap_or(&section.address);
-    let socket = TcpListener::bind(listen).await.map_err(|source| Error::Listen {
-        address: listen.to_owned(),
-        source,
-    })?;
+    let socket = TcpListener::bind(listen).await.map_err(Error::listen(listen))?;
     let address = socket
         .local_addr()
         .map_or_else(|_| listen.to_owned(), |address| address.to_string());

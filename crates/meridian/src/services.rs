@@ -78,14 +78,7 @@ fn stored_id(node: &NodeStart<'_>) -> ClusterId {
 }
 
 fn real_files(dir: PathBuf, what: &'static str) -> Result<Arc<dyn Files>, Error> {
-    match RealFiles::new(&dir) {
-        Ok(files) => Ok(Arc::new(files)),
-        Err(source) => Err(Error::Io {
-            what,
-            path: dir,
-            source,
-        }),
-    }
+    Ok(Arc::new(RealFiles::new(&dir).map_err(Error::io(what, &dir))?))
 }
 
 async fn journal(

@@ -21,7 +21,7 @@ use meridian_types::{Members, NodeName};
 
 use crate::config::{File, Loaded, NodeSection, Role, check};
 use crate::error::Error;
-use crate::files::write_durably;
+use crate::files::{read_if_present, write_durably};
 use crate::init::{self, service_dir};
 
 const VOTERS_FILE: &str = "VOTERS";
@@ -219,13 +219,8 @@ fn read(node: &NodeSection) -> Result<Option<Vec<String>>, Error> {
     let Some(path) = path(node) else {
         return Ok(None);
     };
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => {
-            let what = "read the voters";
-            return Err(Error::Io { what, path, source });
-        }
+    let Some(text) = read_if_present(&path, "read the voters")? else {
+        return Ok(None);
     };
     let mut lines = text.lines();
     match lines.next() {

@@ -243,11 +243,7 @@ impl Loaded {
     /// Reads and parses a file. Refuses unknown fields and wrong types, but does not check the
     /// content.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|source| Error::Io {
-            what: "read the configuration",
-            path: path.to_owned(),
-            source,
-        })?;
+        let text = std::fs::read_to_string(path).map_err(Error::io("read the configuration", path))?;
         let mut file = File::parse(&text).map_err(|error| Error::Config {
             path: path.to_owned(),
             what: error,

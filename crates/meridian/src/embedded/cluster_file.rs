@@ -23,7 +23,7 @@ use crate::config::{
     Role, ServiceSettings,
 };
 use crate::error::Error;
-use crate::files::write_durably;
+use crate::files::{read_if_present, write_durably};
 use crate::lock::DirectoryLock;
 use crate::{init, restore, serve, voters};
 
@@ -305,16 +305,8 @@ fn register_disks(file: &File, state: &ClusterFile) -> Result<(), Error> {
 }
 
 fn read(path: &Path) -> Result<Option<ClusterFile>, Error> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return refuse_data_without_file(path),
-        Err(source) => {
-            return Err(Error::Io {
-                what: "read the cluster's identity",
-                path: path.to_owned(),
-                source,
-            });
-        }
+    let Some(text) = read_if_present(path, "read the cluster's identity")? else {
+        return refuse_data_without_file(path);
     };
     let broken = |what: String| Error::Config {
         path: path.to_owned(),

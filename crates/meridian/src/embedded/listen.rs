@@ -50,10 +50,7 @@ pub(super) async fn bind(first: SocketAddr, number: u16) -> Result<(TcpListener,
         port => port.saturating_add(number),
     };
     let address = SocketAddr::new(first.ip(), port);
-    let listen_error = |source| Error::Listen {
-        address: address.to_string(),
-        source,
-    };
+    let listen_error = Error::listen(address);
     let socket = TcpListener::bind(address).await.map_err(listen_error)?;
     let address = socket.local_addr().map_err(listen_error)?;
     Ok((socket, address))

@@ -23,11 +23,6 @@ pub(super) struct Identity {
 /// The directory of a node.
 pub(super) struct NodeDir(pub(super) PathBuf);
 
-fn failed(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
-    let path = path.to_owned();
-    move |source| Error::Io { what, path, source }
-}
-
 impl NodeDir {
     pub(super) fn config(&self) -> PathBuf {
         self.0.join("cluster.toml")
@@ -35,7 +30,11 @@ impl NodeDir {
 
     /// The node in it. `None` only if there is no directory: a damaged one is not empty.
     pub(super) fn identity(&self) -> Result<Option<Identity>, Error> {
-        if !self.0.try_exists().map_err(failed("read the volume", &self.0))? {
+        if !self
+            .0
+            .try_exists()
+            .map_err(Error::io("read the volume", &self.0))?
+        {
             return Ok(None);
         }
         let file = Loaded::read(&self.config())?.file;
@@ -64,7 +63,7 @@ impl NodeDir {
         ] {
             let link = certificates.0.join(link);
             std::os::unix::fs::symlink(secret.join(target), &link)
-                .map_err(failed("link a certificate", &link))?;
+                .map_err(Error::io("link a certificate", &link))?;
         }
         Ok(())
     }
@@ -72,7 +71,7 @@ impl NodeDir {
     pub(super) fn delete(&self) -> Result<(), Error> {
         match std::fs::remove_dir_all(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.map_err(failed("delete a directory", &self.0)),
+            result => result.map_err(Error::io("delete a directory", &self.0)),
         }
     }
 
@@ -81,7 +80,7 @@ impl NodeDir {
         let parent = self.0.parent().unwrap_or(Path::new("."));
         std::fs::rename(&self.0, &other.0)
             .and_then(|()| std::fs::File::open(parent)?.sync_all())
-            .map_err(failed("rename a directory", &self.0))
+            .map_err(Error::io("rename a directory", &self.0))
     }
 }
 

@@ -3,8 +3,7 @@
 //! The runtime's timers have a resolution of a millisecond and round up. For a commit that crosses
 //! two links this would add 2 ms that no real link costs.
 
-use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -41,7 +40,7 @@ impl Timer {
             return;
         }
         let (wake, woken) = oneshot::channel();
-        self.thread.0.wait_for(Waiter { due, wake });
+        self.thread.0.wait_for(due, wake);
         // The thread lives as long as this clone, so it always answers.
         let _ = woken.await;
     }
@@ -66,7 +65,9 @@ struct Shared {
 
 #[derive(Default)]
 struct TimerState {
-    waiting: BinaryHeap<Waiter>,
+    /// The tasks to wake, by their time and then by their arrival.
+    waiting: BTreeMap<(Instant, u64), oneshot::Sender<()>>,
+    arrivals: u64,
     /// When the thread will wake up; `None` if no task waits.
     sleeps_until: Option<Instant>,
     is_over: bool,
@@ -78,14 +79,16 @@ impl Shared {
     }
 
     /// Adds a task. Wakes the thread only if it would otherwise wake up too late.
-    fn wait_for(&self, waiter: Waiter) {
+    fn wait_for(&self, due: Instant, wake: oneshot::Sender<()>) {
         let mut state = self.lock();
-        let in_time = waiter.due + self.slack;
+        let in_time = due + self.slack;
         let is_earlier = state.sleeps_until.is_none_or(|until| in_time < until);
         if is_earlier {
-            state.sleeps_until = Some(waiter.due);
+            state.sleeps_until = Some(due);
         }
-        state.waiting.push(waiter);
+        state.arrivals += 1;
+        let key = (due, state.arrivals);
+        state.waiting.insert(key, wake);
         drop(state);
         if is_earlier {
             self.earlier.notify_one();
@@ -98,21 +101,21 @@ impl Shared {
             rests_until = Instant::now() + self.slack;
             for next in due {
                 // An error means that the task stopped waiting.
-                let _ = next.wake.send(());
+                let _ = next.send(());
             }
         }
     }
 
     /// Sleeps until a task is due and `rests_until` has passed; returns all tasks that are due by
     /// then. `None` when the timer is dropped.
-    fn next(&self, rests_until: Instant) -> Option<Vec<Waiter>> {
+    fn next(&self, rests_until: Instant) -> Option<Vec<oneshot::Sender<()>>> {
         let mut state = self.lock();
         loop {
             if state.is_over {
                 return None;
             }
             let now = Instant::now();
-            let until = state.waiting.peek().map(|next| next.due.max(rests_until));
+            let until = state.waiting.keys().next().map(|&(due, _)| due.max(rests_until));
             state.sleeps_until = until;
             let earlier = &self.earlier;
             state = match until {
@@ -125,36 +128,10 @@ impl Shared {
             };
         }
         let (now, mut due) = (Instant::now(), Vec::new());
-        while state.waiting.peek().is_some_and(|next| next.due <= now) {
-            due.extend(state.waiting.pop());
+        while let Some(next) = state.waiting.first_entry().filter(|next| next.key().0 <= now) {
+            due.push(next.remove());
         }
         Some(due)
-    }
-}
-
-/// A waiting task. The ordering is reversed, so that the earliest is on top of the heap.
-struct Waiter {
-    due: Instant,
-    wake: oneshot::Sender<()>,
-}
-
-impl PartialEq for Waiter {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Waiter {}
-
-impl PartialOrd for Waiter {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Waiter {
-    fn cmp(&self, other: &Self) -> Ordering {
-        other.due.cmp(&self.due)
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::args::Bench;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::output::Printer;
 use crate::shell::remark;
@@ -116,7 +116,7 @@ async fn measure(run: &Arc<Run>, name: &str, kind: Kind) -> Result<Vec<String>, 
     for task in tasks {
         let done = task
             .await
-            .map_err(|error| Failure::new(Code::Failed, format!("a task failed: {error}")))?;
+            .map_err(|error| Failure::failed(format!("a task failed: {error}")))?;
         latencies.extend(done?);
     }
     let elapsed = began.elapsed().as_secs_f64();

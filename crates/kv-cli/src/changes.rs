@@ -88,11 +88,10 @@ async fn print_events(
 
 fn explain(error: Error) -> Failure {
     match error {
-        Error::Kv(KvError::SnapshotTooOld { min_start }) => Failure::new(
-            Code::Failed,
-            format!("the cluster no longer has the changes up to {min_start}"),
-        )
-        .advise("begin again with --snapshot"),
+        Error::Kv(KvError::SnapshotTooOld { min_start }) => {
+            Failure::failed(format!("the cluster no longer has the changes up to {min_start}"))
+                .advise("begin again with --snapshot")
+        }
         other => other.into(),
     }
 }

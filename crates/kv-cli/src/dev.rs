@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::address::CONSOLE_PORT;
 use crate::args::{Dev, Global};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::postgres;
 use crate::shell::regions::Regions;
 use crate::shell::{Shell, remark};
@@ -44,7 +44,7 @@ pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     }
     let result = tokio::select! {
         biased;
-        failure = cluster.failed() => Err(Failure::new(Code::Failed, format!("a service stopped: {failure}"))),
+        failure = cluster.failed() => Err(Failure::failed(format!("a service stopped: {failure}"))),
         result = use_it(&cluster, args, global) => result,
     };
     cluster.shutdown().await;
@@ -78,10 +78,7 @@ async fn start(args: &Dev) -> Result<Cluster, Failure> {
             break error;
         }
     };
-    Err(Failure::new(
-        Code::Failed,
-        format!("the cluster did not start: {error}"),
-    ))
+    Err(Failure::failed(format!("the cluster did not start: {error}")))
 }
 
 pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
@@ -144,7 +141,7 @@ pub(crate) fn check_directory(dir: &Path) -> Result<(), Failure> {
         foreign.display()
     );
     let inner = unix_word(dir.join("meridian-data").as_os_str().as_encoded_bytes());
-    Err(Failure::new(Code::Failed, what).advise(format!("use a new or empty directory: --data {inner}")))
+    Err(Failure::failed(what).advise(format!("use a new or empty directory: --data {inner}")))
 }
 
 /// Where PostgreSQL clients connect. Without users, only this machine may reach the address.
@@ -305,7 +302,7 @@ async fn use_it(cluster: &Cluster, args: &Dev, global: &Global) -> Result<(), Fa
     }
     let first = names.first().cloned().unwrap_or_default();
     let client = clients.get(&first).cloned();
-    let client = client.ok_or_else(|| Failure::new(Code::Failed, "the cluster has no active region"))?;
+    let client = client.ok_or_else(|| Failure::failed("the cluster has no active region"))?;
     // The prompt shows the region, which the client knows once it is connected.
     client.get("\0").await?;
     let shell = Shell::new(client, Regions::embedded(clients, &first), printer(global));

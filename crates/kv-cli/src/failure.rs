@@ -53,6 +53,11 @@ impl Failure {
         Self::new(Code::Usage, what)
     }
 
+    /// A failure that has no exit code of its own.
+    pub fn failed(what: impl ToString) -> Self {
+        Self::new(Code::Failed, what.to_string())
+    }
+
     /// Adds a line of advice.
     #[must_use]
     pub fn advise(mut self, line: impl Into<String>) -> Self {

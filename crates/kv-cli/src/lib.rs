@@ -206,8 +206,7 @@ async fn run_dev(args: &args::Dev, global: &Global) -> Result<(), Failure> {
 
 #[cfg(not(feature = "embedded"))]
 async fn run_dev(_: &args::Dev, _: &Global) -> Result<(), Failure> {
-    Err(Failure::new(
-        Code::Failed,
+    Err(Failure::failed(
         "this kv-cli was built without `dev` (the feature `embedded`)",
     ))
 }

@@ -29,7 +29,7 @@ pub(crate) async fn take(client: &Client, claim: Claim) -> Result<FencedLock, Fa
 }
 
 pub(crate) fn lost(key: &Key) -> Failure {
-    Failure::new(Code::Failed, format!("the lock {} is lost", escape(key.as_ref())))
+    Failure::failed(format!("the lock {} is lost", escape(key.as_ref())))
         .advise("its lease was not renewed in time, or its key was changed: take it again")
 }
 
@@ -97,7 +97,7 @@ async fn run(
         .env("MERIDIAN_LEASE", lock.lease().to_string())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| Failure::new(Code::Failed, format!("cannot start {shown}: {error}")))?;
+        .map_err(|error| Failure::failed(format!("cannot start {shown}: {error}")))?;
     let status = loop {
         let received = tokio::select! {
             biased;
@@ -119,9 +119,6 @@ async fn run(
     };
     match status.success() {
         true => Ok(()),
-        false => Err(Failure::new(
-            Code::Failed,
-            format!("{shown} has ended with {status}"),
-        )),
+        false => Err(Failure::failed(format!("{shown} has ended with {status}"))),
     }
 }

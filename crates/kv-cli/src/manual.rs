@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::CommandFactory;
 
 use crate::args::Cli;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 pub(crate) fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
     // The generator panics if its output is closed, so it writes to memory.
@@ -27,10 +27,5 @@ pub(crate) fn man(dir: Option<&Path>) -> Result<(), Failure> {
         return Ok(clap_mangen::Man::new(Cli::command()).render(&mut io::stdout())?);
     };
     let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));
-    written.map_err(|error| {
-        Failure::new(
-            Code::Failed,
-            format!("cannot write to {}: {error}", dir.display()),
-        )
-    })
+    written.map_err(|error| Failure::failed(format!("cannot write to {}: {error}", dir.display())))
 }

@@ -125,8 +125,9 @@ impl<'a> Migration<'a> {
         match state.phase {
             Phase::Following | Phase::Suspending => self.continue_following(state, printer).await,
             Phase::CutOver => self.end(&state).await,
-            Phase::Abandoned => Err(Failure::new(Code::Failed, "this migration is being abandoned")
-                .advise("finish that with --abandon")),
+            Phase::Abandoned => {
+                Err(Failure::failed("this migration is being abandoned").advise("finish that with --abandon"))
+            }
         }
     }
 

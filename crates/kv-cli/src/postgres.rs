@@ -6,7 +6,7 @@ use meridian_client::Client;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::shell::remark;
 
 /// Serves PostgreSQL clients until it is dropped. They need not log in, so only this machine may
@@ -15,7 +15,7 @@ pub async fn serve(client: Client, address: SocketAddr, is_read_committed: bool)
     check(address)?;
     let socket = TcpListener::bind(address).await.map_err(|error| {
         let what = format!("PostgreSQL clients cannot connect to {address}: {error}");
-        Failure::new(Code::Failed, what)
+        Failure::failed(what)
     })?;
     remark(&format!(
         "PostgreSQL clients: psql postgres://{}/meridian",

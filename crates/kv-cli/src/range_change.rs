@@ -93,11 +93,10 @@ async fn is_complete(client: &Client, change: &RangeChange, nodes: &[NodeStatus]
         RangeChange::Merge(key) => Ok(views.iter().all(|view| view.range.start != *key)),
         RangeChange::Move(RangeMove { range, node }) => {
             let Some(view) = views.iter().find(|view| view.range.range == *range) else {
-                return Err(Failure::new(
-                    Code::Failed,
-                    format!("a split or merge has replaced range {range}"),
-                )
-                .advise("move the new ranges, which `ranges` shows"));
+                return Err(
+                    Failure::failed(format!("a split or merge has replaced range {range}"))
+                        .advise("move the new ranges, which `ranges` shows"),
+                );
             };
             Ok(view.node.node == *node
                 && (view.range.role == "owner" || stays_unused(client, view.range).await))

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::bench::{conclude, delete, millis, quantile};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::min_latency::MinLatency;
 use crate::output::Printer;
@@ -105,7 +105,7 @@ pub async fn measure(
     let client = clients
         .values()
         .next()
-        .ok_or_else(|| Failure::new(Code::Failed, "the cluster has no active region"))?;
+        .ok_or_else(|| Failure::failed("the cluster has no active region"))?;
     let mut interrupt = Interrupt::listen()?;
     let status = client.cluster_status().await?;
     let all: Vec<_> = ranges::all(&status.nodes)

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use meridian_types::limits::MAX_VALUE_BYTES;
 use tokio::io::AsyncReadExt;
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +49,14 @@ impl Source {
         };
         match read {
             Ok(..=MAX_VALUE_BYTES) => Ok(value),
-            Ok(_) => Err(Failure::new(
-                Code::Failed,
-                format!("{name} has more than {MAX_VALUE_BYTES} bytes, the limit of a value"),
-            )
+            Ok(_) => Err(Failure::failed(format!(
+                "{name} has more than {MAX_VALUE_BYTES} bytes, the limit of a value"
+            ))
             .advise("store it in parts, under several keys")),
-            Err(error) => Err(Failure::new(
-                Code::Failed,
-                format!("cannot read the value from {name}: {error}"),
-            )
-            .advise("to store the argument itself, add --literal")),
+            Err(error) => Err(
+                Failure::failed(format!("cannot read the value from {name}: {error}"))
+                    .advise("to store the argument itself, add --literal"),
+            ),
         }
     }
 }

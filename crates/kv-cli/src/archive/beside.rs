@@ -8,7 +8,7 @@ use meridian_client::{Client, Key, KeyRange, ScanOptions};
 
 use super::args::Restore;
 use super::restore::RestoreProgress;
-use super::{failed, public, warn_of_expiries, with_prefix};
+use super::{public, warn_of_expiries, with_prefix};
 use crate::failure::Failure;
 use crate::shell::remark;
 
@@ -85,7 +85,7 @@ async fn first_missing(
         let Some(last) = present.last() else {
             return Ok(next);
         };
-        let in_use = failed(format!(
+        let in_use = Failure::failed(format!(
             "the prefix {} is in use, for example by {}",
             into.start, last.key
         ))

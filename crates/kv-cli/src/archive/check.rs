@@ -7,7 +7,7 @@ use meridian_client::{Client, KeyRange, Row, ScanOptions, Timestamp, TxnOptions}
 use rand::seq::IteratorRandom;
 
 use super::args::Check;
-use super::{Running, control, failed, public};
+use super::{Running, control, public};
 use crate::failure::{Code, Failure};
 use crate::output::Printer;
 use crate::text::grouped;
@@ -36,12 +36,14 @@ pub(super) async fn check(cluster: &Running<'_>, args: &Check, printer: &mut Pri
         &mut |_| {},
     )
     .await
-    .map_err(failed)?;
-    let restored = Cluster::start(Options::new(dir.path())).await.map_err(failed)?;
+    .map_err(Failure::failed)?;
+    let restored = Cluster::start(Options::new(dir.path()))
+        .await
+        .map_err(Failure::failed)?;
     let compared = compare(client, &restored.client()?, &sample, view.at()).await;
     restored.shutdown().await;
     let count = compared.map_err(|failure| match failure.code {
-        Code::Conflict => failed(failure.what)
+        Code::Conflict => Failure::failed(failure.what)
             .advise("the cluster has forgotten that moment: check a later one, or a smaller sample"),
         _ => failure,
     })?;
@@ -90,7 +92,7 @@ fn difference(expected: Option<Row>, found: Option<Row>, at: Timestamp) -> Failu
         ),
         None => "no further key".to_owned(),
     };
-    failed(format!(
+    Failure::failed(format!(
         "the restore differs at {}: it has {} where the cluster has {}",
         time::show(at),
         shown(found),

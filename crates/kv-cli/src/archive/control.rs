@@ -10,7 +10,6 @@ use meridian_health::doctor::archive::ArchiveStatus;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Start;
-use super::failed;
 use crate::failure::Failure;
 use crate::shell::remark;
 
@@ -75,13 +74,15 @@ pub(super) async fn stop(client: &Client) -> Result<(), Failure> {
 /// Like [`reach_present`], but fails if the archive is off or takes unusually long.
 pub(super) async fn reach_present_soon(client: &Client) -> Result<Timestamp, Failure> {
     let Some(settings) = client.archive().await? else {
-        return Err(failed("the cluster does not archive").advise("begin with: kv-cli archive start URL"));
+        return Err(
+            Failure::failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
+        );
     };
     let max_wait = CATCH_UP_TIMEOUT + Settings::from(settings).interval;
     timeout(max_wait, reach_present(client))
         .await
         .unwrap_or_else(|_| {
-            Err(failed(format!(
+            Err(Failure::failed(format!(
                 "the archive did not reach the present within {max_wait:?}"
             ))
             .advise("`kv-cli doctor` names the cause"))

@@ -4,7 +4,6 @@ use meridian::archive::{Archive, Kind, Span, time};
 use meridian_types::Timestamp;
 use serde_json::Value;
 
-use super::failed;
 use crate::failure::Failure;
 use crate::output::{Format, Printer};
 use crate::shell::remark;
@@ -78,7 +77,7 @@ pub(super) async fn verify(archive: &Archive, printer: &mut Printer) -> Result<(
     }
     match errors.len() {
         0 => Ok(printer.text(&format!("all files of {archive:?} are intact"))?),
-        count => Err(failed(format!("problems in {archive:?}: {count}"))),
+        count => Err(Failure::failed(format!("problems in {archive:?}: {count}"))),
     }
 }
 

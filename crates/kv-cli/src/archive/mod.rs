@@ -41,7 +41,7 @@ pub(crate) async fn run(action: ArchiveAction, global: &Global) -> Result<(), Fa
         ArchiveAction::Export(args) => parquet::export(&cluster.open(&args.source).await?, &args).await,
         ArchiveAction::Unpin { fork, source } => match cluster.open(&source).await?.unpin(&fork).await? {
             true => Ok(()),
-            false => Err(failed(format!("no fork {fork:?} has pinned files"))
+            false => Err(Failure::failed(format!("no fork {fork:?} has pinned files"))
                 .advise("`kv-cli archive list` shows the forks")),
         },
     }
@@ -75,7 +75,7 @@ impl<'a> Running<'a> {
         let asked = async {
             let settings = self.client().await?.archive().await?;
             settings.ok_or_else(|| {
-                failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
+                Failure::failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
             })
         };
         let mut location = match &source.archive {
@@ -99,10 +99,6 @@ impl<'a> Running<'a> {
     async fn open(&self, source: &Source) -> Result<Archive, Failure> {
         Ok(self.locate(source).await?.open().await?)
     }
-}
-
-fn failed(what: impl ToString) -> Failure {
-    Failure::new(Code::Failed, what.to_string())
 }
 
 fn with_prefix(prefix: &OsStr) -> KeyRange {
@@ -132,7 +128,7 @@ impl From<archive::Error> for Failure {
     fn from(error: archive::Error) -> Self {
         match error {
             archive::Error::Unavailable(what) => Self::new(Code::Unavailable, what),
-            other => failed(other),
+            other => Failure::failed(other),
         }
     }
 }

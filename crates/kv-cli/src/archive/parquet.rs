@@ -14,7 +14,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 
 use super::args::Export;
-use super::{failed, public, with_prefix};
+use super::{public, with_prefix};
 use crate::failure::Failure;
 use crate::shell::remark;
 use crate::transfer::Progress;
@@ -56,8 +56,8 @@ pub(super) async fn export(archive: &Archive, args: &Export) -> Result<(), Failu
     }
     let keys = public(&with_prefix(args.prefix.as_deref().unwrap_or_default()));
     let keys = keys.ok_or_else(|| Failure::usage("these keys are reserved for the system"))?;
-    let file =
-        File::create(&args.file).map_err(|error| failed(format!("{}: {error}", args.file.display())))?;
+    let file = File::create(&args.file)
+        .map_err(|error| Failure::failed(format!("{}: {error}", args.file.display())))?;
     let mut progress = Progress::new("exported", None);
     write(file, transactions, &keys, &mut progress).await?;
     progress.finish();
@@ -75,7 +75,7 @@ async fn write(
     keys: &KeyRange,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
-    let unwritten = |error| failed(format!("the Parquet file cannot be written: {error}"));
+    let unwritten = |error| Failure::failed(format!("the Parquet file cannot be written: {error}"));
     let properties = WriterProperties::builder()
         .set_compression(Compression::SNAPPY)
         .build();
@@ -85,7 +85,7 @@ async fn write(
     let (mut group, mut bytes) = (Vec::new(), 0);
     while let Some(transaction) = transactions.next().await? {
         let (changes, id) = (
-            transaction.changes().map_err(failed)?,
+            transaction.changes().map_err(Failure::failed)?,
             Bytes::from(transaction.id.to_string()),
         );
         let cleared = changes.cleared.into_iter().filter(|range| range.overlaps(keys));

@@ -7,7 +7,7 @@ use meridian_access::catalogue::RECORD_KEY;
 use meridian_client::KeyRange;
 
 use super::args::{Fork, Restore};
-use super::{Running, beside, failed, tables, warn_of_expiries, with_prefix};
+use super::{Running, beside, tables, warn_of_expiries, with_prefix};
 use crate::args::Global;
 use crate::failure::Failure;
 use crate::shell::remark;
@@ -49,7 +49,7 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
     };
     // `latest` has moved on since an interrupted run.
     let view = archive
-        .view(args.at.0.or(target.begun_at().map_err(failed)?))
+        .view(args.at.0.or(target.begun_at().map_err(Failure::failed)?))
         .await?;
     let mut keys: Vec<KeyRange> = args.prefix.iter().map(|prefix| with_prefix(prefix)).collect();
     if !args.table.is_empty() {
@@ -65,7 +65,7 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
     };
     meridian::restore::restore(&view, &keys, &target, &mut report)
         .await
-        .map_err(failed)?;
+        .map_err(Failure::failed)?;
     progress.finish();
     if !keys.contains(&KeyRange::all()) {
         warn_of_expiries(&view).await?;
@@ -83,7 +83,7 @@ pub(super) async fn restore(cluster: &Running<'_>, args: &Restore) -> Result<(),
             next += " --secure";
         }
         Target::Embedded(_) => remark(&open_warning(false, "--secure turns them on")),
-        Target::Configured { config, .. } if !target.requires_login().map_err(failed)? => {
+        Target::Configured { config, .. } if !target.requires_login().map_err(Failure::failed)? => {
             let advice = format!(
                 "To turn them on, run meridian init --secure --config {}, and set mode = \"required\" in [cluster.tls]",
                 config.display()
@@ -154,11 +154,11 @@ pub(crate) async fn fork(args: &Fork, global: &Global) -> Result<(), Failure> {
     let location = Running::new(global).locate(&args.source).await?;
     let begun = Target::Embedded(options.data_dir.clone())
         .begun_at()
-        .map_err(failed)?;
+        .map_err(Failure::failed)?;
     let view = location.open().await?.view(args.at.0.or(begun)).await?;
     let id = meridian::embedded::fork(&options, location, &view)
         .await
-        .map_err(failed)?;
+        .map_err(Failure::failed)?;
     remark(&format!(
         "fork of {:?} at {}",
         view.archive(),

@@ -8,7 +8,6 @@ use meridian_client::{Key, KeyRange};
 use meridian_sql::catalog::{Catalog, Database, Object, Table, keys};
 use meridian_sql::transaction::listed_layers;
 
-use super::failed;
 use crate::failure::Failure;
 use crate::shell::remark;
 
@@ -44,7 +43,9 @@ pub(super) async fn keys(
         .collect();
     let catalog = Catalog::new(
         0,
-        objects.map_err(|error| failed(format!("the definitions of the tables cannot be read: {error}")))?,
+        objects.map_err(|error| {
+            Failure::failed(format!("the definitions of the tables cannot be read: {error}"))
+        })?,
     );
     let mut wanted = names
         .iter()
@@ -52,7 +53,7 @@ pub(super) async fn keys(
         .collect::<Result<Vec<_>, _>>()?;
     let list = (keys::layers(), Key(keys::layers()).successor().0);
     let record = view.scan(stored(list.clone())).collect().await?.pop();
-    let layers = listed_layers(record.and_then(|record| record.value).as_ref()).map_err(failed)?;
+    let layers = listed_layers(record.and_then(|record| record.value).as_ref()).map_err(Failure::failed)?;
     let is_layered = |table: &&Table| layers.iter().any(|(_, tables)| tables.contains(&table.storage));
     let (mut tables, mut needs_layers) = (BTreeMap::new(), false);
     while let Some(table) = wanted.pop() {
@@ -92,9 +93,10 @@ async fn database_number(view: &View, name: &str) -> Result<u32, Failure> {
         .collect()
         .await?
         .pop();
-    let record = record.ok_or_else(|| failed(format!("there was no database {name:?} at that moment")))?;
+    let record =
+        record.ok_or_else(|| Failure::failed(format!("there was no database {name:?} at that moment")))?;
     Ok(Database::read(&record.key, &record.value.unwrap_or_default())
-        .map_err(failed)?
+        .map_err(Failure::failed)?
         .number)
 }
 
@@ -113,7 +115,7 @@ fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Table, Failure> {
                 .take(50)
                 .map(|table| full_name(catalog, table))
                 .collect();
-            failed(format!("there was no table {name:?} at that moment")).advise(format!(
+            Failure::failed(format!("there was no table {name:?} at that moment")).advise(format!(
                 "choose another moment or --database, or one of: {}",
                 some.join(", ")
             ))

@@ -10,7 +10,7 @@ use meridian_sql::{Context, Datum, Type};
 use meridian_sql_gateway::key_names::{full_name, read_catalog, read_databases};
 use meridian_types::ClusterVersion;
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::text::escape;
 
 /// A range boundary in a table, as an operator names it.
@@ -23,7 +23,7 @@ pub struct TableRow {
 }
 
 fn failed(what: &str) -> Failure {
-    Failure::new(Code::Failed, escape(what.as_bytes()))
+    Failure::failed(escape(what.as_bytes()))
 }
 
 impl TableRow {

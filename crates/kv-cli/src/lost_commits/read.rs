@@ -13,7 +13,7 @@ use meridian_rpc::internal::{DeletedRange, KeptCommit, WriteRecord, WriteSet};
 use meridian_rpc::write_set;
 
 use super::Export;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 /// One transaction.
 pub(super) struct Commit {
@@ -75,7 +75,7 @@ fn of_journal(args: &Export, mut each: impl FnMut(KeptCommit)) -> Result<(), Fai
     let suffix = if args.whole_log { "/IDENTITY" } else { kept::SUFFIX };
     paths.retain(|path| path.to_string_lossy().ends_with(suffix));
     if paths.is_empty() {
-        return Err(Failure::new(Code::Failed, format!("{} holds no commits to export", dir.display()))
+        return Err(Failure::failed(format!("{} holds no commits to export", dir.display()))
             .advise("name the data directory of the node that `kv-cli doctor` reports, and read its log if the disk is full"));
     }
     if args.whole_log {
@@ -122,5 +122,5 @@ fn of_checkpoint(args: &Export) -> io::Result<Vec<Commit>> {
 }
 
 fn unreadable<E: std::fmt::Display>(path: &Path) -> impl Fn(E) -> Failure {
-    move |error| Failure::new(Code::Failed, format!("cannot read {}: {error}", path.display()))
+    move |error| Failure::failed(format!("cannot read {}: {error}", path.display()))
 }

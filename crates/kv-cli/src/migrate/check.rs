@@ -12,7 +12,7 @@ use super::dump::Statement;
 use super::relations::{self, Kind, Relation};
 use super::release;
 use super::server::{Server, is_refusal, literal};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::output::{Format, Printer};
 
 const OLDEST_VERSION: u32 = 12;
@@ -79,7 +79,7 @@ impl Finding {
 pub(super) fn version(major: u32) -> Result<(), Failure> {
     if major < OLDEST_VERSION {
         let what = format!("the source is PostgreSQL {major}, but must be at least {OLDEST_VERSION}");
-        return Err(Failure::new(Code::Failed, what).advise("upgrade it, or move it with pg_dump and psql"));
+        return Err(Failure::failed(what).advise("upgrade it, or move it with pg_dump and psql"));
     }
     Ok(())
 }
@@ -283,8 +283,7 @@ pub(super) fn report(
     printer: &mut Printer,
 ) -> Result<(), Failure> {
     // A closed pipe must not end the command as if it had succeeded.
-    print(findings, printer)
-        .map_err(|error| Failure::new(Code::Failed, format!("cannot print the report: {error}")))?;
+    print(findings, printer).map_err(|error| Failure::failed(format!("cannot print the report: {error}")))?;
     verdict(findings, skips_unsupported)
 }
 
@@ -310,14 +309,13 @@ fn print(findings: &[Finding], printer: &mut Printer) -> std::io::Result<()> {
 
 fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure> {
     match findings.iter().map(|finding| finding.level).min() {
-        Some(Level::Problem) => Err(Failure::new(Code::Failed, "the problems above are in the way")
+        Some(Level::Problem) => Err(Failure::failed("the problems above are in the way")
             .advise("nothing was changed; solve them, and run the command again")),
-        Some(Level::Unsupported) if !skips_unsupported => Err(Failure::new(
-            Code::Failed,
-            "Meridian does not support all of this database",
-        )
-        .advise("nothing was changed; to go on all the same, add --skip-unsupported")
-        .advise("or load an adapted schema with psql, and add --data-only")),
+        Some(Level::Unsupported) if !skips_unsupported => {
+            Err(Failure::failed("Meridian does not support all of this database")
+                .advise("nothing was changed; to go on all the same, add --skip-unsupported")
+                .advise("or load an adapted schema with psql, and add --data-only"))
+        }
         _ => Ok(()),
     }
 }

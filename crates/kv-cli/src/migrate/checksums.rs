@@ -7,7 +7,7 @@ use futures::future::try_join;
 use super::follow::Meter;
 use super::relations::{self, Kind, Relation};
 use super::server::{Server, identifier};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::shell::remark;
 use crate::text::grouped;
 
@@ -70,7 +70,7 @@ pub(super) async fn compare(source: &Server, target: &Server, relations: &[Relat
         ));
         return Ok(());
     }
-    let failure = Failure::new(Code::Failed, "the checksums differ");
+    let failure = Failure::failed("the checksums differ");
     Err(differences
         .into_iter()
         .fold(failure, Failure::advise)

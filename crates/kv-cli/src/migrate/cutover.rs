@@ -15,7 +15,7 @@ use super::relations::{self, Kind, Relation};
 use super::server::{Row, Server, literal};
 use super::state::{Phase, State};
 use super::{Migration, checksums, follow, suspension};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::shell::remark;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -64,7 +64,7 @@ async fn moved(source: &Server, target: &Server, state: &State) -> Result<Vec<Re
         return Ok(relations);
     };
     let what = format!("Meridian lacks {}: schema changes are not replicated", new.shown);
-    Err(Failure::new(Code::Failed, what)
+    Err(Failure::failed(what)
         .advise("drop it in the source, or create it in Meridian; a table then needs a replica identity, and")
         .advise(format!(
             "in the source: ALTER PUBLICATION {} ADD TABLE {}",
@@ -120,7 +120,7 @@ async fn watch_for_writers(guard: &Server, is_done: &Cell<bool>) -> Result<(), F
 }
 
 fn still_written(sign: &str) -> Failure {
-    Failure::new(Code::Failed, format!("the source is still written: {sign}"))
+    Failure::failed(format!("the source is still written: {sign}"))
         .advise("stop its writers, which pg_stat_activity shows")
         .advise(STILL_FOLLOWING)
 }
@@ -146,7 +146,7 @@ async fn compare_definitions(migration: &Migration<'_>, state: &mut State) -> Re
     }
     Err(lines
         .fold(
-            Failure::new(Code::Failed, "the definitions or privileges differ"),
+            Failure::failed("the definitions or privileges differ"),
             Failure::advise,
         )
         .advise("schema changes are not replicated: repeat them in Meridian, or add --accept-definitions")
@@ -162,10 +162,7 @@ async fn compare_generated(migration: &Migration<'_>, relations: &[Relation]) ->
         }
         return Ok(());
     }
-    let failure = Failure::new(
-        Code::Failed,
-        "Meridian computes other values than the source stores",
-    );
+    let failure = Failure::failed("Meridian computes other values than the source stores");
     Err(differences
         .into_iter()
         .fold(failure, Failure::advise)

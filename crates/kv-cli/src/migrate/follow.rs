@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::relations::{self, Relation};
 use super::server::Server;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::shell::remark;
 use crate::text::grouped;
 
@@ -106,10 +106,9 @@ async fn lag(source: &Server, name: &str, position: &str) -> Result<u64, Failure
     );
     let row = source.query(&query).await?.pop();
     row.map(|row| row.number(0)).ok_or_else(|| {
-        Failure::new(
-            Code::Failed,
-            format!("the source has lost the slot {name}, or the WAL that it needs"),
-        )
+        Failure::failed(format!(
+            "the source has lost the slot {name}, or the WAL that it needs"
+        ))
         .advise("a failover does that, and so does max_slot_wal_keep_size")
         .advise("use --abandon, and begin again with an empty database")
     })
@@ -136,12 +135,12 @@ impl Health {
         let Some(row) = target.query(&query).await?.pop() else {
             let what = format!("the subscription {name} is disabled or dropped");
             let advice = format!("run in Meridian: ALTER SUBSCRIPTION {name} ENABLE; or use --abandon");
-            return Err(Failure::new(Code::Failed, what).advise(advice));
+            return Err(Failure::failed(what).advise(advice));
         };
         if !self.is_hopeless(progress, row.number(2), row.value(1)) {
             return Ok(row.text(0).to_owned());
         }
-        let failure = Failure::new(Code::Failed, "the subscription cannot go on");
+        let failure = Failure::failed("the subscription cannot go on");
         Err(row
             .text(0)
             .lines()

@@ -7,7 +7,7 @@ use super::args::Addresses;
 use super::server::Server;
 use super::state::{NAMES, Phase, State};
 use super::suspension;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::shell::remark;
 
 /// How long a slot may stay in use after its subscriber has gone.
@@ -142,5 +142,5 @@ async fn wait_until_unused(source: &Server, name: &str) -> Result<(), Failure> {
 }
 
 fn in_use(name: &str) -> Failure {
-    Failure::new(Code::Failed, format!("the source's slot {name} is in use"))
+    Failure::failed(format!("the source's slot {name} is in use"))
 }

@@ -151,7 +151,7 @@ impl Server {
     /// The row of a query that always has one.
     pub async fn row(&self, text: &str) -> Result<Row, Failure> {
         let row = self.query(text).await?.pop();
-        row.ok_or_else(|| Failure::new(Code::Failed, format!("{} returns no row for: {text}", self.name)))
+        row.ok_or_else(|| Failure::failed(format!("{} returns no row for: {text}", self.name)))
     }
 
     pub fn failure(&self, error: &SqlError) -> Failure {

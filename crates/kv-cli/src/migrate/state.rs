@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::server::{Server, literal};
 use super::suspension::Suspended;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 /// Matches the name that a migration gives its schema, subscription, publication and slot. Such
 /// names need no quotes.
@@ -82,20 +82,15 @@ impl State {
             && state.source != identity(source).await?
         {
             let what = "a migration from another source into this database has begun";
-            return Err(
-                Failure::new(Code::Failed, what).advise("name that source, or another database with --to")
-            );
+            return Err(Failure::failed(what).advise("name that source, or another database with --to"));
         }
         Ok(state)
     }
 
     fn parse(name: &str, comment: &str) -> Result<Self, Failure> {
         let state: Self = serde_json::from_str(comment).map_err(|error| {
-            Failure::new(
-                Code::Failed,
-                format!("the comment of the schema {name} is unreadable: {error}"),
-            )
-            .advise("use the kv-cli that began the migration, or drop that schema and use --abandon")
+            Failure::failed(format!("the comment of the schema {name} is unreadable: {error}"))
+                .advise("use the kv-cli that began the migration, or drop that schema and use --abandon")
         })?;
         Ok(Self {
             name: name.to_owned(),

@@ -6,7 +6,7 @@ use meridian_client::{
 
 use super::{Shell, remark};
 use crate::command::Scan;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::output::Format;
 use crate::text::escape;
 
@@ -18,8 +18,7 @@ impl Shell {
             Some(open) => open.txn.get(key.clone()).await?,
             None if for_update => {
                 return Err(
-                    Failure::new(Code::Failed, "for update works only in a transaction")
-                        .advise("open one with begin"),
+                    Failure::failed("for update works only in a transaction").advise("open one with begin")
                 );
             }
             None => {
@@ -43,10 +42,7 @@ impl Shell {
                 rows.finish()?;
             }
             None if self.printer.format() == Format::Raw => {
-                return Err(Failure::new(
-                    Code::Failed,
-                    format!("{} has no value", escape(key.as_ref())),
-                ));
+                return Err(Failure::failed(format!("{} has no value", escape(key.as_ref()))));
             }
             None => {
                 remark(&format!("{} has no value", escape(key.as_ref())));

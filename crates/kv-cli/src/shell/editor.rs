@@ -17,7 +17,7 @@ use rustyline::{
 };
 
 use super::{completion, remark};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::words::{SplitError, split};
 
 const HISTORY_LINES: usize = 10_000;
@@ -98,7 +98,7 @@ impl Editor {
 }
 
 fn broken(error: ReadlineError) -> Failure {
-    Failure::new(Code::Failed, format!("cannot use the terminal: {error}"))
+    Failure::failed(format!("cannot use the terminal: {error}"))
 }
 
 /// Notes at ^C whether the line had text, which the library's error does not say.

@@ -9,7 +9,7 @@ use serde_json::Map;
 use super::{Shell, remark};
 use crate::args::LeaseAction;
 use crate::command::{Claim, LeaseCommand};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::lock;
 use crate::output::{Format, Printer, put_bytes};
 use crate::text::escape;
@@ -27,8 +27,10 @@ impl Shell {
                 None => self.put_expiring(key, value, expiry).await,
             },
             LeaseCommand::Guard { key, token } => self.guard(key, token).await,
-            _ if self.in_transaction() => Err(failed("this command cannot be part of the open transaction")
-                .advise("end it first with commit or rollback")),
+            _ if self.in_transaction() => Err(Failure::failed(
+                "this command cannot be part of the open transaction",
+            )
+            .advise("end it first with commit or rollback")),
             LeaseCommand::Ttl(key) => self.ttl(key).await,
             LeaseCommand::Lease(action) => self.lease(action).await,
             LeaseCommand::Lock(claim) => self.lock(claim).await,
@@ -70,7 +72,7 @@ impl Shell {
 
     async fn guard(&mut self, key: Key, token: Option<Timestamp>) -> Result<(), Failure> {
         let Some(open) = &mut self.open else {
-            return Err(failed("guard works only in a transaction").advise("open one with begin"));
+            return Err(Failure::failed("guard works only in a transaction").advise("open one with begin"));
         };
         let before = open.refusal.replace("its guard has failed");
         let own = self.locks.get(&key).map(|held| held.token());
@@ -87,7 +89,7 @@ impl Shell {
         let found = self.client.expiring_keys(KeyRange::point(key.clone()), 1).await?;
         let Some(found) = found.first() else {
             let key = escape(key.as_ref());
-            return Err(failed(format!("{key} has no value that expires")));
+            return Err(Failure::failed(format!("{key} has no value that expires")));
         };
         let lease = found.lease.map(|lease| lease.to_string()).unwrap_or_default();
         let row = vec![Cell::of(&key), Cell::Time(found.remaining), Cell::of(lease)];
@@ -130,7 +132,9 @@ impl Shell {
             let holder = self.client.leader(claim.key.clone()).await?;
             if holder.is_some_and(|holder| holder.timestamp == held.token()) {
                 let key = escape(claim.key.as_ref());
-                return Err(failed(format!("this shell holds the lock {key} already")));
+                return Err(Failure::failed(format!(
+                    "this shell holds the lock {key} already"
+                )));
             }
         }
         let held = lock::take(&self.client, claim).await?;
@@ -149,7 +153,7 @@ impl Shell {
                     print(&mut self.printer, &["token", "value"], &[row])?;
                 }
                 None if follows => remark(&nobody),
-                None => return Err(failed(nobody)),
+                None => return Err(Failure::failed(nobody)),
             }
             if !follows {
                 return Ok(());
@@ -160,16 +164,13 @@ impl Shell {
     }
 }
 
-fn failed(what: impl Into<String>) -> Failure {
-    Failure::new(Code::Failed, what)
-}
-
 fn ended(lease: LeaseId) -> Failure {
-    failed(format!("lease {lease} has ended, or is not yours")).advise("lease list shows those that you have")
+    Failure::failed(format!("lease {lease} has ended, or is not yours"))
+        .advise("lease list shows those that you have")
 }
 
 fn not_held(key: &Key) -> Failure {
-    failed(format!(
+    Failure::failed(format!(
         "this shell has not taken the lock {}",
         escape(key.as_ref())
     ))

@@ -185,10 +185,8 @@ impl Shell {
             Tracing::Off => self.traces = false,
             Tracing::One(command) => {
                 if self.open.as_ref().is_some_and(|open| open.txn.trace().is_none()) {
-                    return Err(
-                        Failure::new(Code::Failed, "the open transaction was not begun with trace")
-                            .advise("commit or roll it back, then open one with: trace begin"),
-                    );
+                    return Err(Failure::failed("the open transaction was not begun with trace")
+                        .advise("commit or roll it back, then open one with: trace begin"));
                 }
                 let before = std::mem::replace(&mut self.traces, true);
                 let result = Box::pin(self.run(*command)).await;
@@ -212,11 +210,8 @@ impl Shell {
         let probed = doctor::probe(&self.client, &status.nodes).await;
         match doctor::print(&mut self.printer, &status, probed)? {
             0 => Ok(()),
-            1 => Err(Failure::new(Code::Failed, "1 finding needs attention")),
-            found => Err(Failure::new(
-                Code::Failed,
-                format!("{found} findings need attention"),
-            )),
+            1 => Err(Failure::failed("1 finding needs attention")),
+            found => Err(Failure::failed(format!("{found} findings need attention"))),
         }
     }
 
@@ -239,7 +234,7 @@ impl Shell {
         self.open
             .as_ref()
             .map(|open| &*open.txn)
-            .ok_or_else(|| Failure::new(Code::Failed, "no transaction is open").advise("open one with begin"))
+            .ok_or_else(|| Failure::failed("no transaction is open").advise("open one with begin"))
     }
 
     async fn begin(
@@ -249,7 +244,7 @@ impl Shell {
         past: Option<Past>,
     ) -> Result<(), Failure> {
         if self.open.is_some() {
-            return Err(Failure::new(Code::Failed, "a transaction is open already")
+            return Err(Failure::failed("a transaction is open already")
                 .advise("end it with commit or rollback; for a part that can be undone use savepoint"));
         }
         let mut options = if serializable {
@@ -280,10 +275,8 @@ impl Shell {
             return Ok(());
         };
         if let Some(why) = open.refusal {
-            return Err(
-                Failure::new(Code::Failed, format!("the transaction cannot commit: {why}"))
-                    .advise("the transaction has ended and nothing of it was applied"),
-            );
+            return Err(Failure::failed(format!("the transaction cannot commit: {why}"))
+                .advise("the transaction has ended and nothing of it was applied"));
         }
         let statements = open.statements.saturating_sub(1);
         let traced = Txn::clone(&open.txn);
@@ -334,7 +327,7 @@ impl Shell {
         };
         if self.open.is_some() {
             return Err(
-                Failure::new(Code::Failed, "the open transaction cannot move to another region")
+                Failure::failed("the open transaction cannot move to another region")
                     .advise("end it first with commit or rollback"),
             );
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_client::{Client, KvError};
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::login::Credentials;
 
 /// How long `region NAME` waits for the region to answer. The shell uses it even if it does not.
@@ -143,11 +143,8 @@ async fn routers(client: &Client) -> Result<BTreeMap<String, Vec<String>>, Failu
 
 fn unknown<'a>(region: &str, known: impl Iterator<Item = &'a String>) -> Failure {
     let known: Vec<&str> = known.map(String::as_str).collect();
-    Failure::new(
-        Code::Failed,
-        format!(
-            "no router in region {region:?}; regions with routers: {}",
-            known.join(", ")
-        ),
-    )
+    Failure::failed(format!(
+        "no router in region {region:?}; regions with routers: {}",
+        known.join(", ")
+    ))
 }

@@ -3,7 +3,7 @@
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::command::Command;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::shell::Shell;
 use crate::statement::parse;
@@ -88,6 +88,6 @@ async fn finish(shell: &mut Shell) -> Result<(), Failure> {
         return Ok(());
     }
     let _ = shell.run(Command::Rollback).await;
-    Err(Failure::new(Code::Failed, "the input ended inside a transaction")
+    Err(Failure::failed("the input ended inside a transaction")
         .advise("the transaction was rolled back; end it with commit to keep its writes"))
 }

@@ -2,7 +2,7 @@
 
 use super::Shell;
 use crate::command::Command;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::statement::{Statement, Work};
 use crate::transfer::{self, Origin};
@@ -51,8 +51,7 @@ impl Shell {
 
     fn check_transfer(&self, work: &Work) -> Result<(), Failure> {
         match work {
-            Work::Import(_) | Work::Export(_) if self.in_transaction() => Err(Failure::new(
-                Code::Failed,
+            Work::Import(_) | Work::Export(_) if self.in_transaction() => Err(Failure::failed(
                 "import and export cannot be part of the open transaction",
             )
             .advise("end it first with commit or rollback")),

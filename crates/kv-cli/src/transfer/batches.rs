@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::args::Import;
 use super::tables::is_written_last;
 use super::{Layout, Problem, Reader, Record, file_failure, is_standard};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 /// A batch ends at this many bytes, whatever the number of its records.
 const BATCH_BYTES: usize = 1 << 20;
@@ -61,10 +61,8 @@ impl Input {
             .await;
         let metadata = file.metadata().map_err(failed)?;
         if metadata.is_dir() {
-            return Err(
-                Failure::new(Code::Failed, format!("{} is a directory", path.display()))
-                    .advise("import its files one by one"),
-            );
+            return Err(Failure::failed(format!("{} is a directory", path.display()))
+                .advise("import its files one by one"));
         }
         Ok(Self {
             bytes: Box::new(file),

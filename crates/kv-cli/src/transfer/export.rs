@@ -13,7 +13,7 @@ use meridian_client::{
 use meridian_types::{TABLES_PREFIX, is_table_key};
 
 use crate::args::Export;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::output::{Format, write_csv, write_csv_header, write_json};
 use crate::shell::remark;
 use crate::transfer::Layout;
@@ -91,7 +91,7 @@ async fn next_rows(scan: &mut ResumableScan, at: Timestamp) -> Result<Option<Vec
                 let what = format!(
                     "the export took too long: the cluster no longer keeps the versions of its snapshot {at}"
                 );
-                return Err(Failure::new(Code::Failed, what).advise(
+                return Err(Failure::failed(what).advise(
                     "export in parts with --prefix. Long snapshots need cluster version 5, free disk space on \
                      the storage nodes, and an age below their max_pin_age_ms",
                 ));

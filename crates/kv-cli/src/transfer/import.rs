@@ -22,7 +22,7 @@ use super::rejects::{self, Rejects};
 use super::rerun::{self, Origin};
 use super::tables::Tables;
 use super::{Layout, Problem};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::output::Format;
 use crate::shell::remark;
@@ -90,7 +90,7 @@ pub async fn import(
             Ok(())
         }
         Ok(Some(problem)) => {
-            let mut failure = Failure::new(Code::Failed, problem.to_string()).advise(state);
+            let mut failure = Failure::failed(problem.to_string()).advise(state);
             for remedy in &problem.remedies {
                 failure = failure.advise(format!("{}: {}", remedy.when, command(&remedy.options, done)));
             }
@@ -153,10 +153,7 @@ impl Writer<'_> {
                 Some(Found::Unwritten(record)) => drop(self.tables.admit(self.client, record).await?),
                 Some(Found::End(problem)) => break problem,
                 None => {
-                    return Err(Failure::new(
-                        Code::Failed,
-                        "reading stopped before the end of the file",
-                    ));
+                    return Err(Failure::failed("reading stopped before the end of the file"));
                 }
             }
         };
@@ -218,7 +215,7 @@ impl Writer<'_> {
             return Ok(());
         };
         let joined = sent.task.await;
-        joined.map_err(|error| Failure::new(Code::Failed, format!("a task failed: {error}")))??;
+        joined.map_err(|error| Failure::failed(format!("a task failed: {error}")))??;
         if let Some(rejects) = &mut self.rejects {
             for problem in &sent.rejected {
                 match rejects.count {

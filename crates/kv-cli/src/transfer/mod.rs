@@ -23,7 +23,7 @@ pub(crate) use progress::Progress;
 pub use read::{Options, Place, Problem, Reader, Record, Remedy};
 pub use rerun::Origin;
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::output::Format;
 
 /// The format of a file.
@@ -56,7 +56,7 @@ pub(crate) fn is_standard(file: &Path) -> bool {
 }
 
 fn file_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Code::Failed, format!("{}: {error}", path.display()))
+    Failure::failed(format!("{}: {error}", path.display()))
 }
 
 fn metadata_of(stream: impl AsFd) -> io::Result<Metadata> {

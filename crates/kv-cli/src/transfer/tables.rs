@@ -11,7 +11,7 @@ use meridian_client::{Client, Execute, Key};
 use meridian_types::{TABLES_MARKERS, TABLES_PREFIX, is_table_key};
 
 use super::Record;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::text::grouped;
 
 /// A transaction of the last keys ends with so many of them, or so many bytes.
@@ -101,7 +101,7 @@ impl Tables {
         let count = grouped(self.left_out);
         let what =
             format!("the SQL tables of the file ({count} records) are left out: this cluster has its own");
-        Err(Failure::new(Code::Failed, what)
+        Err(Failure::failed(what)
             .advise("all other records are imported")
             .advise("to get the tables, import the file into an empty cluster and copy them with pg_dump"))
     }

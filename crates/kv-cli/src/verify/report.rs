@@ -102,7 +102,7 @@ impl<'a> Report<'a> {
         let violations: u64 = self.totals.values().map(|totals| totals.violations).sum();
         if violations > 0 {
             return Err(
-                Failure::new(Code::Failed, format!("violations found: {}", grouped(violations))).advise(
+                Failure::failed(format!("violations found: {}", grouped(violations))).advise(
                     "keep the logs and directories of the nodes; docs/operations.md#verify says what to do",
                 ),
             );

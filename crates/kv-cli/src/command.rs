@@ -233,15 +233,7 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
         Some(name @ ("ttl" | "lease" | "lock" | "elect" | "unlock" | "guard" | "leader")) => {
             Command::Lease(leases::parse(name, &mut rest)?)
         }
-        Some("outcome") => {
-            let text = rest.text("a token")?;
-            let token = parse_token(&text);
-            Command::Outcome(token.ok_or_else(|| {
-                Failure::usage(format!(
-                    "{text} is not a token; a token has the form TXN:START:HOME"
-                ))
-            })?)
-        }
+        Some("outcome") => outcome(&rest.text("a token")?)?,
         Some("status") => Command::Status,
         Some("doctor") => Command::Doctor,
         Some("verify") => Command::Verify,
@@ -528,6 +520,15 @@ pub fn undrain(region: String) -> Command {
 /// `adopt`
 pub fn adopt() -> Command {
     Command::ChangeRanges(RangeChange::Adopt(AdoptAdjudicators {}))
+}
+
+/// Asks for the outcome of the transaction with this token.
+pub(crate) fn outcome(token: &str) -> Result<Command, Failure> {
+    parse_token(token).map(Command::Outcome).ok_or_else(|| {
+        Failure::usage(format!(
+            "{token} is not a token; a token has the form TXN:START:HOME"
+        ))
+    })
 }
 
 /// `move r3 adjudicator-b`. The `r` may be left out.

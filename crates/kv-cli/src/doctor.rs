@@ -8,7 +8,7 @@ use std::io;
 
 use meridian_client::proto::ClusterStatusResponse;
 use meridian_health::survivability::Survivability;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::output::{Format, Printer};
 
@@ -16,6 +16,8 @@ mod probe;
 
 pub use meridian_health::doctor::{Finding, Severity, examine};
 pub use probe::probe;
+
+const COLUMNS: [&str; 4] = ["severity", "kind", "what", "advice"];
 
 /// Prints the findings in the status and those of [`probe`], and which failures the cluster
 /// survives. Returns how many findings are warnings or problems.
@@ -42,7 +44,7 @@ pub fn print(
         }
         Format::Csv => {
             let rows: Vec<_> = found.iter().map(row).collect();
-            printer.columns(None, &["severity", "kind", "what", "advice"], &rows)?;
+            printer.columns(None, &COLUMNS, &rows)?;
         }
         Format::Table | Format::Raw => {
             // Notes about the archive can last for ever on a healthy cluster.
@@ -81,36 +83,17 @@ fn survivability_json(survivability: &Survivability) -> Map<String, Value> {
     fields
 }
 
+/// The fields of a finding, in the order of [`COLUMNS`].
 fn row(finding: &Finding) -> Vec<String> {
-    let Finding {
-        severity,
-        kind,
-        what,
-        advice,
-    } = finding;
     vec![
-        severity.to_string(),
-        (*kind).to_owned(),
-        what.clone(),
-        advice.clone(),
+        finding.severity.to_string(),
+        finding.kind.to_owned(),
+        finding.what.clone(),
+        finding.advice.clone(),
     ]
 }
 
 fn finding_json(finding: &Finding) -> Map<String, Value> {
-    let Finding {
-        severity,
-        kind,
-        what,
-        advice,
-    } = finding;
-    let fields = [
-        ("severity", json!(severity.to_string())),
-        ("kind", json!(kind)),
-        ("what", json!(what)),
-        ("advice", json!(advice)),
-    ];
-    fields
-        .map(|(name, value)| (name.to_owned(), value))
-        .into_iter()
-        .collect()
+    let values = row(finding).into_iter().map(Value::from);
+    COLUMNS.map(str::to_owned).into_iter().zip(values).collect()
 }

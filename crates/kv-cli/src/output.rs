@@ -167,16 +167,6 @@ impl Printer {
         self.out.flush()
     }
 
-    /// Prints that something was done to all keys, whose number is not known.
-    pub fn all(&mut self, name: &str) -> io::Result<()> {
-        match self.format {
-            Format::Table | Format::Raw => writeln!(self.out, "all")?,
-            Format::Json => writeln!(self.out, "{}", json!({ name: "all" }))?,
-            Format::Csv => writeln!(self.out, "{name}\nall")?,
-        }
-        self.out.flush()
-    }
-
     /// Prints a commit as JSON. See [`Self::prints_acknowledgements`].
     pub fn committed(&mut self, committed: &Committed) -> io::Result<()> {
         let line = json!({

@@ -315,18 +315,13 @@ fn service_json(service: &ServiceStatus) -> Value {
         .iter()
         .map(|range| range_json(range).into())
         .collect();
-    let figures: Map<String, Value> = service
-        .figures
-        .iter()
-        .map(|(name, figure)| (name.clone(), (*figure).into()))
-        .collect();
     let mut fields = object(json!({
         "role": service.role,
         "state": service.state,
         "streams": streams,
         "ranges": ranges,
         "applied": applied,
-        "figures": figures,
+        "figures": service.figures,
     }));
     if !service.replicas.is_empty() {
         fields.insert(
@@ -347,11 +342,6 @@ fn service_json(service: &ServiceStatus) -> Value {
 }
 
 pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {
-    let replicas: Map<String, Value> = range
-        .replicas
-        .iter()
-        .map(|(node, lsn)| (node.clone(), (*lsn).into()))
-        .collect();
     let mut object = object(json!({
         "range": range.range,
         "stream": range.stream,
@@ -364,7 +354,7 @@ pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {
         "last_lsn": range.last_lsn,
         "committed_lsn": range.committed_lsn,
         "closed": range.closed.to_string(),
-        "replicas": replicas,
+        "replicas": range.replicas,
         "candidates": range.candidates,
         "retired": range.retired,
         "pinned": range.pinned,

@@ -9,7 +9,6 @@ use super::{Action, Atomic, Border, LOCK_TTL, NodeAction, Put, RangeArgs, Region
 use crate::command::{self, Claim, Command, LeaseCommand, Scan};
 use crate::failure::Failure;
 use crate::key_names::TableRow;
-use crate::text::parse_token;
 use crate::value::Source;
 
 impl Action {
@@ -48,11 +47,7 @@ impl Action {
                 key: key(name)?,
                 follows: *follow,
             })],
-            Self::Outcome { token } => vec![Command::Outcome(parse_token(token).ok_or_else(|| {
-                Failure::usage(format!(
-                    "{token} is not a token; a token has the form TXN:START:HOME"
-                ))
-            })?)],
+            Self::Outcome { token } => vec![command::outcome(token)?],
             Self::Status { watch: None } => vec![Command::Status],
             Self::Doctor => vec![Command::Doctor],
             Self::Ranges => vec![Command::Ranges],

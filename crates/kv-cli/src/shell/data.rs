@@ -59,11 +59,7 @@ impl Shell {
                 open.writes += 1;
                 Ok(())
             }
-            None => {
-                let executed = self.client.execute(&self.execute().put(key, value)).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
-            }
+            None => self.autocommit(&self.execute().put(key, value)).await,
         }
     }
 
@@ -89,9 +85,7 @@ impl Shell {
                     AtomicOperation::Min => self.execute().min(key, operand),
                     AtomicOperation::Max => self.execute().max(key, operand),
                 };
-                let executed = self.client.execute(&execute).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
+                self.autocommit(&execute).await
             }
         }
     }
@@ -109,9 +103,7 @@ impl Shell {
                 let deletes = keys
                     .into_iter()
                     .fold(self.execute(), |execute, key| execute.delete(key));
-                let executed = self.client.execute(&deletes).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
+                self.autocommit(&deletes).await
             }
         }
     }
@@ -138,7 +130,7 @@ impl Shell {
         };
         match deleted {
             Some(deleted) => self.printer.number("deleted", deleted)?,
-            None => self.printer.all("deleted")?,
+            None => self.printer.word("deleted", "all")?,
         }
         self.print_trace(trace.as_ref())
     }
@@ -206,6 +198,13 @@ impl Shell {
         } else {
             Execute::new()
         }
+    }
+
+    /// Commits writes as a transaction of their own, and prints the result.
+    pub(super) async fn autocommit(&mut self, writes: &Execute) -> Result<(), Failure> {
+        let executed = self.client.execute(writes).await?;
+        self.acknowledge(&executed.committed)?;
+        self.print_trace(executed.trace.as_ref())
     }
 
     /// The transaction to read in: the open one, or a new one for this command.

@@ -57,9 +57,7 @@ impl Shell {
     async fn put_expiring(&mut self, key: Key, value: Vec<u8>, expiry: Expiry) -> Result<(), Failure> {
         let Some(open) = &mut self.open else {
             let put = self.execute().put(key.clone(), value).expire(key, expiry);
-            let executed = self.client.execute(&put).await?;
-            self.acknowledge(&executed.committed)?;
-            return self.print_trace(executed.trace.as_ref());
+            return self.autocommit(&put).await;
         };
         open.txn.put(key.clone(), value).await?;
         open.writes += 1;

@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use meridian_rpc::activity::Activity;
 use meridian_rpc::direct::{self, Responder};
 use meridian_rpc::disk::DiskUse;
+use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::commit_log_server::{CommitLog, CommitLogServer};
 use meridian_rpc::internal::divergence_server::{Divergence as DivergenceRpc, DivergenceServer};
 use meridian_rpc::internal::journal_server::{Journal as JournalRpc, JournalServer};
@@ -120,14 +121,7 @@ impl JournalRpc for JournalService {
         self.journal.check_undisputed(&request.get_ref().streams)?;
         self.journal.check_serving()?;
         let (asked, limit) = (request.get_ref().streams.len(), self.journal.config().max_streams);
-        if asked > limit {
-            return Err(KvError::LimitExceeded {
-                limit: "streams of one state request".to_owned(),
-                allowed: limit as u64,
-                got: asked as u64,
-            }
-            .into());
-        }
+        check_limit("streams of one state request", asked, limit)?;
         Ok(Response::new(self.journal.state(request.get_ref())))
     }
 

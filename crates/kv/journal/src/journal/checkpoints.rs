@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use meridian_rpc::KvError;
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::{CheckpointedRequest, CheckpointedResponse, CommittedPosition};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{NodeName, Position, ReplicaId, StreamId};
@@ -27,12 +28,8 @@ impl Journal {
             .map(|(replica, positions)| (ReplicaId(replica), positions.as_slice()))
             .collect();
         let limit = self.config.max_streams;
-        if let Some((_, positions)) = reports.iter().find(|(_, positions)| positions.len() > limit) {
-            return Err(KvError::LimitExceeded {
-                limit: "streams of a checkpoint".to_owned(),
-                allowed: limit as u64,
-                got: positions.len() as u64,
-            });
+        for (_, positions) in &reports {
+            check_limit("streams of a checkpoint", positions.len(), limit)?;
         }
         let node = NodeName(request.node.clone());
         self.learn_members();

@@ -10,6 +10,7 @@ use futures::stream::BoxStream;
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_rpc::KvError;
 use meridian_rpc::carry;
+use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::feed_event::Event;
 use meridian_rpc::internal::{self, Entry, FeedBatch, FeedEntry, FeedEvent, FeedRequest, StreamLsn};
 use meridian_types::mutation::PATHS;
@@ -50,13 +51,7 @@ pub fn serve(
     request: &FeedRequest,
 ) -> Result<BoxStream<'static, Result<FeedBatch, Status>>, KvError> {
     let limit = journal.config().max_streams;
-    if request.streams.len() > limit {
-        return Err(KvError::LimitExceeded {
-            limit: "streams of a feed".to_owned(),
-            allowed: limit as u64,
-            got: request.streams.len() as u64,
-        });
-    }
+    check_limit("streams of a feed", request.streams.len(), limit)?;
     let starts: BTreeMap<StreamId, Lsn> = request
         .streams
         .iter()

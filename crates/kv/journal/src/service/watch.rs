@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_rpc::KvError;
 use meridian_rpc::carry;
+use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::{CommittedPosition, WatchBatch, WatchRequest};
 use meridian_types::{Position, StreamId};
 use tokio::sync::mpsc;
@@ -23,13 +24,7 @@ pub fn serve(
     request: &WatchRequest,
 ) -> Result<BoxStream<'static, Result<WatchBatch, Status>>, KvError> {
     let limit = journal.config().max_streams;
-    if request.streams.len() > limit {
-        return Err(KvError::LimitExceeded {
-            limit: "streams of a watch".to_owned(),
-            allowed: limit as u64,
-            got: request.streams.len() as u64,
-        });
-    }
+    check_limit("streams of a watch", request.streams.len(), limit)?;
     let wanted: BTreeSet<StreamId> = request.streams.iter().copied().map(StreamId).collect();
     let (batches, output) = mpsc::channel(QUEUE);
     carry::spawn(send(journal, wanted, batches));

@@ -9,6 +9,7 @@ use futures::{FutureExt, StreamExt};
 use meridian_rpc::KvError;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::dormant::Dormant;
+use meridian_rpc::error::check_limit;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{StorageRead, StorageReadBatch, StorageReadReply, StorageReadReplyBatch};
@@ -201,12 +202,7 @@ impl Connection {
     }
 
     async fn admit_all(&mut self, batch: StorageReadBatch) -> Result<(), ReaderGone> {
-        if batch.reads.len() > MAX_BATCH_READS {
-            let error = KvError::LimitExceeded {
-                limit: "reads of one message".to_owned(),
-                allowed: MAX_BATCH_READS as u64,
-                got: batch.reads.len() as u64,
-            };
+        if let Err(error) = check_limit("reads of one message", batch.reads.len(), MAX_BATCH_READS) {
             let _ = self.out.send(Err(error.into())).await;
             return Err(ReaderGone);
         }

@@ -7,7 +7,7 @@ use meridian_protocol::closing::ClosedMap;
 use meridian_protocol::events;
 use meridian_protocol::visibility::{Consulted, Version};
 use meridian_rpc::KvError;
-use meridian_rpc::error::KvResult;
+use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{GetKeys, GotKeys};
@@ -188,24 +188,9 @@ fn uncovered(key: &Key) -> KvError {
 }
 
 fn check_keys(get: &GetKeys) -> KvResult<()> {
-    let exceeded = |limit: &str, allowed: usize, got: usize| KvError::LimitExceeded {
-        limit: limit.to_owned(),
-        allowed: allowed as u64,
-        got: got as u64,
-    };
-    if get.keys.len() > limits::MAX_BATCH_KEYS {
-        return Err(exceeded(
-            "keys of one batch read",
-            limits::MAX_BATCH_KEYS,
-            get.keys.len(),
-        ));
-    }
-    match get.keys.iter().map(Bytes::len).max() {
-        Some(longest) if longest > limits::MAX_KEY_BYTES => {
-            Err(exceeded("key length in bytes", limits::MAX_KEY_BYTES, longest))
-        }
-        _ => Ok(()),
-    }
+    check_limit("keys of one batch read", get.keys.len(), limits::MAX_BATCH_KEYS)?;
+    let longest = get.keys.iter().map(Bytes::len).max().unwrap_or_default();
+    check_limit("key length in bytes", longest, limits::MAX_KEY_BYTES)
 }
 
 /// A read of single keys.
@@ -255,12 +240,8 @@ impl Get {
                 timestamp,
                 snapshot: None,
             });
-            if self.bytes > MAX_GOT_BYTES {
-                return Ok(Step::Refused(KvError::LimitExceeded {
-                    limit: "bytes of values of one batch read".to_owned(),
-                    allowed: MAX_GOT_BYTES as u64,
-                    got: self.bytes as u64,
-                }));
+            if let Err(error) = check_limit("bytes of values of one batch read", self.bytes, MAX_GOT_BYTES) {
+                return Ok(Step::Refused(error));
             }
         }
         if !self.keys.is_empty() {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
+use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::{AccessRecord, Removal, StoredUser};
 use meridian_rpc::v1::change_access_request::Change;
 use meridian_rpc::v1::permission::Action;
 use meridian_rpc::v1::{Grant, Permission, Role, User, grant};
-use meridian_types::{Key, KeyRange, Timestamp};
+use meridian_types::{KeyRange, Timestamp};
 use prost::Message;
 
 use self::definitions::Extension;
@@ -190,10 +191,7 @@ impl Account {
 
 /// The keys of a permission.
 fn keys(permission: &Permission) -> KeyRange {
-    KeyRange {
-        start: Key(permission.start.clone()),
-        end: (!permission.end.is_empty()).then(|| Key(permission.end.clone())),
-    }
+    range_from_bytes(permission.start.clone(), permission.end.clone())
 }
 
 /// Joins ranges that overlap or touch, so that a scan across several grants needs to look at one.

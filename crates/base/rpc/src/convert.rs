@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use meridian_types::{
-    Attempt, CommitToken, Epoch, Key, KeyRange, LogBase, Lsn, Position, StreamId, Timestamp, TxnId, Write,
-    limits,
+    Attempt, CommitToken, Epoch, Key, KeyRange, LogBase, Lsn, NodeName, Position, StreamId, Timestamp, TxnId,
+    Write, limits,
 };
 
 use crate::error::{KvError, check_limit};
@@ -200,4 +200,8 @@ pub fn changed_ranges(request: &v1::FirstChangeRequest) -> Result<Vec<KeyRange>,
 /// The inverse of [`range_from_bytes`].
 pub fn range_to_bytes(range: KeyRange) -> (Bytes, Bytes) {
     (range.start.0, range.end.map(|end| end.0).unwrap_or_default())
+}
+
+pub(crate) fn names_to_wire<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> Vec<String> {
+    nodes.into_iter().map(|node| node.0.clone()).collect()
 }

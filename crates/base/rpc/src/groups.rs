@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_types::{GroupChange, GroupId, JournalGroups, NodeName, StreamGroup, StreamId, StreamMove};
 
+use crate::convert::names_to_wire;
 use crate::error::{KvError, KvResult};
 use crate::internal::change_group::{Add, Change, Move};
 use crate::internal::{ChangeGroup, ChangeGroups, MapGroup, MapJournal, MapMove, MapStreamGroup};
@@ -12,7 +13,7 @@ use crate::internal::{ChangeGroup, ChangeGroups, MapGroup, MapJournal, MapMove, 
 pub(crate) fn to_wire(journal: &JournalGroups) -> Option<MapJournal> {
     let groups = journal.groups.iter().map(|(group, nodes)| MapGroup {
         group: group.0,
-        nodes: names(nodes),
+        nodes: names_to_wire(nodes),
     });
     let streams = journal.streams.iter().map(|(stream, placed)| MapStreamGroup {
         stream: stream.0,
@@ -59,7 +60,9 @@ pub(crate) fn from_wire(journal: Option<MapJournal>) -> JournalGroups {
 pub fn changes_to_wire(changes: &[GroupChange]) -> ChangeGroups {
     let to_wire = |change: &GroupChange| ChangeGroup {
         change: Some(match change {
-            GroupChange::Add(nodes) => Change::Add(Add { nodes: names(nodes) }),
+            GroupChange::Add(nodes) => Change::Add(Add {
+                nodes: names_to_wire(nodes),
+            }),
             GroupChange::Move(streams, to) => Change::Move(Move {
                 streams: streams.iter().map(|stream| stream.0).collect(),
                 to: to.0,
@@ -84,10 +87,6 @@ pub fn changes_from_wire(changes: ChangeGroups) -> KvResult<Vec<GroupChange>> {
         None => Err(KvError::invalid("no change of the journal groups is named")),
     };
     changes.changes.into_iter().map(from_wire).collect()
-}
-
-fn names(nodes: &BTreeSet<NodeName>) -> Vec<String> {
-    nodes.iter().map(|node| node.0.clone()).collect()
 }
 
 fn nodes(names: Vec<String>) -> BTreeSet<NodeName> {

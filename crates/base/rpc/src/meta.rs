@@ -12,6 +12,7 @@ use meridian_types::{
 };
 use prost::Message;
 
+use crate::convert::{names_to_wire, range_from_bytes};
 use crate::error::{KvError, KvResult};
 use crate::internal::{
     AdjudicatorNode, Adjudicators as ProtoAdjudicators, MapDrained, MapOrigin, MapPosition, MapRange,
@@ -36,7 +37,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
     let retired = retired.iter().map(|(stream, retired)| MapRetired {
         stream: stream.0,
         range: retired.range.0,
-        candidates: names(&retired.candidates),
+        candidates: names_to_wire(&retired.candidates),
         last: retired.last.0,
         start: retired.keys.start.0.clone(),
         end: end_to_wire(&retired.keys),
@@ -66,7 +67,7 @@ pub fn encode(map: &RangeMap) -> Bytes {
     });
     let drained = map.drained.iter().map(|(region, nodes)| MapDrained {
         region: region.clone(),
-        nodes: nodes.iter().map(|node| node.0.clone()).collect(),
+        nodes: names_to_wire(nodes),
     });
     let is_raised = map.cluster_version > ClusterVersion::FIRST;
     let record = MapRecord {
@@ -107,7 +108,7 @@ pub fn decode(payload: &[u8]) -> KvResult<RangeMap> {
     let retired = record.retired.into_iter().map(|retired| {
         let stream = RetiredStream {
             range: RangeId(retired.range),
-            keys: keys_from_wire(retired.start, retired.end),
+            keys: range_from_bytes(retired.start, retired.end),
             candidates: retired.candidates.into_iter().map(NodeName).collect(),
             last: Lsn(retired.last),
             floor: Timestamp(retired.floor),
@@ -233,19 +234,8 @@ fn is_whole(map: &RangeMap) -> bool {
     next.is_none()
 }
 
-fn names(nodes: &[NodeName]) -> Vec<String> {
-    nodes.iter().map(|node| node.0.clone()).collect()
-}
-
 fn end_to_wire(keys: &KeyRange) -> Bytes {
     keys.end.as_ref().map(|end| end.0.clone()).unwrap_or_default()
-}
-
-fn keys_from_wire(start: Bytes, end: Bytes) -> KeyRange {
-    KeyRange {
-        start: Key(start),
-        end: Some(end).filter(|end| !end.is_empty()).map(Key),
-    }
 }
 
 fn range_to_wire(entry: &RangeMapEntry) -> MapRange {
@@ -254,14 +244,14 @@ fn range_to_wire(entry: &RangeMapEntry) -> MapRange {
         stream: entry.stream.0,
         start: entry.keys.start.0.clone(),
         end: end_to_wire(&entry.keys),
-        candidates: names(&entry.candidates),
+        candidates: names_to_wire(&entry.candidates),
     }
 }
 
 fn range_from_wire(range: MapRange) -> RangeMapEntry {
     RangeMapEntry {
         id: RangeId(range.range),
-        keys: keys_from_wire(range.start, range.end),
+        keys: range_from_bytes(range.start, range.end),
         stream: StreamId(range.stream),
         candidates: range.candidates.into_iter().map(NodeName).collect(),
     }

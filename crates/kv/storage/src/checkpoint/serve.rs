@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use meridian_rpc::KvError;
+use meridian_rpc::convert::range_from_bytes;
 use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::internal::{CheckpointPart, CheckpointRequest};
 use meridian_types::KeyRange;
@@ -120,11 +121,7 @@ fn keys(request: &CheckpointRequest) -> Result<KeyRange, Status> {
     if request.start.len().max(request.end.len()) > MAX_KEY_BYTES + 1 {
         return Err(KvError::invalid("the bounds are not valid keys").into());
     }
-    let end = (!request.end.is_empty()).then(|| request.end.clone().into());
-    Ok(KeyRange {
-        start: request.start.clone().into(),
-        end,
-    })
+    Ok(range_from_bytes(request.start.clone(), request.end.clone()))
 }
 
 /// How many bytes of the file the caller has.

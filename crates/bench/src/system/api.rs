@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use super::kind::SystemKind;
@@ -65,6 +64,7 @@ pub struct ClientOptions {
 }
 
 /// A running system. Dropping it kills its processes.
+#[tonic::async_trait]
 pub trait System: Send + Sync {
     /// Which system this is.
     fn kind(&self) -> SystemKind;
@@ -86,13 +86,17 @@ pub trait System: Send + Sync {
     /// Connects clients. They share connections if programs normally do so with this system. If
     /// they do not, there may be fewer clients than asked for, but at least as many as the system
     /// was started for.
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn Client>>>>;
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn Client>>>;
 
     /// Does the maintenance that an administrator does after loading much data.
-    fn maintain(&self) -> BoxFuture<'_, Result<()>>;
+    async fn maintain(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Stops the system.
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()>;
+    async fn stop(self: Box<Self>) {
+        drop(self);
+    }
 }
 
 /// Computes new values from those that a transaction read, one for each key. Returns `None` if the
@@ -107,32 +111,29 @@ pub type WatchedValues = BoxStream<'static, Result<Bytes, Failure>>;
 
 /// A client of a system. A majority of the nodes has a write on disk before it is acknowledged, and
 /// reads see everything that was acknowledged before they began.
+#[tonic::async_trait]
 pub trait Client: Send + Sync {
     /// Reads a key.
-    fn get(&self, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, Failure>>;
+    async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure>;
 
     /// Writes a key.
-    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, Result<(), Failure>>;
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure>;
 
     /// Reads at most `limit` rows in order, from `from` and before `to`.
-    fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, Failure>>;
+    async fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> Result<Vec<Row>, Failure>;
 
     /// Runs an interactive transaction: reads the keys one after the other, and then writes the
     /// computed values. Retries it after a conflict, and returns the number of conflicts.
-    fn update<'a>(
-        &'a self,
-        keys: &'a [Bytes],
-        compute: &'a ComputeValues,
-    ) -> BoxFuture<'a, Result<u64, Failure>>;
+    async fn update(&self, keys: &[Bytes], compute: &ComputeValues) -> Result<u64, Failure>;
 
     /// Writes many rows, in large batches.
-    fn load(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Failure>>;
+    async fn load(&self, rows: Vec<Row>) -> Result<(), Failure>;
 
     /// Starts one watch for each range, and returns when all have begun. Watches may share a
     /// stream.
-    fn watch(&self, _ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
+    async fn watch(&self, _ranges: Vec<Range<Bytes>>) -> Result<Vec<WatchedValues>, Failure> {
         let failure = Failure::Failed("it has no watches: choose Meridian or etcd".to_owned());
-        Box::pin(std::future::ready(Err(failure)))
+        Err(failure)
     }
 }
 

@@ -4,8 +4,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use meridian::embedded::{Cluster, Options};
 
 use super::api::{Client, ClientOptions, StartOptions, System};
@@ -39,6 +37,7 @@ impl Dev {
     }
 }
 
+#[tonic::async_trait]
 impl System for Dev {
     fn kind(&self) -> SystemKind {
         SystemKind::Dev
@@ -56,29 +55,22 @@ impl System for Dev {
 
     /// Clients call the cluster without a socket. Those that do not retry refusals need their own
     /// settings, and therefore a connection.
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn Client>>>> {
-        async move {
-            let all = self.cluster.addresses().into_iter();
-            let mut in_region =
-                all.filter(|(name, _)| options.region.is_none_or(|region| region.name() == *name));
-            let client = match (options.region, in_region.next()) {
-                (_, Some((_, address))) if !options.retries_refusals => meridian_client::builder(options, 1)
-                    .endpoint(address.to_string())
-                    .connect_lazy(),
-                (Some(region), _) => self.cluster.client_in(region.name()),
-                (None, _) => self.cluster.client(),
-            };
-            let client = client.map_err(Error::system("dev", "cannot create a client"))?;
-            Ok(meridian_client::share(&[client], options.count))
-        }
-        .boxed()
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn Client>>> {
+        let all = self.cluster.addresses().into_iter();
+        let mut in_region =
+            all.filter(|(name, _)| options.region.is_none_or(|region| region.name() == *name));
+        let client = match (options.region, in_region.next()) {
+            (_, Some((_, address))) if !options.retries_refusals => meridian_client::builder(options, 1)
+                .endpoint(address.to_string())
+                .connect_lazy(),
+            (Some(region), _) => self.cluster.client_in(region.name()),
+            (None, _) => self.cluster.client(),
+        };
+        let client = client.map_err(Error::system("dev", "cannot create a client"))?;
+        Ok(meridian_client::share(&[client], options.count))
     }
 
-    fn maintain(&self) -> BoxFuture<'_, Result<()>> {
-        async { Ok(()) }.boxed()
-    }
-
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
-        self.cluster.shutdown().boxed()
+    async fn stop(self: Box<Self>) {
+        self.cluster.shutdown().await;
     }
 }

@@ -11,8 +11,6 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use rustix::process::Signal;
 use tonic::transport::{Channel, Endpoint};
 
@@ -130,6 +128,7 @@ async fn move_leader(clients: &BTreeMap<Region, SocketAddr>) -> Result<()> {
     })
 }
 
+#[tonic::async_trait]
 impl System for Etcd {
     fn kind(&self) -> SystemKind {
         SystemKind::Etcd
@@ -140,34 +139,23 @@ impl System for Etcd {
     }
 
     /// Clients use the member of their region, or all members in turn if there are no delays.
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn Client>>>> {
-        async move {
-            let regions = match options.region {
-                Some(region) => vec![region],
-                None => Region::ALL.to_vec(),
-            };
-            let fewest = regions.len().min(options.count);
-            let connections = connection_count(options.connections_of).max(fewest);
-            let channels: Result<Vec<_>> = regions
-                .into_iter()
-                .cycle()
-                .take(connections)
-                .map(|region| self.channel(region))
-                .collect();
-            let channels = channels?;
-            let each = channels.iter().cycle().take(options.count);
-            Ok(each
-                .map(|channel| Arc::new(EtcdClient::new(channel.clone())) as Arc<dyn Client>)
-                .collect())
-        }
-        .boxed()
-    }
-
-    fn maintain(&self) -> BoxFuture<'_, Result<()>> {
-        async { Ok(()) }.boxed()
-    }
-
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
-        async { drop(self) }.boxed()
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn Client>>> {
+        let regions = match options.region {
+            Some(region) => vec![region],
+            None => Region::ALL.to_vec(),
+        };
+        let fewest = regions.len().min(options.count);
+        let connections = connection_count(options.connections_of).max(fewest);
+        let channels: Result<Vec<_>> = regions
+            .into_iter()
+            .cycle()
+            .take(connections)
+            .map(|region| self.channel(region))
+            .collect();
+        let channels = channels?;
+        let each = channels.iter().cycle().take(options.count);
+        Ok(each
+            .map(|channel| Arc::new(EtcdClient::new(channel.clone())) as Arc<dyn Client>)
+            .collect())
     }
 }

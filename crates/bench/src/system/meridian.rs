@@ -9,8 +9,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use rustix::process::Signal;
 
 use super::api::{Client, ClientOptions, MeridianOptions, StartOptions, System};
@@ -276,6 +274,7 @@ fn node_section(
     )
 }
 
+#[tonic::async_trait]
 impl System for Servers {
     fn kind(&self) -> SystemKind {
         self.kind
@@ -295,28 +294,17 @@ impl System for Servers {
         Ok(near.map(|(_, address)| *address).collect())
     }
 
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn Client>>>> {
-        async move {
-            let regions = match options.region {
-                Some(region) => vec![region],
-                None => Region::ACTIVE.to_vec(),
-            };
-            let instances = regions.len();
-            let clients: Result<Vec<_>> = regions
-                .into_iter()
-                .map(|near| self.client(options, near, instances))
-                .collect();
-            Ok(meridian_client::share(&clients?, options.count))
-        }
-        .boxed()
-    }
-
-    fn maintain(&self) -> BoxFuture<'_, Result<()>> {
-        async { Ok(()) }.boxed()
-    }
-
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
-        async { drop(self) }.boxed()
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn Client>>> {
+        let regions = match options.region {
+            Some(region) => vec![region],
+            None => Region::ACTIVE.to_vec(),
+        };
+        let instances = regions.len();
+        let clients: Result<Vec<_>> = regions
+            .into_iter()
+            .map(|near| self.client(options, near, instances))
+            .collect();
+        Ok(meridian_client::share(&clients?, options.count))
     }
 }
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use meridian_client::{
     Client, Error, Execute, Key, KeyRange, KvError, RetryBudget, ScanOptions, Watch, WatchEvent, WatchOptions,
 };
@@ -90,87 +89,68 @@ impl From<Error> for TransactionError {
     }
 }
 
+#[tonic::async_trait]
 impl api::Client for MeridianClient {
-    fn get(&self, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
-        async { self.0.get(key).await.map_err(failure) }.boxed()
+    async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        self.0.get(key).await.map_err(failure)
     }
 
-    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, Result<(), Failure>> {
-        async {
-            self.0.put(key, value).await.map_err(failure)?;
-            Ok(())
-        }
-        .boxed()
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
+        self.0.put(key, value).await.map_err(failure)?;
+        Ok(())
     }
 
-    fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, Failure>> {
-        async move {
-            let range = KeyRange {
-                start: Key(from),
-                end: Some(Key(to)),
-            };
-            let options = ScanOptions::default().limit(u64::from(limit));
-            let rows = self.0.scan(range, options).await.map_err(failure)?;
-            Ok(rows.into_iter().map(|row| (row.key.0, row.value)).collect())
-        }
-        .boxed()
+    async fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> Result<Vec<Row>, Failure> {
+        let range = KeyRange {
+            start: Key(from),
+            end: Some(Key(to)),
+        };
+        let options = ScanOptions::default().limit(u64::from(limit));
+        let rows = self.0.scan(range, options).await.map_err(failure)?;
+        Ok(rows.into_iter().map(|row| (row.key.0, row.value)).collect())
     }
 
-    fn update<'a>(
-        &'a self,
-        keys: &'a [Bytes],
-        compute: &'a ComputeValues,
-    ) -> BoxFuture<'a, Result<u64, Failure>> {
-        async move {
-            let attempts = &AtomicU64::new(0);
-            let updated = self.0.try_transact(Default::default(), |txn| async move {
-                attempts.fetch_add(1, Ordering::Relaxed);
-                let mut read = Vec::with_capacity(keys.len());
-                for key in keys {
-                    read.push(txn.get(key.clone()).await?);
-                }
-                let values =
-                    compute(&read).ok_or_else(|| TransactionError::WrongValues(wrong_values(&read)))?;
-                for (key, value) in keys.iter().zip(values) {
-                    txn.put(key.clone(), value).await?;
-                }
-                Ok::<_, TransactionError>(())
-            });
-            match updated.await {
-                Ok(()) => Ok(attempts.load(Ordering::Relaxed).saturating_sub(1)),
-                Err(TransactionError::Client(error)) => Err(failure(error)),
-                Err(TransactionError::WrongValues(failure)) => Err(failure),
+    async fn update(&self, keys: &[Bytes], compute: &ComputeValues) -> Result<u64, Failure> {
+        let attempts = &AtomicU64::new(0);
+        let updated = self.0.try_transact(Default::default(), |txn| async move {
+            attempts.fetch_add(1, Ordering::Relaxed);
+            let mut read = Vec::with_capacity(keys.len());
+            for key in keys {
+                read.push(txn.get(key.clone()).await?);
             }
+            let values = compute(&read).ok_or_else(|| TransactionError::WrongValues(wrong_values(&read)))?;
+            for (key, value) in keys.iter().zip(values) {
+                txn.put(key.clone(), value).await?;
+            }
+            Ok::<_, TransactionError>(())
+        });
+        match updated.await {
+            Ok(()) => Ok(attempts.load(Ordering::Relaxed).saturating_sub(1)),
+            Err(TransactionError::Client(error)) => Err(failure(error)),
+            Err(TransactionError::WrongValues(failure)) => Err(failure),
         }
-        .boxed()
     }
 
-    fn load(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Failure>> {
-        async move {
-            for batch in rows.chunks(BATCH) {
-                let put = |execute: Execute, (key, value): &Row| execute.put(key.clone(), value.clone());
-                let execute = batch.iter().fold(Execute::new(), put);
-                self.0.execute(&execute).await.map_err(failure)?;
-            }
-            Ok(())
+    async fn load(&self, rows: Vec<Row>) -> Result<(), Failure> {
+        for batch in rows.chunks(BATCH) {
+            let put = |execute: Execute, (key, value): &Row| execute.put(key.clone(), value.clone());
+            let execute = batch.iter().fold(Execute::new(), put);
+            self.0.execute(&execute).await.map_err(failure)?;
         }
-        .boxed()
+        Ok(())
     }
 
-    fn watch(&self, ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
-        async move {
-            let mut all: Vec<WatchedValues> = Vec::new();
-            for range in ranges {
-                let keys = KeyRange::new(Key(range.start), Key(range.end));
-                let watch = self
-                    .0
-                    .watch(keys, WatchOptions::default())
-                    .await
-                    .map_err(failure)?;
-                all.push(stream::unfold(watch, next_values).flat_map(stream::iter).boxed());
-            }
-            Ok(all)
+    async fn watch(&self, ranges: Vec<Range<Bytes>>) -> Result<Vec<WatchedValues>, Failure> {
+        let mut all: Vec<WatchedValues> = Vec::new();
+        for range in ranges {
+            let keys = KeyRange::new(Key(range.start), Key(range.end));
+            let watch = self
+                .0
+                .watch(keys, WatchOptions::default())
+                .await
+                .map_err(failure)?;
+            all.push(stream::unfold(watch, next_values).flat_map(stream::iter).boxed());
         }
-        .boxed()
+        Ok(all)
     }
 }

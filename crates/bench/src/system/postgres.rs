@@ -9,9 +9,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-
 use super::api::{Client, ClientOptions, StartOptions, System};
 use super::kind::SystemKind;
 use super::process::{Process, wait_until_ready};
@@ -101,6 +98,7 @@ fn not_ready(what: String) -> Error {
     }
 }
 
+#[tonic::async_trait]
 impl System for Postgres {
     fn kind(&self) -> SystemKind {
         SystemKind::Postgres
@@ -117,35 +115,25 @@ impl System for Postgres {
 
     /// Each client has its own connection, as from a pool, because PostgreSQL runs one statement at
     /// a time on each. There are at most as many clients as the servers were started for.
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn Client>>>> {
-        async move {
-            let address = self
-                .routes
-                .address(options.region.unwrap_or(Region::A), Region::A)?;
-            let mut clients: Vec<Arc<dyn Client>> = Vec::new();
-            for _ in 0..options.count.min(self.max_clients) {
-                let session = SqlSession::connect(address).await?;
-                let client = PostgresClient::prepare(session).await;
-                let client = client.map_err(Error::system("postgres", "cannot prepare statements"))?;
-                clients.push(Arc::new(client));
-            }
-            Ok(clients)
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn Client>>> {
+        let address = self
+            .routes
+            .address(options.region.unwrap_or(Region::A), Region::A)?;
+        let mut clients: Vec<Arc<dyn Client>> = Vec::new();
+        for _ in 0..options.count.min(self.max_clients) {
+            let session = SqlSession::connect(address).await?;
+            let client = PostgresClient::prepare(session).await;
+            let client = client.map_err(Error::system("postgres", "cannot prepare statements"))?;
+            clients.push(Arc::new(client));
         }
-        .boxed()
+        Ok(clients)
     }
 
-    fn maintain(&self) -> BoxFuture<'_, Result<()>> {
-        async {
-            let admin = admin(&self.routes).await?;
-            for statement in ["VACUUM ANALYZE", "CHECKPOINT"] {
-                admin.query_first(statement).await?;
-            }
-            Ok(())
+    async fn maintain(&self) -> Result<()> {
+        let admin = admin(&self.routes).await?;
+        for statement in ["VACUUM ANALYZE", "CHECKPOINT"] {
+            admin.query_first(statement).await?;
         }
-        .boxed()
-    }
-
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
-        async { drop(self) }.boxed()
+        Ok(())
     }
 }

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use meridian::config::{File, Role};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -169,6 +167,7 @@ fn command(program: &Path, what: &str, config: &Path) -> Command {
     command
 }
 
+#[tonic::async_trait]
 impl System for Cluster {
     fn kind(&self) -> SystemKind {
         SystemKind::Meridian
@@ -178,19 +177,11 @@ impl System for Cluster {
         self.processes.values().map(Process::pid).collect()
     }
 
-    fn connect(&self, options: ClientOptions) -> BoxFuture<'_, Result<Vec<Arc<dyn system::Client>>>> {
+    async fn connect(&self, options: ClientOptions) -> Result<Vec<Arc<dyn system::Client>>> {
         let client = meridian_client::builder(options, 1)
             .endpoint(&self.router)
             .connect_lazy();
         let client = client.map_err(Error::system("meridian", "cannot create a client"));
-        async move { Ok(meridian_client::share(&[client?], options.count)) }.boxed()
-    }
-
-    fn maintain(&self) -> BoxFuture<'_, Result<()>> {
-        async { Ok(()) }.boxed()
-    }
-
-    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
-        async { drop(self) }.boxed()
+        Ok(meridian_client::share(&[client?], options.count))
     }
 }

@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -160,106 +159,88 @@ fn watched_values(response: Result<WatchResponse, Status>) -> Vec<Result<Bytes, 
     }
 }
 
+#[tonic::async_trait]
 impl Client for EtcdClient {
-    fn get(&self, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
-        async move { Ok(self.read(&key).await?.value) }.boxed()
+    async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        Ok(self.read(&key).await?.value)
     }
 
-    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, Result<(), Failure>> {
-        async move {
-            let answer = self
-                .kv
-                .clone()
-                .put(with_deadline(PutRequest { key, value }))
-                .await;
-            answer.map_err(failure)?;
-            Ok(())
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
+        let answer = self
+            .kv
+            .clone()
+            .put(with_deadline(PutRequest { key, value }))
+            .await;
+        answer.map_err(failure)?;
+        Ok(())
+    }
+
+    async fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> Result<Vec<Row>, Failure> {
+        let request = RangeRequest {
+            key: from,
+            range_end: to,
+            limit: limit.into(),
+        };
+        let kvs = self.range(request).await?;
+        Ok(kvs.into_iter().map(|found| (found.key, found.value)).collect())
+    }
+
+    async fn update(&self, keys: &[Bytes], compute: &ComputeValues) -> Result<u64, Failure> {
+        let mut retries = ConflictRetries::new();
+        let mut found = Vec::with_capacity(keys.len());
+        for key in keys {
+            found.push(self.read(key).await?);
         }
-        .boxed()
-    }
-
-    fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, Failure>> {
-        async move {
-            let request = RangeRequest {
-                key: from,
-                range_end: to,
-                limit: limit.into(),
+        loop {
+            let read: Vec<_> = found.iter().map(|found| found.value.clone()).collect();
+            let values = match compute(&read) {
+                Some(values) => values,
+                None => return Err(wrong_values(&read)),
             };
-            let kvs = self.range(request).await?;
-            Ok(kvs.into_iter().map(|found| (found.key, found.value)).collect())
+            let answer = self.write(keys, &found, values).await?;
+            if answer.succeeded {
+                return Ok(retries.conflicts());
+            }
+            // Retry immediately, as etcd's own client library does: the answer has the newest
+            // values, and waiting would make them old.
+            retries.no_delay()?;
+            found = values_read_again(answer);
         }
-        .boxed()
     }
 
-    fn update<'a>(
-        &'a self,
-        keys: &'a [Bytes],
-        compute: &'a ComputeValues,
-    ) -> BoxFuture<'a, Result<u64, Failure>> {
-        async move {
-            let mut retries = ConflictRetries::new();
-            let mut found = Vec::with_capacity(keys.len());
-            for key in keys {
-                found.push(self.read(key).await?);
-            }
-            loop {
-                let read: Vec<_> = found.iter().map(|found| found.value.clone()).collect();
-                let values = match compute(&read) {
-                    Some(values) => values,
-                    None => return Err(wrong_values(&read)),
-                };
-                let answer = self.write(keys, &found, values).await?;
-                if answer.succeeded {
-                    return Ok(retries.conflicts());
-                }
-                // Retry immediately, as etcd's own client library does: the answer has the newest
-                // values, and waiting would make them old.
-                retries.no_delay()?;
-                found = values_read_again(answer);
-            }
+    async fn load(&self, rows: Vec<Row>) -> Result<(), Failure> {
+        for batch in rows.chunks(BATCH) {
+            let request = TxnRequest {
+                success: batch
+                    .iter()
+                    .cloned()
+                    .map(|(key, value)| put_op(key, value))
+                    .collect(),
+                ..TxnRequest::default()
+            };
+            self.kv
+                .clone()
+                .txn(with_deadline(request))
+                .await
+                .map_err(failure)?;
         }
-        .boxed()
-    }
-
-    fn load(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Failure>> {
-        async move {
-            for batch in rows.chunks(BATCH) {
-                let request = TxnRequest {
-                    success: batch
-                        .iter()
-                        .cloned()
-                        .map(|(key, value)| put_op(key, value))
-                        .collect(),
-                    ..TxnRequest::default()
-                };
-                self.kv
-                    .clone()
-                    .txn(with_deadline(request))
-                    .await
-                    .map_err(failure)?;
-            }
-            Ok(())
-        }
-        .boxed()
+        Ok(())
     }
 
     /// All watches share one call, as with etcd's own client library.
-    fn watch(&self, ranges: Vec<Range<Bytes>>) -> BoxFuture<'_, Result<Vec<WatchedValues>, Failure>> {
+    async fn watch(&self, ranges: Vec<Range<Bytes>>) -> Result<Vec<WatchedValues>, Failure> {
         let requests: Vec<WatchRequest> = ranges.into_iter().map(watch_request).collect();
         let mut watches = self.watches.clone();
-        async move {
-            let count = requests.len();
-            let requests = stream::iter(requests).chain(stream::pending());
-            let mut responses = watches.watch(requests).await.map_err(failure)?.into_inner();
-            for _ in 0..count {
-                match responses.message().await.map_err(failure)? {
-                    Some(response) if response.created && !response.canceled => {}
-                    other => return Err(Failure::Failed(format!("a watch was answered with {other:?}"))),
-                }
+        let count = requests.len();
+        let requests = stream::iter(requests).chain(stream::pending());
+        let mut responses = watches.watch(requests).await.map_err(failure)?.into_inner();
+        for _ in 0..count {
+            match responses.message().await.map_err(failure)? {
+                Some(response) if response.created && !response.canceled => {}
+                other => return Err(Failure::Failed(format!("a watch was answered with {other:?}"))),
             }
-            let values: WatchedValues = responses.map(watched_values).flat_map(stream::iter).boxed();
-            Ok(vec![values])
         }
-        .boxed()
+        let values: WatchedValues = responses.map(watched_values).flat_map(stream::iter).boxed();
+        Ok(vec![values])
     }
 }

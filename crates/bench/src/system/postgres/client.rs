@@ -2,8 +2,6 @@
 //! each other.
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Statement};
@@ -121,73 +119,58 @@ fn failure(error: Error) -> Failure {
     Failure::Failed(message_of(&error))
 }
 
+#[tonic::async_trait]
 impl Client for PostgresClient {
-    fn get(&self, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
-        async move { self.read(&key).await.map_err(failure) }.boxed()
+    async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
+        self.read(&key).await.map_err(failure)
     }
 
-    fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, Result<(), Failure>> {
-        async move {
-            let values: [&(dyn ToSql + Sync); 2] = [&key.as_ref(), &value.as_ref()];
-            let written = self.session.client.execute(&self.put, &values).await;
-            written.map_err(failure)?;
-            Ok(())
-        }
-        .boxed()
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
+        let values: [&(dyn ToSql + Sync); 2] = [&key.as_ref(), &value.as_ref()];
+        let written = self.session.client.execute(&self.put, &values).await;
+        written.map_err(failure)?;
+        Ok(())
     }
 
-    fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, Failure>> {
-        async move {
-            let limit = i64::from(limit);
-            let values: [&(dyn ToSql + Sync); 3] = [&from.as_ref(), &to.as_ref(), &limit];
-            let rows = self
-                .session
-                .client
-                .query(&self.scan, &values)
-                .await
-                .map_err(failure)?;
-            let bytes = |row: &tokio_postgres::Row, column: usize| -> Result<Bytes, Error> {
-                Ok(Bytes::copy_from_slice(row.try_get(column)?))
-            };
-            let pairs = rows.iter().map(|row| Ok((bytes(row, 0)?, bytes(row, 1)?)));
-            pairs.collect::<Result<_, Error>>().map_err(failure)
-        }
-        .boxed()
+    async fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> Result<Vec<Row>, Failure> {
+        let limit = i64::from(limit);
+        let values: [&(dyn ToSql + Sync); 3] = [&from.as_ref(), &to.as_ref(), &limit];
+        let rows = self
+            .session
+            .client
+            .query(&self.scan, &values)
+            .await
+            .map_err(failure)?;
+        let bytes = |row: &tokio_postgres::Row, column: usize| -> Result<Bytes, Error> {
+            Ok(Bytes::copy_from_slice(row.try_get(column)?))
+        };
+        let pairs = rows.iter().map(|row| Ok((bytes(row, 0)?, bytes(row, 1)?)));
+        pairs.collect::<Result<_, Error>>().map_err(failure)
     }
 
-    fn update<'a>(
-        &'a self,
-        keys: &'a [Bytes],
-        compute: &'a ComputeValues,
-    ) -> BoxFuture<'a, Result<u64, Failure>> {
-        async move {
-            let mut retries = ConflictRetries::new();
-            loop {
-                let attempt = self.attempt(keys, compute).await;
-                if attempt.is_err() {
-                    // The next transaction must not start inside this one.
-                    let _ = self.session.client.batch_execute("ROLLBACK").await;
-                }
-                match attempt.map_err(failure)? {
-                    Attempt::Committed => return Ok(retries.conflicts()),
-                    Attempt::WrongValues(failure) => return Err(failure),
-                    Attempt::Conflict => retries.delay().await?,
-                }
+    async fn update(&self, keys: &[Bytes], compute: &ComputeValues) -> Result<u64, Failure> {
+        let mut retries = ConflictRetries::new();
+        loop {
+            let attempt = self.attempt(keys, compute).await;
+            if attempt.is_err() {
+                // The next transaction must not start inside this one.
+                let _ = self.session.client.batch_execute("ROLLBACK").await;
+            }
+            match attempt.map_err(failure)? {
+                Attempt::Committed => return Ok(retries.conflicts()),
+                Attempt::WrongValues(failure) => return Err(failure),
+                Attempt::Conflict => retries.delay().await?,
             }
         }
-        .boxed()
     }
 
-    fn load(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Failure>> {
-        async move {
-            for batch in rows.chunks(BATCH) {
-                let keys: Vec<&[u8]> = batch.iter().map(|(key, _)| key.as_ref()).collect();
-                let values: Vec<&[u8]> = batch.iter().map(|(_, value)| value.as_ref()).collect();
-                let loaded = self.session.client.execute(&self.load, &[&keys, &values]).await;
-                loaded.map_err(failure)?;
-            }
-            Ok(())
+    async fn load(&self, rows: Vec<Row>) -> Result<(), Failure> {
+        for batch in rows.chunks(BATCH) {
+            let keys: Vec<&[u8]> = batch.iter().map(|(key, _)| key.as_ref()).collect();
+            let values: Vec<&[u8]> = batch.iter().map(|(_, value)| value.as_ref()).collect();
+            let loaded = self.session.client.execute(&self.load, &[&keys, &values]).await;
+            loaded.map_err(failure)?;
         }
-        .boxed()
+        Ok(())
     }
 }

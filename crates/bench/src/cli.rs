@@ -1,6 +1,6 @@
 //! The command line, and what each subcommand runs.
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::command::args::ProgramsArgs;
 use crate::command::balance::{self, BalanceArgs};
@@ -105,10 +105,12 @@ async fn run_action(action: Action) -> Result<()> {
             let results = args.programs().install().await;
             results.into_iter().try_for_each(|done| print(&done?))
         }
-        Action::Peers(PeersAction::Status(args)) => SystemKind::ALL.into_iter().try_for_each(|kind| {
-            let missing = args.programs().missing(kind);
-            print(&missing.map_or_else(|| format!("{kind} is installed"), |missing| missing.to_string()))
-        }),
+        Action::Peers(PeersAction::Status(args)) => {
+            SystemKind::value_variants().iter().try_for_each(|&kind| {
+                let missing = args.programs().missing(kind);
+                print(&missing.map_or_else(|| format!("{kind} is installed"), |missing| missing.to_string()))
+            })
+        }
     }
 }
 
@@ -134,7 +136,7 @@ mod tests {
         let Action::Compare(compare) = Cli::try_parse_from(line.split(' ')).unwrap().action else {
             panic!("{line}");
         };
-        assert_eq!(compare.load.workload, Workload::ALL);
+        assert_eq!(compare.load.workload, Workload::value_variants());
         assert_eq!(
             compare.systems,
             [SystemKind::Meridian, SystemKind::Etcd, SystemKind::Postgres]
@@ -151,7 +153,15 @@ mod tests {
         let Action::Sql(args) = Cli::try_parse_from(["kv-bench", "sql"]).unwrap().action else {
             panic!();
         };
-        assert_eq!(args.workload, SqlWorkload::ALL.map(sql::Choice::Operation));
+        assert_eq!(
+            args.workload,
+            Vec::from_iter(
+                SqlWorkload::value_variants()
+                    .iter()
+                    .copied()
+                    .map(sql::Choice::Operation)
+            )
+        );
         assert_eq!(args.systems, [SystemKind::Meridian, SystemKind::Postgres]);
         let line = "kv-bench sql --workload tpcb --scale 50 --clients 64 --regions 3 --delay a-b=30ms --json";
         assert!(Cli::try_parse_from(line.split(' ')).is_ok());

@@ -20,15 +20,6 @@ pub enum SystemKind {
 }
 
 impl SystemKind {
-    /// All systems.
-    pub const ALL: [Self; 5] = [
-        Self::Dev,
-        Self::Meridian,
-        Self::MeridianTls,
-        Self::Etcd,
-        Self::Postgres,
-    ];
-
     /// The name on the command line and in results.
     pub fn name(self) -> &'static str {
         match self {

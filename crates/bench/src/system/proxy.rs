@@ -17,7 +17,8 @@ use meridian::embedded::Timer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::region::LinkDelays;
 
@@ -70,7 +71,7 @@ pub fn fixed(delays: LinkDelays) -> FindLink {
 
 /// A proxy to one node. Dropping it closes all of its connections.
 pub struct Proxy {
-    task: AbortHandle,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Proxy {
@@ -85,14 +86,10 @@ impl Proxy {
         timer: Timer,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
-        let task = tokio::spawn(serve(listener, target, find, timer)).abort_handle();
-        Ok(Self { task })
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.task.abort();
+        let task = tokio::spawn(serve(listener, target, find, timer));
+        Ok(Self {
+            _task: AbortOnDropHandle::new(task),
+        })
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use tokio::task::AbortHandle;
 use tokio_postgres::{Config, NoTls};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{Error, Result};
 
@@ -12,15 +12,9 @@ pub(super) const USER: &str = "bench";
 
 /// A connection, and the task that drives it.
 pub struct SqlSession {
+    _driver: AbortOnDropHandle<()>,
     /// The client library.
     pub client: tokio_postgres::Client,
-    driver: AbortHandle,
-}
-
-impl Drop for SqlSession {
-    fn drop(&mut self) {
-        self.driver.abort();
-    }
 }
 
 impl SqlSession {
@@ -35,8 +29,11 @@ impl SqlSession {
         let connected = config.connect(NoTls).await;
         let (client, connection) = connected.map_err(Error::system("sql", "cannot connect"))?;
         // Statements that are waiting for an answer return the connection's error.
-        let driver = tokio::spawn(async move { drop(connection.await) }).abort_handle();
-        Ok(Self { client, driver })
+        let driver = tokio::spawn(async move { drop(connection.await) });
+        Ok(Self {
+            _driver: AbortOnDropHandle::new(driver),
+            client,
+        })
     }
 
     /// Makes names refer to the tables of a schema, and times look the same on all systems.

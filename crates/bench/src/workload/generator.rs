@@ -198,6 +198,8 @@ impl Generator {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use clap::ValueEnum;
+
     use super::*;
 
     const SIZE: DataSize = DataSize {
@@ -228,7 +230,7 @@ mod tests {
 
     #[test]
     fn the_seed_and_the_client_determine_the_operations() {
-        for workload in Workload::ALL {
+        for &workload in Workload::value_variants() {
             let ops = drawn(workload, 7, 0, 50);
             assert_eq!(ops, drawn(workload, 7, 0, 50), "{workload}");
             assert_ne!(ops, drawn(workload, 8, 0, 50), "{workload}");

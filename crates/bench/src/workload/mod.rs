@@ -53,22 +53,6 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// All workloads.
-    pub const ALL: [Self; 12] = [
-        Self::Put,
-        Self::Get,
-        Self::Txn,
-        Self::Hot,
-        Self::Scan,
-        Self::YcsbA,
-        Self::YcsbB,
-        Self::YcsbC,
-        Self::YcsbD,
-        Self::YcsbE,
-        Self::YcsbF,
-        Self::Bank,
-    ];
-
     /// The name on the command line and in results.
     pub fn name(self) -> &'static str {
         match self {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use kv_bench::cli::{Action, Cli};
 use kv_bench::command::compare::{RunArgs, measure_all};
 use kv_bench::command::overload::{OverloadArgs, overload};
@@ -64,7 +64,10 @@ async fn every_workload_runs_and_the_total_of_the_accounts_is_unchanged() {
         .unwrap();
     running.stop().await;
     let workloads: Vec<&str> = results.iter().map(|result| result.workload).collect();
-    assert_eq!(workloads, Workload::ALL.map(Workload::name));
+    assert_eq!(
+        workloads,
+        Vec::from_iter(Workload::value_variants().iter().copied().map(Workload::name))
+    );
     assert_eq!(shown, results.len());
     for result in &results {
         assert!(result.ops_per_s > 0.0 && result.errors == 0, "{result:?}");
@@ -179,7 +182,7 @@ async fn every_sql_workload_runs() {
     let running = sql::start(&args).await.unwrap();
     let results = sql::measure_all(&running, &args, |_| ()).await.unwrap();
     running.stop().await;
-    assert_eq!(results.len(), SqlWorkload::ALL.len());
+    assert_eq!(results.len(), SqlWorkload::value_variants().len());
     for result in &results {
         assert!(result.ops_per_s > 0.0 && result.errors == 0, "{result:?}");
         let has_transactions = ["tpcb", "simple-update", "ten-statements"].contains(&result.workload);

@@ -28,7 +28,10 @@ pub enum Choice {
 impl ValueEnum for Choice {
     fn value_variants<'a>() -> &'a [Self] {
         static ALL: LazyLock<Vec<Choice>> = LazyLock::new(|| {
-            let operations = SqlWorkload::ALL.into_iter().map(Choice::Operation);
+            let operations = SqlWorkload::value_variants()
+                .iter()
+                .copied()
+                .map(Choice::Operation);
             let suites = Suite::value_variants().iter().copied().map(Choice::Suite);
             operations.chain([Choice::Tpcc]).chain(suites).collect()
         });

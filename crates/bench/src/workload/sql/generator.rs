@@ -125,6 +125,8 @@ impl SqlGenerator {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
 
     const SIZE: SqlSize = SqlSize {
@@ -140,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_call_has_the_parameters_of_its_statement() {
-        for workload in SqlWorkload::ALL {
+        for &workload in SqlWorkload::value_variants() {
             for call in drawn(workload, 7, 0).into_iter().flatten() {
                 let statement = workload.statements()[call.statement];
                 assert_eq!(

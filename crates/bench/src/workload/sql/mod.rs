@@ -52,20 +52,6 @@ const SELECT_JOINED: &str = "SELECT item.name, customer.name, purchase.amount FR
      JOIN item ON item.id = purchase.item JOIN customer ON customer.id = purchase.customer WHERE purchase.id = $1";
 
 impl SqlWorkload {
-    /// All workloads.
-    pub const ALL: [Self; 10] = [
-        Self::PointRead,
-        Self::Get,
-        Self::PointUpdate,
-        Self::Tpcb,
-        Self::SimpleUpdate,
-        Self::SelectOnly,
-        Self::Range,
-        Self::Join,
-        Self::Aggregate,
-        Self::TenStatements,
-    ];
-
     /// The name on the command line and in results.
     pub fn name(self) -> &'static str {
         match self {

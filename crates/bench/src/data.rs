@@ -8,7 +8,6 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::error::{Error, Result};
-use crate::load::Failure;
 use crate::system::{Client, ClientOptions, Region, Regions, Row, System};
 use crate::workload::{DataSize, bank, keys};
 
@@ -30,7 +29,7 @@ pub async fn load_all(system: &dyn System, regions: &Regions, size: DataSize, se
         .collect();
     if let Some(client) = clients.first() {
         let loaded = client.load(accounts).await;
-        loaded.map_err(|failure| not_loaded(system, &failure))?;
+        loaded.map_err(Error::system(system.kind().name(), "cannot load the data"))?;
     }
     system.maintain().await
 }
@@ -46,12 +45,7 @@ pub async fn load_users(
     value_bytes: usize,
     seed: u64,
 ) -> Result<Vec<Arc<dyn Client>>> {
-    let options = ClientOptions {
-        region: regions.have_delays().then_some(Region::A),
-        count: LOADERS,
-        connections_of: LOADERS,
-        retries_refusals: true,
-    };
+    let options = ClientOptions::new(regions.have_delays().then_some(Region::A), LOADERS);
     let clients = system.connect(options).await?;
     let each = (users.end.saturating_sub(users.start))
         .div_ceil(LOADERS as u64)
@@ -64,7 +58,7 @@ pub async fn load_users(
         client.load(rows.collect())
     });
     let loaded = try_join_all(loads).await;
-    loaded.map_err(|failure| not_loaded(system, &failure))?;
+    loaded.map_err(Error::system(system.kind().name(), "cannot load the data"))?;
     Ok(clients)
 }
 
@@ -73,29 +67,12 @@ pub async fn load_users(
 /// # Errors
 /// The total is wrong, or the accounts cannot be read.
 pub async fn check_bank(system: &dyn System, regions: &Regions) -> Result<()> {
-    let options = ClientOptions {
-        region: regions.have_delays().then_some(Region::B),
-        count: 1,
-        connections_of: 1,
-        retries_refusals: true,
-    };
+    let options = ClientOptions::new(regions.have_delays().then_some(Region::B), 1);
     for client in system.connect(options).await? {
         let limit = u32::try_from(bank::ACCOUNTS + 1).unwrap_or(u32::MAX);
         let rows = client.scan(bank::FIRST.into(), bank::END.into(), limit).await;
-        let rows = rows.map_err(|failure| failed(system, "cannot read the accounts", &failure))?;
-        let checked = bank::check(&rows).map_err(Failure::Failed);
-        checked.map_err(|failure| failed(system, "bank", &failure))?;
+        let rows = rows.map_err(Error::system(system.kind().name(), "cannot read the accounts"))?;
+        bank::check(&rows).map_err(Error::system(system.kind().name(), "bank"))?;
     }
     Ok(())
-}
-
-fn not_loaded(system: &dyn System, failure: &Failure) -> Error {
-    failed(system, "cannot load the data", failure)
-}
-
-fn failed(system: &dyn System, what: &str, failure: &Failure) -> Error {
-    Error::System {
-        system: system.kind().name(),
-        what: format!("{what}: {failure}"),
-    }
 }

@@ -91,12 +91,7 @@ pub async fn measure(
     let mut by_region = Vec::new();
     let all_clients = (load.clients * regions.len()) as u64;
     for (region, first) in regions.iter().zip((0..).step_by(load.clients)) {
-        let options = ClientOptions {
-            region: *region,
-            count: load.clients,
-            connections_of: load.clients,
-            retries_refusals: true,
-        };
+        let options = ClientOptions::new(*region, load.clients);
         let clients = system.connect(options).await?;
         by_region.push((*region, workers(clients, load.generators, first, all_clients)));
     }

@@ -188,12 +188,7 @@ pub async fn measure(system: &dyn System, load: WatchLoad) -> Result<Delivered> 
         system: system.kind().name(),
         what,
     };
-    let options = |count: usize| ClientOptions {
-        region: load.region,
-        count,
-        connections_of: count,
-        retries_refusals: true,
-    };
+    let options = |count: usize| ClientOptions::new(load.region, count);
     let puts = Arc::new(Puts::default());
     let mut receivers = JoinSet::new();
     let watching = load.watchers.min(WATCHING_CLIENTS) as usize;

@@ -63,6 +63,18 @@ pub struct ClientOptions {
     pub retries_refusals: bool,
 }
 
+impl ClientOptions {
+    /// Clients that retry refusals, with the usual connections for their number.
+    pub fn new(region: Option<Region>, count: usize) -> Self {
+        Self {
+            region,
+            count,
+            connections_of: count,
+            retries_refusals: true,
+        }
+    }
+}
+
 /// A running system. Dropping it kills its processes.
 #[tonic::async_trait]
 pub trait System: Send + Sync {

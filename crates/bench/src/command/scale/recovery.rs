@@ -96,6 +96,6 @@ pub(super) async fn time_to_write(cluster: &Cluster, began: Instant) -> Result<O
     Ok(None)
 }
 
-fn seconds(began: Instant) -> f64 {
+pub(super) fn seconds(began: Instant) -> f64 {
     (began.elapsed().as_secs_f64() * 1e3).round() / 1e3
 }

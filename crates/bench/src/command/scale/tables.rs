@@ -124,7 +124,7 @@ fn row(one: &Measurement) -> Vec<String> {
 }
 
 fn growth_row(cost: &OperationCost) -> Vec<String> {
-    let mut row = vec![
+    let first = vec![
         cost.ranges.to_string(),
         cost.adjudicators.to_string(),
         cost.storage_nodes.to_string(),
@@ -135,8 +135,7 @@ fn growth_row(cost: &OperationCost) -> Vec<String> {
         format!("{:.2}", cost.p99_ms),
         cost.errors.to_string(),
     ];
-    row.extend(figures(&cost.cpu_us_per_op, 0));
-    row
+    with_figures(first, &cost.cpu_us_per_op, 0)
 }
 
 fn recovery_row(times: &RecoveryTimes) -> Vec<String> {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::args::{ScaleArgs, ascending};
 use super::launcher::Launcher;
 use super::layout::Layout;
+use super::recovery::seconds;
 use super::result::{Measurement, TakeoverTimes};
 use crate::error::{Error, Result};
 use crate::output::note;
@@ -104,8 +105,4 @@ async fn try_write(client: &Client) -> bool {
         timeout(ATTEMPT_TIMEOUT, client.put("taken over", "yes")).await,
         Ok(Ok(_))
     )
-}
-
-fn seconds(began: Instant) -> f64 {
-    (began.elapsed().as_secs_f64() * 1e3).round() / 1e3
 }

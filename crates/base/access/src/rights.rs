@@ -10,7 +10,6 @@ use meridian_rpc::v1::change_access_request::Change;
 use meridian_types::{Key, KeyRange};
 
 use crate::Access;
-use crate::audit::Event;
 use crate::catalogue::{Account, Catalogue, RESERVED};
 
 /// What the caller of a request may do. Follows changes of users and roles, also in open sessions.
@@ -100,13 +99,7 @@ impl Rights {
         if range.end.as_ref().is_none_or(|end| end.as_ref() > RESERVED) {
             range.end = Some(Key::from_static(RESERVED));
         }
-        let is_allowed = match login.account()? {
-            Some(account) => account.may_read(&range),
-            None => true,
-        };
-        if !is_allowed {
-            return Err(login.refuse(&format!("read on {}", Shown(&range))));
-        }
+        self.still_reads(&range)?;
         if login.access.audit().watches_range(&range) {
             login.record("read", &Shown(&range).to_string());
         }
@@ -288,13 +281,7 @@ impl Login {
     }
 
     fn record(&self, event: &'static str, what: &str) {
-        self.access.audit().record(&Event {
-            event,
-            user: self.name(),
-            address: &self.address,
-            database: None,
-            what,
-        });
+        self.access.record(event, self.name(), &self.address, what);
     }
 }
 

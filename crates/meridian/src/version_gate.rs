@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::Either;
-use http::Request;
 use meridian_rpc::middleware::intercept;
 use meridian_types::{ClusterVersion, RangeMap};
 use tokio::sync::watch;
@@ -85,6 +84,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures::FutureExt;
+    use http::Request;
 
     use super::*;
 

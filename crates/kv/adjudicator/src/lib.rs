@@ -115,7 +115,8 @@ pub fn start(
             round_trips: round_trips::RoundTrips::default(),
             young_ranges: Default::default(),
             moves: Arc::new(Semaphore::new(MAX_CONCURRENT_MOVES)),
-            // A refusal that waits is an open request. Most of each connection stays free for others.
+            // A refusal that waits is an open request. Most of each connection stays free for
+            // others.
             parked: Arc::new(Semaphore::new(config.connection_requests / 2)),
             config,
             env,

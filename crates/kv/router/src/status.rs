@@ -13,7 +13,6 @@ use http::{HeaderMap, Request, Response};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use meridian_rpc::Transport;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::Service;
@@ -70,6 +69,7 @@ fn safe_frame(mut frame: Frame<Bytes>) -> Frame<Bytes> {
 mod tests {
     use super::*;
     use meridian_rpc::KvError;
+    use tonic::Status;
 
     #[test]
     fn sound_details_stay() {

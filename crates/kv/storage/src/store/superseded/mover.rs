@@ -92,7 +92,7 @@ impl Mover {
     }
 
     fn may_move(&mut self, timestamp: Timestamp) -> bool {
-        let after = || self.store.control().after.unwrap_or(Timestamp::MAX);
+        let after = || self.store.control.lock().after.unwrap_or(Timestamp::MAX);
         timestamp > *self.after.get_or_insert_with(after)
     }
 
@@ -119,7 +119,7 @@ impl Drop for Mover {
             {
                 tracing::warn!(?number, %error, "a file of old versions stays until the next start");
             }
-            self.store.control().writing.remove(&number);
+            self.store.control.lock().writing.remove(&number);
         }
     }
 }

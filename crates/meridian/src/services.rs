@@ -78,14 +78,7 @@ fn stored_id(node: &NodeStart<'_>) -> ClusterId {
 }
 
 fn real_files(dir: PathBuf, what: &'static str) -> Result<Arc<dyn Files>, Error> {
-    match RealFiles::new(&dir) {
-        Ok(files) => Ok(Arc::new(files)),
-        Err(source) => Err(Error::Io {
-            what,
-            path: dir,
-            source,
-        }),
-    }
+    Ok(Arc::new(RealFiles::new(&dir).map_err(Error::io(what, &dir))?))
 }
 
 async fn journal(
@@ -113,7 +106,7 @@ async fn journal(
     sql.names = node.file.with_role(Role::Sql);
     sql.version = Some(common.map.borrow().cluster_version);
     let env = common.env.clone();
-    let started = meridian_journal::start_with_sql(sql, config, env, identity, replicas, files, shutdown);
+    let started = meridian_journal::start(sql, config, env, identity, replicas, files, shutdown);
     Ok(started.await.map_err(ServiceFailure::from)?)
 }
 
@@ -126,7 +119,7 @@ async fn adjudicator(
     let journals = nearest(node, Role::Journal);
     let (env, map, committed) = (common.env.clone(), common.map.clone(), common.committed.clone());
     let logged = common.logged.clone();
-    Ok(meridian_adjudicator::start_checked(config, env, map, logged, journals, committed, shutdown).await?)
+    Ok(meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown).await?)
 }
 
 async fn storage(
@@ -153,7 +146,7 @@ async fn storage(
         let scheduler = common.scheduler.clone();
         let turns =
             scheduler.map(|scheduler| -> TakeTurns { Arc::new(move |step| scheduler.take_turns(step)) });
-        return Ok(meridian_storage::start_scheduled(turns, config, env, owners, journals, shutdown).await?);
+        return Ok(meridian_storage::start(turns, config, env, owners, journals, shutdown).await?);
     };
     config.disk_space = None;
     let disks = machine.storage.clone();

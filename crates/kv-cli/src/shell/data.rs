@@ -6,7 +6,7 @@ use meridian_client::{
 
 use super::{Shell, remark};
 use crate::command::Scan;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::output::Format;
 use crate::text::escape;
 
@@ -18,8 +18,7 @@ impl Shell {
             Some(open) => open.txn.get(key.clone()).await?,
             None if for_update => {
                 return Err(
-                    Failure::new(Code::Failed, "for update works only in a transaction")
-                        .advise("open one with begin"),
+                    Failure::failed("for update works only in a transaction").advise("open one with begin")
                 );
             }
             None => {
@@ -43,10 +42,7 @@ impl Shell {
                 rows.finish()?;
             }
             None if self.printer.format() == Format::Raw => {
-                return Err(Failure::new(
-                    Code::Failed,
-                    format!("{} has no value", escape(key.as_ref())),
-                ));
+                return Err(Failure::failed(format!("{} has no value", escape(key.as_ref()))));
             }
             None => {
                 remark(&format!("{} has no value", escape(key.as_ref())));
@@ -63,11 +59,7 @@ impl Shell {
                 open.writes += 1;
                 Ok(())
             }
-            None => {
-                let executed = self.client.execute(&self.execute().put(key, value)).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
-            }
+            None => self.autocommit(&self.execute().put(key, value)).await,
         }
     }
 
@@ -93,9 +85,7 @@ impl Shell {
                     AtomicOperation::Min => self.execute().min(key, operand),
                     AtomicOperation::Max => self.execute().max(key, operand),
                 };
-                let executed = self.client.execute(&execute).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
+                self.autocommit(&execute).await
             }
         }
     }
@@ -113,9 +103,7 @@ impl Shell {
                 let deletes = keys
                     .into_iter()
                     .fold(self.execute(), |execute, key| execute.delete(key));
-                let executed = self.client.execute(&deletes).await?;
-                self.acknowledge(&executed.committed)?;
-                self.print_trace(executed.trace.as_ref())
+                self.autocommit(&deletes).await
             }
         }
     }
@@ -142,7 +130,7 @@ impl Shell {
         };
         match deleted {
             Some(deleted) => self.printer.number("deleted", deleted)?,
-            None => self.printer.all("deleted")?,
+            None => self.printer.word("deleted", "all")?,
         }
         self.print_trace(trace.as_ref())
     }
@@ -210,6 +198,13 @@ impl Shell {
         } else {
             Execute::new()
         }
+    }
+
+    /// Commits writes as a transaction of their own, and prints the result.
+    pub(super) async fn autocommit(&mut self, writes: &Execute) -> Result<(), Failure> {
+        let executed = self.client.execute(writes).await?;
+        self.acknowledge(&executed.committed)?;
+        self.print_trace(executed.trace.as_ref())
     }
 
     /// The transaction to read in: the open one, or a new one for this command.

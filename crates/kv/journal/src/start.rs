@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_protocol::events;
-use meridian_rpc::guard::{Identity, guarded};
-use meridian_rpc::{Env, Listener, ServiceFailure, Started};
+use meridian_rpc::{Env, ServiceFailure, Started};
 use meridian_types::mutation::PATHS;
 use meridian_types::{DiskId, NodeName, StreamId};
 use rand::RngCore;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
 
 use crate::config::{Config, Writer};
 use crate::disk::{self, DiskIdentity};
@@ -31,28 +29,9 @@ use crate::writer::LogWriter;
 /// Starts a journal node on the registered disk `files`, and locks it. `replicas` are the journal
 /// nodes that the cluster was created with. Returns when the log is recovered. `Started.stopped`
 /// ends when the node has stopped, with an error if its disk failed.
+///
+/// If `sql` names nodes, nothing is trimmed until one has reported on the replication slots.
 pub fn start(
-    config: Config,
-    env: Env,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, StartError>> {
-    start_with_sql(
-        SqlNodes::default(),
-        config,
-        env,
-        identity,
-        replicas,
-        files,
-        shutdown,
-    )
-}
-
-/// Like [`start`], for a node that trims nothing until an SQL node has reported on the replication
-/// slots, if there is such a node.
-pub fn start_with_sql(
     sql: SqlNodes,
     config: Config,
     env: Env,
@@ -61,48 +40,38 @@ pub fn start_with_sql(
     files: Arc<dyn Files>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, StartError>> {
-    Box::pin(launch(sql, config, env, identity, replicas, files, shutdown))
-}
-
-async fn launch(
-    sql: SqlNodes,
-    config: Config,
-    env: Env,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> Result<Started, StartError> {
-    config.check()?;
-    let lock = lock(&*files)?;
-    let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
-    let label = label_of(&identity);
-    let parts = JournalParts {
-        config,
-        identity,
-        replicas: replicas.clone(),
-        clock: env.clock.clone(),
-        segments: Segments::new(files.clone()),
-        active_segment: wal.active(),
-    };
-    let journal = Arc::new(Journal::new(parts, streams));
-    journal.recover_committed();
-    journal.recover_slots(sql)?;
-    journal.recover_histories()?;
-    let divergence = Divergence::open(
-        journal.clone(),
-        env.network.clone(),
-        replicas,
-        label.disk.to_string(),
-    )?;
-    let watching = divergence.clone().run(lock.clone());
-    let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
-    let activity = env.network.activity().clone();
-    let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
-    let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
-    let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
-    let service = Arc::new(JournalService::new(journal, divergence, activity));
-    Ok(Started { service, stopped })
+    Box::pin(async move {
+        config.check()?;
+        let lock = lock(&*files)?;
+        let (identity, OpenLog { wal, streams, unread }) = open(&config, &env, identity, &files)?;
+        let label = label_of(&identity);
+        let parts = JournalParts {
+            config,
+            identity,
+            replicas: replicas.clone(),
+            clock: env.clock.clone(),
+            segments: Segments::new(files.clone()),
+            active_segment: wal.active(),
+        };
+        let journal = Arc::new(Journal::new(parts, streams));
+        journal.recover_committed();
+        journal.recover_slots(sql)?;
+        journal.recover_histories()?;
+        let divergence = Divergence::open(
+            journal.clone(),
+            env.network.clone(),
+            replicas,
+            label.disk.to_string(),
+        )?;
+        let watching = divergence.clone().run(lock.clone());
+        let writer = LogWriter::new(journal.clone(), wal, lock.clone()).with_env(env.clone());
+        let activity = env.network.activity().clone();
+        let trimmer = Trimmer::new(journal.clone(), env, files, label, unread, lock);
+        let upkeep = async { tokio::join!(trimmer.run(), watching).0 };
+        let stopped = tokio::spawn(supervise(journal.clone(), writer, upkeep, shutdown));
+        let service = Arc::new(JournalService::new(journal, divergence, activity));
+        Ok(Started { service, stopped })
+    })
 }
 
 /// Locks the directory against other processes.
@@ -114,39 +83,6 @@ pub(crate) fn lock(files: &dyn Files) -> Result<Arc<dyn Send + Sync>, StartError
         _ => StartError::io("lock", &files.describe("."), error),
     })?;
     Ok(lock.into())
-}
-
-/// Starts a journal node and serves only it, until `shutdown` is cancelled or the node fails.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    identity: DiskIdentity,
-    replicas: Vec<NodeName>,
-    files: Arc<dyn Files>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let peer = Identity {
-        cluster: identity.cluster,
-        node: env.node.clone(),
-        region: env.region.clone(),
-    };
-    let serving = shutdown.child_token();
-    let started = start(config, env, identity, replicas, files, shutdown).await?;
-    let mut routes = RoutesBuilder::default();
-    started.service.register(&mut routes);
-    let served = tokio::spawn(meridian_rpc::serve(
-        listener,
-        guarded(routes.routes(), peer),
-        serving.clone(),
-    ));
-    let stopped = started.stopped.await.map_err(|error| failure(error.to_string()));
-    serving.cancel();
-    match served.await {
-        Ok(Ok(())) => stopped?,
-        Ok(Err(error)) => Err(failure(format!("cannot serve: {error}"))),
-        Err(error) => Err(failure(error.to_string())),
-    }
 }
 
 /// A recovered log.

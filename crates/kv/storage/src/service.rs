@@ -9,7 +9,7 @@ use meridian_rpc::disk::DiskUse;
 use meridian_rpc::internal::storage_server::StorageServer;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::ServiceStatus;
-use meridian_rpc::{Env, Listener, Service, ServiceFailure, Started};
+use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_types::{NodeName, limits};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -32,18 +32,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 /// Starts a storage node in `config.data_dir`. Returns when the store of its configured replica is
 /// open; the node then catches up with the journal. `journals` are the journal nodes, the nearest
 /// first.
+///
+/// With `turns`, the programs of long scans run on threads of their own.
 pub fn start(
-    config: Config,
-    env: Env,
-    owners: Owners,
-    journals: Vec<NodeName>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    start_scheduled(None, config, env, owners, journals, shutdown)
-}
-
-/// Like [`start`]. With `turns`, the programs of long scans run on threads of their own.
-pub fn start_scheduled(
     turns: Option<TakeTurns>,
     config: Config,
     env: Env,
@@ -137,35 +128,6 @@ fn launch(
         service: Arc::new(StorageService { node, clock }),
         stopped,
     })
-}
-
-/// Starts a storage node and serves only it on `listener`, until `shutdown` is cancelled or the
-/// node fails.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    owners: Owners,
-    journals: Vec<NodeName>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let own = shutdown.child_token();
-    let started = start(config, env, owners, journals, own.clone()).await?;
-    let mut routes = RoutesBuilder::default();
-    started.service.register(&mut routes);
-    let serving = meridian_rpc::serve(listener, routes.routes(), own.clone());
-    let mut stopped = started.stopped;
-    let (served, ended) = tokio::select! {
-        biased;
-        ended = &mut stopped => (Ok(()), ended),
-        served = serving => {
-            own.cancel();
-            (served, stopped.await)
-        }
-    };
-    own.cancel();
-    ended.map_err(failure)??;
-    served.map_err(failure)
 }
 
 fn failure(what: impl ToString) -> ServiceFailure {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_clock::ManualClock;
 use meridian_journal::files::{Files, MemoryFiles};
-use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start_with_sql};
-use meridian_rpc::guard::{Identity, guarded};
+use meridian_journal::{Config, DiskIdentity, SqlNodes, StartError, Writer, disk, start};
+use meridian_rpc::guard::{CopyDetector, Identity, Membership, guarded};
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::feed_event::Event;
@@ -18,12 +18,12 @@ use meridian_rpc::internal::{
     FeedStart, FenceRequest, FenceResponse, Position, ReadRequest, ReplicaPosition, StateRequest,
     StreamState,
 };
-use meridian_rpc::{Env, LocalNodes, Network, Started, TcpDialer, Transport};
-use meridian_types::{ClusterId, DiskId, NodeName, Timestamp};
+use meridian_rpc::{Env, LocalNodes, Network, Service, Started, TcpDialer, Transport};
+use meridian_types::{ClusterId, ClusterVersion, DiskId, NodeName, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::service::RoutesBuilder;
+use tonic::service::{Routes, RoutesBuilder};
 use tonic::{Status, Streaming};
 use uuid::Uuid;
 
@@ -78,6 +78,20 @@ pub struct Node {
     pub shutdown: CancellationToken,
 }
 
+/// The service behind the guard of a node.
+pub fn guarded_routes(service: &dyn Service, env: &Env) -> Routes {
+    let mut routes = RoutesBuilder::default();
+    service.register(&mut routes);
+    let identity = Identity {
+        cluster: cluster_id(),
+        node: env.node.clone(),
+        region: String::new(),
+    };
+    let copy_detector = CopyDetector::new(env.network.clone(), Default::default());
+    let membership = Membership::new(names(), ClusterVersion::FIRST);
+    guarded(routes.routes(), identity, copy_detector, Arc::new(membership))
+}
+
 impl World {
     pub fn env(&self, node: &str) -> Env {
         let identity = Identity {
@@ -99,7 +113,7 @@ impl World {
     ) -> Result<Node, StartError> {
         let shutdown = CancellationToken::new();
         let found = disk::load_from(&*files)?;
-        let started = start_with_sql(
+        let started = start(
             self.sql.clone(),
             config,
             self.env(node),
@@ -109,15 +123,8 @@ impl World {
             shutdown.clone(),
         )
         .await?;
-        let mut routes = RoutesBuilder::default();
-        started.service.register(&mut routes);
-        let identity = Identity {
-            cluster: cluster_id(),
-            node: node.into(),
-            region: String::new(),
-        };
-        self.local
-            .register(node.into(), guarded(routes.routes(), identity));
+        let routes = guarded_routes(&*started.service, &self.env(node));
+        self.local.register(node.into(), routes);
         Ok(Node { started, shutdown })
     }
 

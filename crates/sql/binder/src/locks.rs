@@ -152,11 +152,7 @@ impl Binder<'_> {
                 keywords,
                 is_in_view: self.is_lenient(),
                 mode,
-                wait: match wait {
-                    ast::LockWait::Wait => LockWait::Wait,
-                    ast::LockWait::SkipLocked => LockWait::Skip,
-                    ast::LockWait::NoWait => LockWait::Fail,
-                },
+                wait: *wait,
             };
             locking.own.get_or_insert(clause);
             if of.is_empty() {

@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Plan, Query, QueryColumn, Relation, Set, SetOperation};
-use meridian_sql_parser::ast::{self, Location, SetOperator};
+use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
@@ -13,20 +13,12 @@ use crate::query::{Ordered, column_location, value_of};
 use crate::scope::{COMPUTED, Range, Scope, ScopeColumn};
 use crate::select_list::Item;
 
-fn keyword(operator: SetOperator) -> &'static str {
-    match operator {
-        SetOperator::Union => "UNION",
-        SetOperator::Intersect => "INTERSECT",
-        SetOperator::Except => "EXCEPT",
-    }
-}
-
 impl Binder<'_> {
     /// Types are resolved for two operands at a time, from the left. As long as they stay the
     /// same, the operands become inputs of one operator.
     pub(crate) fn set_operation(
         &mut self,
-        operator: SetOperator,
+        operator: SetOperation,
         all: bool,
         operands: &[ast::Query],
     ) -> SqlResult<Query> {
@@ -63,13 +55,13 @@ impl Binder<'_> {
     /// The types of the result for two operands. `written`: the right one.
     pub(crate) fn set_types(
         &self,
-        operator: SetOperator,
+        operator: SetOperation,
         all: bool,
         left: &Query,
         right: &Query,
         written: &ast::Query,
     ) -> SqlResult<Vec<Type>> {
-        let name = keyword(operator);
+        let name = operator.name();
         if left.columns.len() != right.columns.len() {
             let what = format!("each {name} query must have the same number of columns");
             return Err(self.error_at(state::SYNTAX_ERROR, what, column_location(written, 0)));
@@ -86,7 +78,7 @@ impl Binder<'_> {
                 (Err(_), Oid::TEXT, other) | (Err(_), other, Oid::TEXT) if self.is_lenient() => other.into(),
                 (common, _, _) => common.map_err(at)?,
             };
-            if operator != SetOperator::Union || !all {
+            if operator != SetOperation::Union || !all {
                 self.require_equality(ty).map_err(at)?;
             }
             types.push(ty);
@@ -116,29 +108,27 @@ impl Binder<'_> {
     }
 
     /// The operation over inputs of the same types.
-    fn combined(&mut self, operator: SetOperator, all: bool, mut inputs: Vec<Query>) -> SqlResult<Query> {
+    fn combined(&mut self, operator: SetOperation, all: bool, mut inputs: Vec<Query>) -> SqlResult<Query> {
         if inputs.len() < 2 {
             return inputs
                 .pop()
                 .ok_or_else(|| SqlError::internal("a set operation without operands"));
         }
         // Only UNION takes many inputs. These rules keep the other plans shallow as well.
-        let operation = match operator {
-            SetOperator::Union => SetOperation::Union,
-            SetOperator::Except => {
-                let removed = self.combined(SetOperator::Union, true, inputs.split_off(1))?;
+        match operator {
+            SetOperation::Union => {}
+            SetOperation::Except => {
+                let removed = self.combined(SetOperation::Union, true, inputs.split_off(1))?;
                 inputs.push(removed);
-                SetOperation::Except
             }
-            SetOperator::Intersect => {
+            SetOperation::Intersect => {
                 let right = inputs.split_off(inputs.len() / 2);
                 inputs = vec![
                     self.combined(operator, all, inputs)?,
                     self.combined(operator, all, right)?,
                 ];
-                SetOperation::Intersect
             }
-        };
+        }
         let mut columns = Vec::new();
         for (position, first) in inputs[0].columns.iter().enumerate() {
             let values: Vec<Expr> = inputs
@@ -147,9 +137,9 @@ impl Binder<'_> {
                 .collect();
             let types: Vec<Type> = values.iter().map(|value| value.ty).collect();
             columns.push(QueryColumn {
-                id: self.merged_column(&values, operator != SetOperator::Union || !all)?,
+                id: self.merged_column(&values, operator != SetOperation::Union || !all)?,
                 name: first.name.clone(),
-                ty: self.column_type(&types, keyword(operator))?,
+                ty: self.column_type(&types, operator.name())?,
                 source: COMPUTED,
                 domain: None,
                 collation: None,
@@ -157,7 +147,7 @@ impl Binder<'_> {
         }
         let inputs = inputs.into_iter().map(Relation::from).collect();
         let set = Set {
-            operation,
+            operation: operator,
             all,
             inputs,
             columns: columns.iter().map(|column| column.id).collect(),

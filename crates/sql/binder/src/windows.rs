@@ -2,8 +2,8 @@
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Implementation;
-use meridian_sql_ir::logical::{Bound, Exclude, Frame, FrameUnit, SortKey, WindowCall, free_columns};
-use meridian_sql_parser::ast::{self, FrameBound, FrameExclusion, FrameUnits, Location, NamedWindow};
+use meridian_sql_ir::logical::{Bound, Frame, FrameUnit, SortKey, WindowCall, free_columns};
+use meridian_sql_parser::ast::{self, FrameBound, Location, NamedWindow};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -157,24 +157,15 @@ impl Binder<'_> {
                 exclude: None,
             });
         };
-        let unit = match units {
-            FrameUnits::Rows => FrameUnit::Rows,
-            FrameUnits::Range => FrameUnit::Range,
-            FrameUnits::Groups if order.is_empty() && !self.is_lenient() => {
-                return Err(invalid("GROUPS mode requires an ORDER BY clause"));
-            }
-            FrameUnits::Groups => FrameUnit::Groups,
-        };
+        let unit = *units;
+        if unit == FrameUnit::Groups && order.is_empty() && !self.is_lenient() {
+            return Err(invalid("GROUPS mode requires an ORDER BY clause"));
+        }
         Ok(Frame {
             unit,
             start: self.frame_bound(start, unit, order)?,
             end: self.frame_bound(end.as_ref().unwrap_or(&FrameBound::CurrentRow), unit, order)?,
-            exclude: match exclusion {
-                FrameExclusion::NoOthers => None,
-                FrameExclusion::CurrentRow => Some(Exclude::Current),
-                FrameExclusion::Group => Some(Exclude::Group),
-                FrameExclusion::Ties => Some(Exclude::Ties),
-            },
+            exclude: *exclusion,
         })
     }
 

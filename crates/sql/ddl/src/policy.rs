@@ -38,7 +38,7 @@ impl Ddl<'_> {
                 let new = Policy {
                     oid: self.oid().await?,
                     name: name.clone(),
-                    command: command.map(command_of),
+                    command: *command,
                     is_restrictive: *is_restrictive,
                     roles: vec![PUBLIC.to_owned()],
                     using: None,
@@ -165,15 +165,6 @@ impl Ddl<'_> {
             }
         }
         Ok(())
-    }
-}
-
-fn command_of(command: ast::PolicyCommand) -> PolicyCommand {
-    match command {
-        ast::PolicyCommand::Select => PolicyCommand::Select,
-        ast::PolicyCommand::Insert => PolicyCommand::Insert,
-        ast::PolicyCommand::Update => PolicyCommand::Update,
-        ast::PolicyCommand::Delete => PolicyCommand::Delete,
     }
 }
 

@@ -5,7 +5,7 @@ mod clauses;
 use meridian_sql_binder::Checks;
 use meridian_sql_binder::definitions::parse_stored;
 use meridian_sql_ir::catalog::{
-    Enabled, Event, FIRST_OID, Object, Table, Timing, Trigger, TriggerConstraint, TriggerFunction,
+    Enabled, FIRST_OID, Object, Table, Timing, Trigger, TriggerConstraint, TriggerFunction,
 };
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::Privilege;
@@ -29,26 +29,6 @@ fn duplicate_trigger(name: &str, relation: &str, predicate: &str) -> SqlError {
     SqlError::new(state::DUPLICATE_OBJECT, what)
 }
 
-fn timing_of(written: ast::TriggerTiming) -> Timing {
-    match written {
-        ast::TriggerTiming::Before => Timing::Before,
-        ast::TriggerTiming::After => Timing::After,
-        ast::TriggerTiming::InsteadOf => Timing::InsteadOf,
-    }
-}
-
-fn events_of(written: &[ast::TriggerEvent]) -> Vec<Event> {
-    let event = |written: &ast::TriggerEvent| match written {
-        ast::TriggerEvent::Insert => Event::Insert,
-        ast::TriggerEvent::Update => Event::Update,
-        ast::TriggerEvent::Delete => Event::Delete,
-        ast::TriggerEvent::Truncate => Event::Truncate,
-    };
-    let mut events: Vec<Event> = written.iter().map(event).collect();
-    events.sort();
-    events
-}
-
 impl Ddl<'_> {
     pub(super) async fn create_trigger(&mut self, create: &ast::CreateTrigger) -> SqlResult<&'static str> {
         let ast::CreateTrigger {
@@ -67,11 +47,13 @@ impl Ddl<'_> {
         } = create;
         self.run.require_feature(Feature::Routines, "CREATE TRIGGER")?;
         let table = self.triggered_table(table)?;
+        let mut events = events.clone();
+        events.sort();
         let mut trigger = Trigger {
             oid: table.oid,
             name: name.value.clone(),
-            timing: timing_of(*timing),
-            events: events_of(events),
+            timing: *timing,
+            events,
             columns: Vec::new(),
             is_for_rows: *for_each_row,
             condition: None,

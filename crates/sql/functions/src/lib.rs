@@ -93,21 +93,11 @@ use std::fmt;
 pub use array_assign::{set_element, set_slice};
 pub use exact_sum::ExactSum;
 
+pub use meridian_sql_types::clauses::Volatility;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 
 /// Computes the result of a function.
 pub type Call = fn(&Context, &[Datum]) -> SqlResult<Datum>;
-
-/// The volatility category: whether a function always returns the same for the same arguments.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Volatility {
-    /// Always.
-    Immutable,
-    /// Within one statement.
-    Stable,
-    /// Not even within one statement.
-    Volatile,
-}
 
 /// A scalar function.
 #[derive(Clone, Copy)]

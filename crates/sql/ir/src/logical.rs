@@ -16,6 +16,7 @@ mod window;
 
 use std::sync::Arc;
 
+pub use meridian_sql_types::clauses::{LockWait, SetOperation};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, Type};
@@ -290,17 +291,6 @@ pub struct Limit {
     pub with_ties: Option<Vec<SortKey>>,
 }
 
-/// The operations on sets of rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SetOperation {
-    /// UNION
-    Union,
-    /// INTERSECT
-    Intersect,
-    /// EXCEPT
-    Except,
-}
-
 /// UNION, INTERSECT or EXCEPT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Set {
@@ -355,17 +345,6 @@ pub struct RowLock {
     pub mode: meridian_types::LockMode,
     /// What happens if another transaction has locked a row.
     pub wait: LockWait,
-}
-
-/// What a locking clause does about locked rows. Of several clauses, the last of these counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LockWait {
-    /// It waits.
-    Wait,
-    /// SKIP LOCKED
-    Skip,
-    /// NOWAIT
-    Fail,
 }
 
 impl Plan {

@@ -30,6 +30,7 @@ use meridian_sql_types::stack::with_stack;
 
 pub use dml::*;
 pub use expr::*;
+pub use meridian_sql_types::clauses::*;
 pub use names::*;
 pub use objects::*;
 pub use operators_and_casts::*;

@@ -238,9 +238,9 @@ fn clause_length(words: &[&str]) -> usize {
 /// Moves the exclusion of a frame out of the name of the window that it extends.
 pub(crate) fn translate_window(window: &mut Window) {
     let exclusions = [
-        ("EXCLUDE CURRENT ROW", FrameExclusion::CurrentRow),
-        ("EXCLUDE GROUP", FrameExclusion::Group),
-        ("EXCLUDE TIES", FrameExclusion::Ties),
+        ("EXCLUDE CURRENT ROW", Some(Exclude::Current)),
+        ("EXCLUDE GROUP", Some(Exclude::Group)),
+        ("EXCLUDE TIES", Some(Exclude::Ties)),
     ];
     for (mark, exclusion) in exclusions {
         if let Some(rest) = window
@@ -250,7 +250,7 @@ pub(crate) fn translate_window(window: &mut Window) {
         {
             window.base = rest.strip_prefix(' ').map(Ident::new);
             let default = Frame {
-                units: FrameUnits::Range,
+                units: FrameUnit::Range,
                 start: FrameBound::UnboundedPreceding,
                 end: None,
                 exclusion,

@@ -3,6 +3,7 @@
 
 pub mod backends;
 pub mod charset;
+pub mod clauses;
 pub mod collation;
 pub mod conninfo;
 pub mod context;

@@ -2,9 +2,7 @@
 
 use meridian_sql_functions::extensions;
 use meridian_sql_ir::expr::Kind;
-use meridian_sql_parser::ast::{
-    self, ExprKind, FrameBound, FrameExclusion, FrameUnits, Literal, Over, SortDirection,
-};
+use meridian_sql_parser::ast::{self, Exclude, ExprKind, FrameBound, Literal, Over, SortDirection};
 use meridian_sql_types::Oid;
 use meridian_sql_types::keywords::{self, Category};
 
@@ -271,11 +269,7 @@ impl<'a> Deparser<'a> {
             exclusion,
         }) = frame
         {
-            let units = match units {
-                FrameUnits::Rows => "ROWS",
-                FrameUnits::Range => "RANGE",
-                FrameUnits::Groups => "GROUPS",
-            };
+            let units = units.name();
             let bounds = match end {
                 Some(end) => format!(
                     "BETWEEN {} AND {}",
@@ -285,10 +279,10 @@ impl<'a> Deparser<'a> {
                 None => self.frame_bound(start),
             };
             let exclusion = match exclusion {
-                FrameExclusion::NoOthers => "",
-                FrameExclusion::CurrentRow => " EXCLUDE CURRENT ROW",
-                FrameExclusion::Group => " EXCLUDE GROUP",
-                FrameExclusion::Ties => " EXCLUDE TIES",
+                None => "",
+                Some(Exclude::Current) => " EXCLUDE CURRENT ROW",
+                Some(Exclude::Group) => " EXCLUDE GROUP",
+                Some(Exclude::Ties) => " EXCLUDE TIES",
             };
             clauses.push(format!("{units} {bounds}{exclusion}"));
         }

@@ -1,7 +1,7 @@
 //! Queries: WITH, set operations, VALUES, and the clauses that follow them.
 
 use meridian_sql_parser::ast::{
-    self, Dml, ExprKind, Literal, LockStrength, LockWait, QueryBody, SetOperator,
+    self, Dml, ExprKind, Literal, LockStrength, LockWait, QueryBody, SetOperation,
 };
 use meridian_sql_types::stack::with_stack;
 
@@ -288,16 +288,12 @@ impl Deparser<'_> {
 
     fn set_operation(
         &mut self,
-        operator: SetOperator,
+        operator: SetOperation,
         all: bool,
         operands: &[ast::Query],
         naming: Outputs<'_>,
     ) -> (String, Vec<Output>) {
-        let word = match operator {
-            SetOperator::Union => "UNION",
-            SetOperator::Intersect => "INTERSECT",
-            SetOperator::Except => "EXCEPT",
-        };
+        let word = operator.name();
         let (line, inner_line) = (self.clause_line(0), self.line(self.indent));
         let (mut text, mut outputs, mut separator) = (String::new(), Vec::new(), "");
         for (index, operand) in operands.iter().enumerate() {
@@ -344,8 +340,8 @@ impl Deparser<'_> {
         };
         let wait = match wait {
             LockWait::Wait => "",
-            LockWait::SkipLocked => " SKIP LOCKED",
-            LockWait::NoWait => " NOWAIT",
+            LockWait::Skip => " SKIP LOCKED",
+            LockWait::Fail => " NOWAIT",
         };
         let ranges = list(of.iter().map(|written| {
             let mut local = self.ranges_in_scope.iter().skip(self.level_start);

@@ -1,7 +1,7 @@
 //! WITH RECURSIVE: which queries are recursive, the rules for them, and their plans.
 
 use meridian_sql_ir::logical::{Plan, Query, Recursive};
-use meridian_sql_parser::ast::{self, Location, SetOperator};
+use meridian_sql_parser::ast::{self, Location, SetOperation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -67,7 +67,7 @@ impl Binder<'_> {
             return Err(invalid("must not contain data-modifying statements"));
         };
         if let ast::QueryBody::SetOperation {
-            operator: SetOperator::Union,
+            operator: SetOperation::Union,
             all,
             operands,
         } = &query.body
@@ -162,7 +162,7 @@ impl Binder<'_> {
     ) -> SqlResult<Query> {
         let terms = self.terms(cte)?;
         let ctes = self.with_clause(query.with.as_ref())?;
-        let mut first = self.set_operation(SetOperator::Union, terms.all, terms.initial)?;
+        let mut first = self.set_operation(SetOperation::Union, terms.all, terms.initial)?;
         self.settle_columns(&mut first)?;
         self.name_cte_columns(&cte.name, &cte.columns, &mut first)?;
         let width = first.columns.len();
@@ -216,7 +216,7 @@ impl Binder<'_> {
         first: &Query,
         step: &mut Query,
     ) -> SqlResult<()> {
-        let types = self.set_types(SetOperator::Union, terms.all, first, step, terms.step)?;
+        let types = self.set_types(SetOperation::Union, terms.all, first, step, terms.step)?;
         for (position, (column, ty)) in first.columns.iter().zip(&types).enumerate() {
             let mismatch = |code, property: &str, initial: &str, overall: &str| {
                 let what = format!(

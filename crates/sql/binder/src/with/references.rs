@@ -2,7 +2,7 @@
 //!
 //! This only inspects the tree, so it passes over the fields that cannot hold a query.
 
-use meridian_sql_parser::ast::{self, ExprKind, JoinKind, Location, SetOperator};
+use meridian_sql_parser::ast::{self, ExprKind, JoinKind, Location, SetOperation};
 use meridian_sql_types::stack::with_stack;
 
 /// An unqualified name in a FROM.
@@ -121,9 +121,9 @@ impl<'q> References<'q> {
             } => {
                 for (position, operand) in operands.iter().enumerate() {
                     let within = match operator {
-                        SetOperator::Union => None,
-                        SetOperator::Intersect => all.then_some("INTERSECT"),
-                        SetOperator::Except => (*all || position > 0).then_some("EXCEPT"),
+                        SetOperation::Union => None,
+                        SetOperation::Intersect => all.then_some("INTERSECT"),
+                        SetOperation::Except => (*all || position > 0).then_some("EXCEPT"),
                     };
                     self.enter(within, &mut |this| this.query(operand));
                 }

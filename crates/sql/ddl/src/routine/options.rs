@@ -2,7 +2,6 @@
 
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Parallel};
-use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{self, RoutineOption};
 use meridian_sql_types::error::state;
@@ -72,13 +71,7 @@ impl Ddl<'_> {
                 _ if routine.is_procedure => {
                     return Err(invalid("invalid attribute in procedure definition"));
                 }
-                RoutineOption::Volatility(volatility) => {
-                    routine.volatility = match volatility {
-                        ast::Volatility::Immutable => Volatility::Immutable,
-                        ast::Volatility::Stable => Volatility::Stable,
-                        ast::Volatility::Volatile => Volatility::Volatile,
-                    }
-                }
+                RoutineOption::Volatility(volatility) => routine.volatility = *volatility,
                 RoutineOption::Strict(is_strict) => routine.is_strict = *is_strict,
                 RoutineOption::Leakproof(true) if !self.context.roles.is_superuser(&self.context.user) => {
                     return Err(refusal(

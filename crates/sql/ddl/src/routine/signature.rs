@@ -3,7 +3,7 @@
 use meridian_sql_binder::{Checks, is_polymorphic};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter};
-use meridian_sql_parser::ast::{self, ParameterMode, ParameterType};
+use meridian_sql_parser::ast::{self, ParameterType};
 use meridian_sql_pg_catalog::routines::signature_text;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
@@ -128,13 +128,9 @@ impl Ddl<'_> {
         Ok(Parameter {
             name: name.as_ref().map(|name| name.value.clone()).unwrap_or_default(),
             ty,
-            mode: match mode {
-                None | Some(ParameterMode::In) => Mode::In,
-                Some(ParameterMode::Out) => Mode::Out,
-                Some(ParameterMode::InOut) => Mode::InOut,
-                Some(ParameterMode::Variadic) if is_array => Mode::Variadic,
-                Some(ParameterMode::Variadic) => return Err(invalid("VARIADIC parameter must be an array")),
-                Some(ParameterMode::Table) => Mode::Table,
+            mode: match mode.unwrap_or(Mode::In) {
+                Mode::Variadic if !is_array => return Err(invalid("VARIADIC parameter must be an array")),
+                mode => mode,
             },
             default: default
                 .as_ref()

@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::columns::{may_on_all, may_on_any};
-use meridian_sql_parser::ast::{self, Ident, QualifiedName, ReferentialAction};
+use meridian_sql_parser::ast::{self, Ident, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -41,8 +41,8 @@ impl Ddl<'_> {
             to: parent.oid,
             to_columns: referenced_key(&parent, referenced_columns)?,
             is_match_full: *match_full,
-            on_delete: action(*on_delete),
-            on_update: action(*on_update),
+            on_delete: *on_delete,
+            on_update: *on_update,
             is_deferrable: attributes.is_deferrable,
             is_deferred: attributes.is_deferred,
             is_unchecked: attributes.not_valid,
@@ -247,14 +247,4 @@ fn check_generated(table: &Table, key: &ForeignKey) -> SqlResult<()> {
     };
     let what = format!("invalid ON {event} action for foreign key constraint containing generated column");
     Err(SqlError::new(state::SYNTAX_ERROR, what))
-}
-
-fn action(written: ReferentialAction) -> Action {
-    match written {
-        ReferentialAction::NoAction => Action::NoAction,
-        ReferentialAction::Restrict => Action::Restrict,
-        ReferentialAction::Cascade => Action::Cascade,
-        ReferentialAction::SetNull => Action::SetNull,
-        ReferentialAction::SetDefault => Action::SetDefault,
-    }
 }

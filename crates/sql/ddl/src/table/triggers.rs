@@ -4,7 +4,7 @@
 use meridian_sql_executor::PendingCheck;
 use meridian_sql_ir::catalog::{Enabled, Table, Trigger};
 use meridian_sql_ir::privileges::refusal;
-use meridian_sql_parser::ast::{Firing, Triggers};
+use meridian_sql_parser::ast::Triggers;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -17,7 +17,7 @@ impl Ddl<'_> {
         &self,
         table: &mut Table,
         triggers: &Triggers,
-        firing: Firing,
+        firing: Enabled,
     ) -> SqlResult<()> {
         let is_named = |trigger: &&mut Trigger| match triggers {
             Triggers::All | Triggers::User => true,
@@ -26,12 +26,7 @@ impl Ddl<'_> {
         let mut found = false;
         for trigger in table.triggers.iter_mut().filter(is_named) {
             found = true;
-            trigger.enabled = match firing {
-                Firing::Enable => Enabled::Origin,
-                Firing::EnableReplica => Enabled::Replica,
-                Firing::EnableAlways => Enabled::Always,
-                Firing::Disable => Enabled::Never,
-            };
+            trigger.enabled = firing;
         }
         match triggers {
             Triggers::All => {}
@@ -51,7 +46,7 @@ impl Ddl<'_> {
                 .hint("Administrators of the cluster may switch off foreign keys."));
         }
         // The grammar has REPLICA and ALWAYS only for named triggers.
-        let disabled = keys.iter().filter(|_| firing == Firing::Disable);
+        let disabled = keys.iter().filter(|_| firing == Enabled::Never);
         table.disabled_keys = disabled.map(|key| key.oid).collect();
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The descriptors of CHECK constraints and foreign keys.
 
+pub use meridian_sql_types::clauses::ReferentialAction as Action;
 use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
@@ -64,22 +65,4 @@ impl ForeignKey {
             false => values.iter().any(Datum::is_null),
         }
     }
-}
-
-/// A referential action.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(clippy::enum_variant_names)] // NO ACTION
-pub enum Action {
-    /// Refuse, at the end of the statement or transaction.
-    #[default]
-    NoAction,
-    /// Refuse immediately.
-    Restrict,
-    /// Delete the row, or give it the new values.
-    Cascade,
-    /// Set the columns to NULL.
-    SetNull,
-    /// Set the columns to their defaults.
-    SetDefault,
 }

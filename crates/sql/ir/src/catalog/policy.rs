@@ -1,6 +1,7 @@
 //! Row-level security: the policies of a table, and for whom they count.
 
 use meridian_sql_types::Oid;
+pub use meridian_sql_types::clauses::PolicyCommand;
 use meridian_sql_types::roles::Roles;
 use serde::{Deserialize, Serialize};
 
@@ -42,20 +43,6 @@ pub struct Policy {
     /// The text of COMMENT ON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
-}
-
-/// A command that a policy can be for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PolicyCommand {
-    /// SELECT, and every other statement that reads a column.
-    Select,
-    /// INSERT
-    Insert,
-    /// UPDATE, and SELECT with a row lock.
-    Update,
-    /// DELETE
-    Delete,
 }
 
 impl RowSecurity {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_types::Oid;
+pub use meridian_sql_types::clauses::ParameterMode as Mode;
 use serde::{Deserialize, Serialize};
 
 use super::operators_and_casts::Notation;
@@ -54,7 +55,6 @@ pub struct Routine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notation: Option<Notation>,
     /// Its declared volatility.
-    #[serde(with = "StoredVolatility")]
     pub volatility: Volatility,
     /// STRICT: whether it is not called if an argument is NULL.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -149,30 +149,6 @@ pub struct Parameter {
     pub default: Option<String>,
 }
 
-/// The direction of a parameter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mode {
-    /// An input.
-    In,
-    /// An output.
-    Out,
-    /// Both.
-    InOut,
-    /// An array of the remaining arguments.
-    Variadic,
-    /// A column of RETURNS TABLE.
-    Table,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Volatility", rename_all = "snake_case")]
-enum StoredVolatility {
-    Immutable,
-    Stable,
-    Volatile,
-}
-
 impl Language {
     /// Its name in `pg_language`.
     pub fn name(self) -> &'static str {
@@ -180,18 +156,6 @@ impl Language {
             Self::Sql => "sql",
             Self::PlPgSql => "plpgsql",
         }
-    }
-}
-
-impl Mode {
-    /// Whether the caller gives it a value.
-    pub fn is_input(self) -> bool {
-        matches!(self, Self::In | Self::InOut | Self::Variadic)
-    }
-
-    /// Whether it is a part of the result.
-    pub fn is_output(self) -> bool {
-        matches!(self, Self::Out | Self::InOut | Self::Table)
     }
 }
 

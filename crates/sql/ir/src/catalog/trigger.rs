@@ -1,6 +1,7 @@
 //! The descriptor of a trigger, which is a part of that of its table or view.
 
 use meridian_sql_types::Oid;
+pub use meridian_sql_types::clauses::{Enabled, TriggerEvent as Event, TriggerTiming as Timing};
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
@@ -47,32 +48,6 @@ pub struct Trigger {
     pub comment: Option<String>,
 }
 
-/// When a trigger fires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Timing {
-    /// BEFORE
-    Before,
-    /// AFTER
-    After,
-    /// INSTEAD OF
-    InsteadOf,
-}
-
-/// A command for which triggers fire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Event {
-    /// INSERT and COPY
-    Insert,
-    /// DELETE
-    Delete,
-    /// UPDATE
-    Update,
-    /// TRUNCATE
-    Truncate,
-}
-
 /// The function of a trigger.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -81,20 +56,6 @@ pub enum TriggerFunction {
     Routine(Oid),
     /// A built-in one, by its name, because its OID may change between versions.
     BuiltIn(String),
-}
-
-/// Under which values of `session_replication_role` a trigger fires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Enabled {
-    /// `origin` and `local`
-    Origin,
-    /// `replica`
-    Replica,
-    /// All.
-    Always,
-    /// None.
-    Never,
 }
 
 /// What only a constraint trigger has.
@@ -108,32 +69,6 @@ pub struct TriggerConstraint {
     /// Whether it is INITIALLY DEFERRED. `None`: it is not deferrable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initially_deferred: Option<bool>,
-}
-
-impl Timing {
-    /// Its keywords.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Before => "BEFORE",
-            Self::After => "AFTER",
-            Self::InsteadOf => "INSTEAD OF",
-        }
-    }
-}
-
-impl Event {
-    /// In the order in which PostgreSQL lists them.
-    pub const ALL: [Self; 4] = [Self::Insert, Self::Delete, Self::Update, Self::Truncate];
-
-    /// Its keyword.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Insert => "INSERT",
-            Self::Delete => "DELETE",
-            Self::Update => "UPDATE",
-            Self::Truncate => "TRUNCATE",
-        }
-    }
 }
 
 impl Trigger {

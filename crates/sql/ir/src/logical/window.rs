@@ -1,5 +1,7 @@
 //! Calls of window functions.
 
+pub use meridian_sql_types::clauses::{Exclude, FrameUnit};
+
 use super::SortKey;
 use crate::expr::Expr;
 use crate::function::Descriptor;
@@ -32,29 +34,6 @@ pub struct Frame {
     pub end: Bound,
     /// Which rows within it are left out.
     pub exclude: Option<Exclude>,
-}
-
-/// Rows around the current one that a frame leaves out. Its peers are the rows that are equal in
-/// what is sorted by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exclude {
-    /// EXCLUDE CURRENT ROW
-    Current,
-    /// EXCLUDE GROUP: the row and its peers.
-    Group,
-    /// EXCLUDE TIES: its peers, but not the row itself.
-    Ties,
-}
-
-/// What the bounds of a frame count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameUnit {
-    /// Rows.
-    Rows,
-    /// The difference of the value that is sorted by.
-    Range,
-    /// Groups of rows that are equal in what is sorted by.
-    Groups,
 }
 
 /// A bound of a frame.

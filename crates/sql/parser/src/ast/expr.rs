@@ -1,6 +1,6 @@
 //! Value expressions.
 
-use super::{Ident, Location, QualifiedName, Query, TypeName};
+use super::{Exclude, FrameUnit, Ident, Location, QualifiedName, Query, TypeName};
 
 #[derive(Debug)]
 pub struct Expr {
@@ -355,18 +355,11 @@ pub struct Window {
 /// A window frame. The parser has checked that the bounds are in a possible order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Frame {
-    pub units: FrameUnits,
+    pub units: FrameUnit,
     pub start: FrameBound,
     /// Without `BETWEEN` there is none, which means the current row.
     pub end: Option<FrameBound>,
-    pub exclusion: FrameExclusion,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FrameUnits {
-    Rows,
-    Range,
-    Groups,
+    pub exclusion: Option<Exclude>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -376,12 +369,4 @@ pub enum FrameBound {
     CurrentRow,
     Following(Expr),
     UnboundedFollowing,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FrameExclusion {
-    NoOthers,
-    CurrentRow,
-    Group,
-    Ties,
 }

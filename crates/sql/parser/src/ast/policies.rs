@@ -34,14 +34,6 @@ pub struct PolicyClauses {
     pub check: Option<Expr>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PolicyCommand {
-    Select,
-    Insert,
-    Update,
-    Delete,
-}
-
 impl PolicyStatement {
     /// The command tag.
     pub fn tag(&self) -> &'static str {

@@ -1,8 +1,8 @@
 //! Queries.
 
 use super::{
-    Alias, Delete, Expr, Ident, Insert, Location, OrderBy, Persistence, QualifiedName, Relation, TypeName,
-    Update, Window,
+    Alias, Delete, Expr, Ident, Insert, Location, LockWait, OrderBy, Persistence, QualifiedName, Relation,
+    SetOperation, TypeName, Update, Window,
 };
 
 /// A query. Clauses within and around parentheses are merged: `(SELECT … ORDER BY a) LIMIT 1` is
@@ -44,17 +44,10 @@ pub enum QueryBody {
     Values(Vec<Vec<Expr>>),
     /// Two operands or more, possibly thousands, which associate to the left.
     SetOperation {
-        operator: SetOperator,
+        operator: SetOperation,
         all: bool,
         operands: Vec<Query>,
     },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SetOperator {
-    Union,
-    Intersect,
-    Except,
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -206,13 +199,6 @@ pub enum LockStrength {
     Share,
     NoKeyUpdate,
     Update,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LockWait {
-    Wait,
-    SkipLocked,
-    NoWait,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -134,15 +134,6 @@ pub struct RoutineParameter {
     pub default: Option<Expr>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ParameterMode {
-    In,
-    Out,
-    InOut,
-    Variadic,
-    Table,
-}
-
 #[derive(Debug, Clone, PartialEq)]
 pub enum ParameterType {
     Named(TypeName),
@@ -168,13 +159,6 @@ pub enum RoutineOption {
     Cost(Value),
     Rows(Value),
     Setting(SettingChange),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Volatility {
-    Immutable,
-    Stable,
-    Volatile,
 }
 
 /// `RETURN expression` or `BEGIN ATOMIC … END`

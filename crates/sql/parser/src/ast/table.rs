@@ -180,15 +180,6 @@ pub struct ForeignKey {
     pub on_delete_columns: Vec<Ident>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReferentialAction {
-    NoAction,
-    Restrict,
-    Cascade,
-    SetNull,
-    SetDefault,
-}
-
 /// `ALTER {TABLE | INDEX | VIEW | SEQUENCE}` with actions. The grammar allows every action for each
 /// kind. `RENAME TO`, `SET SCHEMA` and a lone `OWNER TO` are an [`AlterObject`].
 #[derive(Debug, Clone, PartialEq)]
@@ -257,11 +248,11 @@ pub enum TableAction {
     ResetParameters(Vec<Parameter>),
     ReplicaIdentity(ReplicaIdentity),
     Trigger {
-        firing: Firing,
+        firing: Enabled,
         triggers: Triggers,
     },
     Rule {
-        firing: Firing,
+        firing: Enabled,
         name: Ident,
     },
     /// `{ENABLE | DISABLE} ROW LEVEL SECURITY`
@@ -308,14 +299,6 @@ pub enum ReplicaIdentity {
     Full,
     Nothing,
     Index(Ident),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Firing {
-    Enable,
-    EnableReplica,
-    EnableAlways,
-    Disable,
 }
 
 #[derive(Debug, Clone, PartialEq)]

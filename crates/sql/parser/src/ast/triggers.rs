@@ -1,6 +1,6 @@
 //! Triggers.
 
-use super::{Expr, Ident, QualifiedName};
+use super::{Expr, Ident, QualifiedName, TriggerEvent, TriggerTiming};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct CreateTrigger {
@@ -18,21 +18,6 @@ pub struct CreateTrigger {
     pub when: Option<Expr>,
     pub function: QualifiedName,
     pub arguments: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TriggerTiming {
-    Before,
-    After,
-    InsteadOf,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TriggerEvent {
-    Insert,
-    Update,
-    Delete,
-    Truncate,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -195,14 +195,14 @@ impl Parser<'_> {
             return Ok(TableAction::ForceRowSecurity(is_forced));
         }
         let firing = self.expect_choice(&[
-            ("enable always", Firing::EnableAlways),
-            ("enable replica", Firing::EnableReplica),
-            ("enable", Firing::Enable),
-            ("disable", Firing::Disable),
+            ("enable always", Enabled::Always),
+            ("enable replica", Enabled::Replica),
+            ("enable", Enabled::Origin),
+            ("disable", Enabled::Never),
         ])?;
-        let is_plain = matches!(firing, Firing::Enable | Firing::Disable);
+        let is_plain = matches!(firing, Enabled::Origin | Enabled::Never);
         if is_plain && self.eat_phrase("row level security") {
-            return Ok(TableAction::RowSecurity(firing == Firing::Enable));
+            return Ok(TableAction::RowSecurity(firing == Enabled::Origin));
         }
         if let Some(name) = self.after("rule", Self::name)? {
             return Ok(TableAction::Rule { firing, name });

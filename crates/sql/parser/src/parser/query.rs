@@ -56,9 +56,9 @@ impl Parser<'_> {
         let mut left = self.simple_query()?;
         loop {
             let operator = match self.peek(0) {
-                "intersect" => SetOperator::Intersect,
-                "union" if !only_intersect => SetOperator::Union,
-                "except" if !only_intersect => SetOperator::Except,
+                "intersect" => SetOperation::Intersect,
+                "union" if !only_intersect => SetOperation::Union,
+                "except" if !only_intersect => SetOperation::Except,
                 _ => return Ok(left),
             };
             let (symbol, all, location) = (self.peek(0), self.peek(1) == "all", left.location);
@@ -67,8 +67,8 @@ impl Parser<'_> {
             while (self.peek(1) == "all") == all && self.eat(symbol) {
                 self.eat_any(&["all", "distinct"]);
                 operands.push(self.nested(1, |parser| match operator {
-                    SetOperator::Intersect => parser.simple_query(),
-                    SetOperator::Union | SetOperator::Except => parser.set_operations(true),
+                    SetOperation::Intersect => parser.simple_query(),
+                    SetOperation::Union | SetOperation::Except => parser.set_operations(true),
                 })?);
                 limits::check_operands(operands.len())?;
             }
@@ -239,11 +239,7 @@ impl Parser<'_> {
                     "WITH TIES cannot be specified without ORDER BY clause",
                 ));
             }
-            if query
-                .locking
-                .iter()
-                .any(|locking| locking.wait == LockWait::SkipLocked)
-            {
+            if query.locking.iter().any(|locking| locking.wait == LockWait::Skip) {
                 return Err(self.syntax_error(
                     Location::NONE,
                     "SKIP LOCKED and WITH TIES options cannot be used together",
@@ -332,10 +328,7 @@ impl Parser<'_> {
                 ("key share", LockStrength::KeyShare),
             ])?;
             let of = self.list_after("of", Self::qualified_name)?;
-            let wait = self.choice(&[
-                ("nowait", LockWait::NoWait),
-                ("skip locked", LockWait::SkipLocked),
-            ]);
+            let wait = self.choice(&[("nowait", LockWait::Fail), ("skip locked", LockWait::Skip)]);
             query.locking.push(Locking {
                 strength,
                 of,

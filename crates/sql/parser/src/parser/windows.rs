@@ -62,9 +62,9 @@ impl Parser<'_> {
 
     fn frame(&mut self) -> SqlResult<Option<Frame>> {
         let units = [
-            ("rows", FrameUnits::Rows),
-            ("range", FrameUnits::Range),
-            ("groups", FrameUnits::Groups),
+            ("rows", FrameUnit::Rows),
+            ("range", FrameUnit::Range),
+            ("groups", FrameUnit::Groups),
         ];
         let Some(units) = self.choice(&units) else {
             return Ok(None);
@@ -85,16 +85,16 @@ impl Parser<'_> {
             return Err(self.error(location, state::WINDOWING_ERROR, message));
         }
         let exclusion = self.choice(&[
-            ("exclude current row", FrameExclusion::CurrentRow),
-            ("exclude group", FrameExclusion::Group),
-            ("exclude ties", FrameExclusion::Ties),
-            ("exclude no others", FrameExclusion::NoOthers),
+            ("exclude current row", Some(Exclude::Current)),
+            ("exclude group", Some(Exclude::Group)),
+            ("exclude ties", Some(Exclude::Ties)),
+            ("exclude no others", None),
         ]);
         Ok(Some(Frame {
             units,
             start,
             end,
-            exclusion: exclusion.unwrap_or(FrameExclusion::NoOthers),
+            exclusion: exclusion.flatten(),
         }))
     }
 

@@ -259,11 +259,7 @@ display!(Window, |window, f| {
 });
 
 display!(Frame, |frame, f| {
-    f.write_str(match frame.units {
-        FrameUnits::Rows => "ROWS ",
-        FrameUnits::Range => "RANGE ",
-        FrameUnits::Groups => "GROUPS ",
-    })?;
+    put!(f, frame.units.name(), " ")?;
     put!(
         f,
         flag(frame.end.is_some(), "BETWEEN "),
@@ -271,10 +267,10 @@ display!(Frame, |frame, f| {
         clause(" AND ", &frame.end)
     )?;
     f.write_str(match frame.exclusion {
-        FrameExclusion::NoOthers => "",
-        FrameExclusion::CurrentRow => " EXCLUDE CURRENT ROW",
-        FrameExclusion::Group => " EXCLUDE GROUP",
-        FrameExclusion::Ties => " EXCLUDE TIES",
+        None => "",
+        Some(Exclude::Current) => " EXCLUDE CURRENT ROW",
+        Some(Exclude::Group) => " EXCLUDE GROUP",
+        Some(Exclude::Ties) => " EXCLUDE TIES",
     })
 });
 

@@ -28,11 +28,7 @@ display!(QueryBody, |body, f| match body {
         all,
         operands,
     } => {
-        let keyword = match operator {
-            SetOperator::Union => "UNION",
-            SetOperator::Intersect => "INTERSECT",
-            SetOperator::Except => "EXCEPT",
-        };
+        let keyword = operator.name();
         let separator = &format!(") {keyword}{} (", flag(*all, " ALL"));
         put!(
             f,
@@ -187,8 +183,8 @@ display!(Locking, |locking, f| {
     };
     let wait = match locking.wait {
         LockWait::Wait => "",
-        LockWait::SkipLocked => " SKIP LOCKED",
-        LockWait::NoWait => " NOWAIT",
+        LockWait::Skip => " SKIP LOCKED",
+        LockWait::Fail => " NOWAIT",
     };
     put!(f, " FOR ", strength, list(" OF ", &locking.of, ""), wait)
 });

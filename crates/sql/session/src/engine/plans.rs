@@ -231,7 +231,7 @@ impl Frame {
         }
         if let Plannable::Cursor(declare) = body {
             // Such a cursor takes rows from a queue one by one.
-            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::SkipLocked;
+            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::Skip;
             properties.locks &= !declare.query.locking.iter().any(skips);
             properties.cursor = Some(CursorPlan::new(
                 declare,

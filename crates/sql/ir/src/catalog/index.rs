@@ -9,7 +9,7 @@ use super::{KeyForm, StorageParameters, is_legacy_definition};
 use crate::inverted::ItemKind;
 
 /// An index.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Index {
     /// Its OID as a relation.
     pub oid: Oid,
@@ -134,24 +134,7 @@ impl Index {
             name,
             id,
             columns,
-            is_unique: false,
-            is_constraint: false,
-            nulls_not_distinct: false,
-            predicate: None,
-            is_primary: false,
-            is_building: false,
-            replaces: None,
-            included: Vec::new(),
-            stores_included: false,
-            passes_collations: false,
-            is_deferrable: false,
-            is_deferred: false,
-            is_hash: false,
-            inverted: None,
-            exclusion: Vec::new(),
-            options: Vec::new(),
-            is_clustered: false,
-            is_replica_identity: false,
+            ..Self::default()
         }
     }
 

@@ -31,7 +31,7 @@ pub enum Object {
 }
 
 /// A schema.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Schema {
     /// Its OID.
     pub oid: Oid,
@@ -73,14 +73,7 @@ impl Schema {
             oid,
             name,
             owner,
-            acl: Acl::default(),
-            default_grants: Vec::new(),
-            database_owner: None,
-            comment: None,
-            extensions: Vec::new(),
-            publications: Vec::new(),
-            built_in_grants: BuiltInGrants::default(),
-            is_dropped: false,
+            ..Self::default()
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::acl::Acl;
 pub type StorageParameters = Vec<(String, String)>;
 
 /// A table.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Table {
     /// Its OID.
     pub oid: Oid,
@@ -96,24 +96,9 @@ impl Table {
             name,
             owner,
             storage: oid.0,
-            columns: Vec::new(),
             next_column: 1,
-            indexes: Vec::new(),
             next_index: 1,
-            checks: Vec::new(),
-            foreign_keys: Vec::new(),
-            disabled_keys: Vec::new(),
-            triggers: Vec::new(),
-            part_comments: Vec::new(),
-            materialized: None,
-            of_type: None,
-            acl: Acl::default(),
-            row_security: RowSecurity::default(),
-            comment: None,
-            options: Vec::new(),
-            is_unlogged: false,
-            deletes_rows_on_commit: false,
-            replica_identity: None,
+            ..Self::default()
         }
     }
 

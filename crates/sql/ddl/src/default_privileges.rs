@@ -89,9 +89,6 @@ impl Ddl<'_> {
         let Some(mut listed) = of(PG_CATALOG) else { return };
         let added = of(object.schema()).unwrap_or_default();
         added.0.into_iter().for_each(|entry| listed.grant(entry));
-        let stored = class.stored(owner, listed);
-        if let Some(acl) = object.acl_mut() {
-            *acl = stored;
-        }
+        *object.acl_mut() = class.stored(owner, listed);
     }
 }

@@ -250,11 +250,7 @@ impl Ddl<'_> {
             asked => asked?,
         };
         let new = self.changed_acl(protected, change, asked)?;
-        self.change(oid, |object| {
-            if let Some(acl) = object.acl_mut() {
-                *acl = new;
-            }
-        });
+        self.change(oid, |object| *object.acl_mut() = new);
         self.change_columns(oid, change)
     }
 

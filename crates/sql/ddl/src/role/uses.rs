@@ -89,7 +89,7 @@ impl Ddl<'_> {
             let is_named = |acl: &Acl| acl.0.iter().any(|entry| entry.to == name || entry.by == name);
             if object.owner() == name {
                 lines.push(format!("owner of {described}"));
-            } else if object.acl().is_some_and(is_named) {
+            } else if is_named(object.acl()) {
                 lines.push(format!("privileges for {described}"));
             }
             let columns = object

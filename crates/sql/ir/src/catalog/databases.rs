@@ -186,7 +186,7 @@ impl Database {
             return;
         }
         let create: Privileges = [Privilege::Create].into_iter().collect();
-        for entry in schema.acl().iter().flat_map(|acl| &acl.0) {
+        for entry in &schema.acl().0 {
             if entry.privileges.has(Privilege::Create) {
                 self.acl.grant(Granted {
                     grantable: entry.grantable.common(create),

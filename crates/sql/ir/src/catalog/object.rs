@@ -178,10 +178,7 @@ impl Object {
     pub fn set_owner(&mut self, owner: String) {
         let old = self.owner().to_owned();
         self.replace_in_columns(&old, &owner);
-        let given = Protected::object(self).given_to(&owner);
-        if let Some(acl) = self.acl_mut() {
-            *acl = given;
-        }
+        *self.acl_mut() = Protected::object(self).given_to(&owner);
         match self {
             Self::Schema(found) => found.owner = owner,
             Self::Routine(found) => Arc::make_mut(found).owner = owner,
@@ -194,28 +191,28 @@ impl Object {
     }
 
     /// What was granted to others.
-    pub fn acl(&self) -> Option<&Acl> {
+    pub fn acl(&self) -> &Acl {
         match self {
-            Self::Schema(found) => Some(&found.acl),
-            Self::Routine(found) => Some(&found.acl),
-            Self::Table(found) => Some(&found.acl),
-            Self::View(found) => Some(&found.acl),
-            Self::Sequence(found) => Some(&found.acl),
-            Self::Enum(found) => Some(&found.acl),
-            Self::Type(found) => Some(&found.acl),
+            Self::Schema(found) => &found.acl,
+            Self::Routine(found) => &found.acl,
+            Self::Table(found) => &found.acl,
+            Self::View(found) => &found.acl,
+            Self::Sequence(found) => &found.acl,
+            Self::Enum(found) => &found.acl,
+            Self::Type(found) => &found.acl,
         }
     }
 
     /// As [`Self::acl`], to change it.
-    pub fn acl_mut(&mut self) -> Option<&mut Acl> {
+    pub fn acl_mut(&mut self) -> &mut Acl {
         match self {
-            Self::Schema(found) => Some(&mut found.acl),
-            Self::Routine(found) => Some(&mut Arc::make_mut(found).acl),
-            Self::Table(found) => Some(&mut found.acl),
-            Self::View(found) => Some(&mut found.acl),
-            Self::Sequence(found) => Some(&mut found.acl),
-            Self::Enum(found) => Some(&mut found.acl),
-            Self::Type(found) => Some(&mut found.acl),
+            Self::Schema(found) => &mut found.acl,
+            Self::Routine(found) => &mut Arc::make_mut(found).acl,
+            Self::Table(found) => &mut found.acl,
+            Self::View(found) => &mut found.acl,
+            Self::Sequence(found) => &mut found.acl,
+            Self::Enum(found) => &mut found.acl,
+            Self::Type(found) => &mut found.acl,
         }
     }
 

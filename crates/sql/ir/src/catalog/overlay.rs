@@ -201,9 +201,7 @@ fn protects_alike(old: &Object, new: &Object) -> bool {
 fn combine(old: &Object, new: &Object) -> Object {
     let mut combined = old.clone();
     combined.set_owner(new.owner().to_owned());
-    if let Some((own, acl)) = combined.acl_mut().zip(new.acl()) {
-        own.clone_from(acl);
-    }
+    combined.acl_mut().clone_from(new.acl());
     for id in old.columns().map(|column| column.id) {
         if let Some(own) = combined.column_mut(id) {
             let column = new.columns().find(|column| column.id == id);

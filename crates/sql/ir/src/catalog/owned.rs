@@ -17,10 +17,10 @@ pub trait Owned: Clone + PartialEq {
     fn protected(&self) -> Protected<'_>;
 
     /// Its stored privileges, and the default privileges that it keeps.
-    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]);
+    fn lists(&self) -> (&Acl, &[DefaultGrant]);
 
     /// As [`Self::lists`], to change them.
-    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>);
+    fn lists_mut(&mut self) -> (&mut Acl, Option<&mut Vec<DefaultGrant>>);
 
     /// Gives it to another role, with the privileges that its owner held and granted.
     fn reassign(&mut self, to: String);
@@ -45,8 +45,8 @@ pub trait Owned: Clone + PartialEq {
     /// Every role that it names, some of them several times.
     fn roles(&self) -> impl Iterator<Item = &str> {
         let (acl, defaults) = self.lists();
-        let entries = acl.into_iter().flat_map(|acl| &acl.0);
-        let entries = entries.chain(defaults.iter().map(|default| &default.granted));
+        let defaults = defaults.iter().map(|default| &default.granted);
+        let entries = acl.0.iter().chain(defaults);
         let named = entries.flat_map(|entry| [entry.to.as_str(), entry.by.as_str()]);
         let extensions = self.extensions().iter().map(|extension| extension.owner.as_str());
         let named = named.chain(self.roles_of_parts());
@@ -71,9 +71,7 @@ pub trait Owned: Clone + PartialEq {
         }
         let stored = protected.class.stored(protected.owner, listed);
         let (acl, defaults) = self.lists_mut();
-        if let Some(acl) = acl {
-            *acl = stored;
-        }
+        *acl = stored;
         if let Some(defaults) = defaults {
             defaults.retain(|default| default.owner != role && default.granted.to != role);
         }
@@ -89,7 +87,7 @@ pub trait Owned: Clone + PartialEq {
         self.rename_in_parts(old, new);
         let (acl, defaults) = self.lists_mut();
         let mut names = Vec::new();
-        for entry in acl.into_iter().flat_map(|acl| &mut acl.0) {
+        for entry in &mut acl.0 {
             names.extend([&mut entry.to, &mut entry.by]);
         }
         for DefaultGrant { owner, granted, .. } in defaults.into_iter().flatten() {
@@ -189,16 +187,16 @@ impl Owned for Object {
         Protected::object(self)
     }
 
-    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]) {
+    fn lists(&self) -> (&Acl, &[DefaultGrant]) {
         match self {
-            Self::Schema(schema) => (Some(&schema.acl), &schema.default_grants),
+            Self::Schema(schema) => (&schema.acl, &schema.default_grants),
             other => (other.acl(), &[]),
         }
     }
 
-    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>) {
+    fn lists_mut(&mut self) -> (&mut Acl, Option<&mut Vec<DefaultGrant>>) {
         match self {
-            Self::Schema(schema) => (Some(&mut schema.acl), Some(&mut schema.default_grants)),
+            Self::Schema(schema) => (&mut schema.acl, Some(&mut schema.default_grants)),
             other => (other.acl_mut(), None),
         }
     }
@@ -219,12 +217,12 @@ impl Owned for Database {
         Protected::database(self)
     }
 
-    fn lists(&self) -> (Option<&Acl>, &[DefaultGrant]) {
-        (Some(&self.acl), &[])
+    fn lists(&self) -> (&Acl, &[DefaultGrant]) {
+        (&self.acl, &[])
     }
 
-    fn lists_mut(&mut self) -> (Option<&mut Acl>, Option<&mut Vec<DefaultGrant>>) {
-        (Some(&mut self.acl), None)
+    fn lists_mut(&mut self) -> (&mut Acl, Option<&mut Vec<DefaultGrant>>) {
+        (&mut self.acl, None)
     }
 
     fn reassign(&mut self, to: String) {

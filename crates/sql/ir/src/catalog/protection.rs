@@ -26,7 +26,6 @@ impl Class {
 impl<'a> Protected<'a> {
     /// An object of the catalog.
     pub fn object(object: &'a Object) -> Self {
-        static NONE: Acl = Acl(Vec::new());
         Self {
             kind: object.kind(),
             name: object.name(),
@@ -34,7 +33,7 @@ impl<'a> Protected<'a> {
                 Object::Schema(schema) => schema.database_owner.as_deref(),
                 _ => None,
             },
-            ..Self::new(Class::of(object), object.owner(), object.acl().unwrap_or(&NONE))
+            ..Self::new(Class::of(object), object.owner(), object.acl())
         }
     }
 

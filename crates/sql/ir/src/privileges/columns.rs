@@ -53,7 +53,7 @@ pub fn may_on_any(roles: &Roles, user: &str, relation: &Object, privilege: Privi
 
 /// The list of a column, and the grant options for its relation, on which its entries may rest.
 fn with_options(relation: &Object, column: &Column) -> Acl {
-    let whole = relation.acl().into_iter().flat_map(|acl| &acl.0);
+    let whole = relation.acl().0.iter();
     let options = whole
         .filter(|entry| !entry.grantable.is_empty())
         .map(|entry| Granted {

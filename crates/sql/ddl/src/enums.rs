@@ -6,9 +6,10 @@ use meridian_sql_ir::catalog::{EnumType, Object};
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, EnumAction, EnumPosition};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::{Ddl, MAX_NAME};
+use super::Ddl;
 
 impl Ddl<'_> {
     pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<&'static str> {
@@ -115,10 +116,10 @@ fn index_of(found: &EnumType, label: &str) -> SqlResult<usize> {
 }
 
 fn check_label(label: &str) -> SqlResult<()> {
-    if label.len() > MAX_NAME {
+    if label.len() > MAX_NAME_BYTES {
         return Err(
             SqlError::new(state::INVALID_NAME, format!("invalid enum label \"{label}\""))
-                .detail(format!("A label has at most {MAX_NAME} bytes.")),
+                .detail(format!("A label has at most {MAX_NAME_BYTES} bytes.")),
         );
     }
     Ok(())

@@ -62,9 +62,6 @@ pub use self::numbers::Numbers;
 pub use self::role::applied_removals;
 pub use self::setting_values::{setting_text, zone_of_interval};
 
-/// The length of the longest name, in bytes.
-const MAX_NAME: usize = 63;
-
 /// Runs one statement that changes the catalog.
 pub struct Ddl<'a> {
     frame: &'a dyn Frame,

@@ -28,6 +28,7 @@ use meridian_sql_ir::store::{Locker, Store, Transaction};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
 use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
@@ -42,7 +43,6 @@ pub use self::wal::{Anchor, Commit, Trail, WalReader};
 
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
-const MAX_NAME_BYTES: usize = 63;
 /// A session that has just ended releases its lock within so many pauses.
 const ATTEMPTS: usize = 10;
 const PAUSE_MS: u64 = 100;

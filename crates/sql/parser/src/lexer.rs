@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::keywords::{self, Category};
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::ast::Location;
 use crate::{Options, limits};
 
-/// Longer names are truncated.
-const MAX_NAME_BYTES: usize = 63;
 /// Further notices about one text are dropped. Finding the position of each takes linear time.
 const MAX_NOTICES: usize = 100;
 

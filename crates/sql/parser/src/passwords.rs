@@ -3,6 +3,8 @@
 //! A password can stand in a string of any depth, as in the body of DO. So a text that mentions one
 //! loses all its strings and comments.
 
+use meridian_sql_types::types::text::truncate;
+
 use crate::Options;
 use crate::lexer::{Kind, Lexer};
 
@@ -58,6 +60,5 @@ pub(crate) fn cut(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
     }
-    let mut ends = (0..=max_bytes.saturating_sub(ELLIPSIS.len())).rev();
-    [ends.find_map(|end| text.get(..end)).unwrap_or_default(), ELLIPSIS].concat()
+    [truncate(text, max_bytes.saturating_sub(ELLIPSIS.len())), ELLIPSIS].concat()
 }

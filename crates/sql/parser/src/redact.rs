@@ -2,6 +2,8 @@
 //!
 //! Any constant may be a secret, so all are hidden, save for a few that describe an object.
 
+use meridian_sql_types::types::text::truncate;
+
 use crate::Options;
 use crate::lexer::{Kind, Lexer, Token};
 
@@ -113,9 +115,7 @@ pub fn redact_with(text: &str, options: Options) -> String {
         };
         previous = [previous[1], word];
         if shown.len() > MAX_BYTES {
-            let end = (0..=MAX_BYTES).rfind(|end| shown.is_char_boundary(*end));
-            shown.truncate(end.unwrap_or(0));
-            return shown + "…";
+            return truncate(&shown, MAX_BYTES).to_owned() + "…";
         }
     }
     shown

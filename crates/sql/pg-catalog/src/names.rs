@@ -12,6 +12,7 @@ use meridian_sql_ir::system::{Lookup, unlisted_schema_name};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::limits;
+use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::{builtins, search_path};
@@ -80,10 +81,7 @@ pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
             }
             (part, rest) = (bare.to_ascii_lowercase(), after);
         }
-        while part.len() > 63 {
-            part.pop();
-        }
-        parts.push(part);
+        parts.push(truncate_name(&part).to_owned());
         if rest.is_empty() {
             return Ok(parts);
         }

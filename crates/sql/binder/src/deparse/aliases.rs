@@ -7,12 +7,10 @@
 
 use meridian_sql_ir::catalog::{Column, Object};
 use meridian_sql_types::Oid;
+use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate};
 
 use super::Deparser;
 use crate::mentions::{JoinInput, RangeColumn, star_of};
-
-/// The longest identifier, in bytes.
-const MAX_NAME: usize = 63;
 
 /// A column that an item of FROM has when the text is read.
 #[derive(Clone)]
@@ -28,11 +26,7 @@ fn unique(name: &str, is_taken: &dyn Fn(&str) -> bool) -> String {
     while is_taken(&candidate) {
         number += 1;
         let suffix = format!("_{number}");
-        name.clone_into(&mut candidate);
-        while candidate.len() + suffix.len() > MAX_NAME {
-            candidate.pop();
-        }
-        candidate += &suffix;
+        candidate = truncate(name, MAX_NAME_BYTES - suffix.len()).to_owned() + &suffix;
     }
     candidate
 }

@@ -3,9 +3,10 @@
 
 use meridian_sql_ir::catalog::{Index, Table};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate};
 use meridian_sql_types::{SqlError, SqlResult};
 
-use crate::{Ddl, MAX_NAME};
+use crate::Ddl;
 
 impl Ddl<'_> {
     /// Whether the schema of a table has such a relation. The table need not be in the catalog.
@@ -117,20 +118,13 @@ pub(crate) fn generate(
 
 /// If the name is too long, each of the first two parts may keep half of the room.
 fn joined(relation: &str, columns: &str, label: &str) -> String {
-    let room = MAX_NAME - label.len() - 1 - usize::from(!columns.is_empty());
+    let room = MAX_NAME_BYTES - label.len() - 1 - usize::from(!columns.is_empty());
     let for_columns = columns
         .len()
         .min(room.saturating_sub(relation.len()).max(room / 2));
-    let relation = truncated(relation, room - for_columns);
+    let relation = truncate(relation, room - for_columns);
     match columns {
         "" => format!("{relation}_{label}"),
-        _ => format!("{relation}_{}_{label}", truncated(columns, for_columns)),
+        _ => format!("{relation}_{}_{label}", truncate(columns, for_columns)),
     }
-}
-
-fn truncated(name: &str, length: usize) -> &str {
-    (0..=length)
-        .rev()
-        .find_map(|end| name.get(..end))
-        .unwrap_or_default()
 }

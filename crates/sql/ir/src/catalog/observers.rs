@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use meridian_sql_types::Oid;
+use meridian_sql_types::types::text::truncate_name;
 
 use super::{Catalog, Object, Routine};
 use crate::expr::{Expr, Kind};
@@ -18,9 +19,6 @@ pub const SEQUENCE_READERS: [&str; 2] = ["currval", "lastval"];
 
 /// The words with which a body runs a statement that it does not spell out.
 pub(super) const DYNAMIC_SQL: [&str; 3] = ["execute", "ts_stat", "ts_rewrite"];
-
-/// A longer identifier is truncated.
-const MAX_NAME_BYTES: usize = 63;
 
 impl Catalog {
     /// Whether a routine may see, or change, the rows that its calling statement has written.
@@ -131,11 +129,6 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// All that could be an identifier in a text, quoted or not.
 pub(super) fn names(text: &str) -> impl Iterator<Item = String> {
-    let quoted = text.split('"').skip(1).map(|name| truncated(name).to_owned());
-    quoted.chain(words(text).map(|word| truncated(word).to_ascii_lowercase()))
-}
-
-fn truncated(name: &str) -> &str {
-    let mut ends = (0..=name.len().min(MAX_NAME_BYTES)).rev();
-    ends.find_map(|end| name.get(..end)).unwrap_or_default()
+    let quoted = text.split('"').skip(1).map(|name| truncate_name(name).to_owned());
+    quoted.chain(words(text).map(|word| truncate_name(word).to_ascii_lowercase()))
 }

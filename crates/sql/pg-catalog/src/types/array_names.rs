@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_types::Oid;
-use meridian_sql_types::types::text::truncate_name;
-
-const MAX_NAME_BYTES: usize = 63;
+use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate_name};
 
 /// The name of the arrays of a type: `_name`. If that is taken or too long, it is truncated and
 /// gets underscores until it is unique, and older types choose first.

@@ -7,11 +7,9 @@ use crate::charset::Charset;
 use crate::error::state;
 use crate::types::datetime::style::IntervalStyle;
 use crate::types::datetime::zone;
+use crate::types::text::truncate_name;
 use crate::types::text_search::configurations;
 use crate::{Context, Oid, SqlError, SqlResult, tenant};
-
-/// The longest name, in bytes.
-const MAX_NAME: usize = 63;
 
 /// Checks a value that suits the type of its setting, and returns its canonical form.
 pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> SqlResult<String> {
@@ -28,7 +26,7 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
                     '?'
                 }
             };
-            Ok(truncated(&value).bytes().map(printable).collect())
+            Ok(truncate_name(&value).bytes().map(printable).collect())
         }
         "client_encoding" => client_encoding(setting, &value),
         "DateStyle" => Ok(context.date_style.changed(&value)?.to_string()),
@@ -122,13 +120,6 @@ fn time_zone(value: &str) -> SqlResult<(TimeZone, String)> {
     }
 }
 
-fn truncated(name: &str) -> &str {
-    (0..=MAX_NAME)
-        .rev()
-        .find_map(|end| name.get(..end))
-        .unwrap_or_default()
-}
-
 /// The names in a list with commas: unquoted, or else in lower case. `None`: it is malformed.
 pub(super) fn identifiers(list: &str) -> Option<Vec<String>> {
     let (mut names, mut rest) = (Vec::new(), list.trim());
@@ -150,7 +141,7 @@ pub(super) fn identifiers(list: &str) -> Option<Vec<String>> {
             let (word, after) = (end > 0).then(|| rest.split_at(end))?;
             (name, rest) = (word.to_ascii_lowercase(), after);
         }
-        names.push(truncated(&name).to_owned());
+        names.push(truncate_name(&name).to_owned());
         rest = rest.trim_start();
     }
     Some(names)

@@ -9,7 +9,7 @@ mod string;
 
 use std::fmt::Write;
 
-pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
+pub use string::{MAX_NAME_BYTES, char_byte, fit_char, fit_varchar, truncate, truncate_name};
 
 use super::text_search::configurations;
 use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};

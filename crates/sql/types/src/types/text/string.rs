@@ -6,7 +6,7 @@ use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// The maximum length of a name, in bytes.
-const NAME_BYTES: usize = 63;
+pub const MAX_NAME_BYTES: usize = 63;
 
 /// Refuses the character 0, which no text of PostgreSQL contains.
 pub(super) fn check(text: &str) -> SqlResult<&str> {
@@ -67,13 +67,13 @@ pub fn fit_char(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<Cow<'
 
 /// A text as a name: at most 63 bytes, and only whole characters.
 pub fn truncate_name(text: &str) -> &str {
-    if text.len() <= NAME_BYTES {
-        return text;
-    }
-    (0..=NAME_BYTES)
-        .rev()
-        .find_map(|end| text.get(..end))
-        .unwrap_or_default()
+    truncate(text, MAX_NAME_BYTES)
+}
+
+/// The whole characters at the start of a text that fit into so many bytes.
+pub fn truncate(text: &str, max_bytes: usize) -> &str {
+    let mut ends = (0..=max_bytes.min(text.len())).rev();
+    ends.find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// A text as a value of "char", which has one byte. One that is not ASCII is written as `\303`.

@@ -94,20 +94,7 @@ pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
 }
 
 pub(super) fn parse(text: &str) -> SqlResult<QualifiedName> {
-    let mut parts = split(text)?;
-    if parts.len() > 3 {
-        let what = format!(
-            "improper qualified name (too many dotted names): {}",
-            parts.join(".")
-        );
-        return Err(SqlError::new(state::SYNTAX_ERROR, what));
-    }
-    let bare = QualifiedName::new(None, parts.pop().unwrap_or_default());
-    Ok(QualifiedName {
-        schema: parts.pop(),
-        database: parts.pop(),
-        ..bare
-    })
+    QualifiedName::of_parts(split(text)?)
 }
 
 /// Refuses a name that is qualified with another database.

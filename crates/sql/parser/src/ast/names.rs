@@ -1,5 +1,8 @@
 //! Locations, names and type names.
 
+use meridian_sql_types::error::state;
+use meridian_sql_types::{SqlError, SqlResult};
+
 use super::Expr;
 
 /// A byte offset in the text that was parsed. All locations are equal, so that trees compare by
@@ -63,6 +66,23 @@ impl QualifiedName {
             name: name.into(),
             location: Location::NONE,
         }
+    }
+
+    /// The name with these parts, of which there may be three.
+    pub fn of_parts(mut parts: Vec<String>) -> SqlResult<Self> {
+        if parts.len() > 3 {
+            let what = format!(
+                "improper qualified name (too many dotted names): {}",
+                parts.join(".")
+            );
+            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+        }
+        Ok(Self {
+            name: parts.pop().unwrap_or_default(),
+            schema: parts.pop(),
+            database: parts.pop(),
+            location: Location::NONE,
+        })
     }
 
     /// The parts joined by dots and without quotes, as messages show them.

@@ -78,19 +78,12 @@ impl Parser<'_> {
     }
 
     pub(super) fn qualify(&self, mut parts: Vec<String>, location: Location) -> SqlResult<QualifiedName> {
-        if parts.len() > 3 && !self.is_legacy() {
-            let message = format!(
-                "improper qualified name (too many dotted names): {}",
-                parts.join(".")
-            );
-            return Err(self.syntax_error(location, &message));
+        if self.is_legacy() {
+            parts.drain(..parts.len().saturating_sub(2));
         }
-        Ok(QualifiedName {
-            name: parts.pop().unwrap_or_default(),
-            schema: parts.pop(),
-            database: parts.pop().filter(|_| !self.is_legacy()),
-            location,
-        })
+        let name =
+            QualifiedName::of_parts(parts).map_err(|error| self.syntax_error(location, &error.message))?;
+        Ok(QualifiedName { location, ..name })
     }
 
     pub(super) fn qualified_from(&mut self, first: Ident) -> SqlResult<QualifiedName> {

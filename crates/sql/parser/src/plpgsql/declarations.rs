@@ -2,10 +2,10 @@
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::variables::Shape;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{Oid, SqlResult};
 
 use super::{Compiler, Op, Variable};
-use crate::ast::{Location, QualifiedName};
+use crate::ast::QualifiedName;
 use crate::parser::Parser;
 
 /// Looking up a name takes time for each of them.
@@ -59,7 +59,7 @@ impl Compiler<'_> {
         let mut variable = Variable::new(name, self.data_type()?);
         variable.is_constant = is_constant;
         if self.eat("collate") {
-            let name = qualified(self.dotted()?)?;
+            let name = QualifiedName::of_parts(self.dotted()?)?;
             variable.ty.collation = Some(self.types.collation(&name, variable.ty.ty.oid)?);
         }
         let offset = self.offset();
@@ -101,7 +101,7 @@ impl Compiler<'_> {
             let parts = self.dotted()?;
             self.expect("%")?;
             match self.expect_choice(&[("type", false), ("rowtype", true)])? {
-                true => self.types.row_of(&qualified(parts)?)?,
+                true => self.types.row_of(&QualifiedName::of_parts(parts)?)?,
                 false => self.type_of(parts, offset)?,
             }
         } else {
@@ -135,7 +135,7 @@ impl Compiler<'_> {
         }
         match parts.pop() {
             Some(column) if !parts.is_empty() => {
-                let found = self.types.column_of(&qualified(parts)?, &column);
+                let found = self.types.column_of(&QualifiedName::of_parts(parts)?, &column);
                 found.map_err(|error| match error.code {
                     state::UNDEFINED_TABLE | state::UNDEFINED_COLUMN => invalid.detail(error.message),
                     _ => error,
@@ -148,20 +148,4 @@ impl Compiler<'_> {
     pub(super) fn is_cursor(variable: &Variable) -> bool {
         variable.ty.ty.oid == Oid::REFCURSOR
     }
-}
-
-fn qualified(mut parts: Vec<String>) -> SqlResult<QualifiedName> {
-    if parts.len() > 3 {
-        let what = format!(
-            "improper qualified name (too many dotted names): {}",
-            parts.join(".")
-        );
-        return Err(SqlError::new(state::SYNTAX_ERROR, what));
-    }
-    Ok(QualifiedName {
-        name: parts.pop().unwrap_or_default(),
-        schema: parts.pop(),
-        database: parts.pop(),
-        location: Location::NONE,
-    })
 }

@@ -3,17 +3,10 @@
 use super::args::{float, float4, int, numeric};
 use super::numeric::{self, division_by_zero};
 use super::{Call, Operator};
-use meridian_sql_types::error::state;
+pub use meridian_sql_types::types::float::check_float;
+use meridian_sql_types::types::numeric::out_of_range;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-
-/// The error for integer overflow.
-fn out_of_range(type_name: &str) -> SqlError {
-    SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        format!("{type_name} out of range"),
-    )
-}
 
 /// A result of type smallint, unless it overflows.
 pub fn to_int2(value: Option<i64>) -> SqlResult<Datum> {
@@ -50,24 +43,6 @@ pub fn remainder(a: i64, b: i64) -> SqlResult<Option<i64>> {
         return Err(division_by_zero());
     }
     Ok(Some(a.wrapping_rem(b)))
-}
-
-/// Refuses overflow (an infinite result of finite arguments) and underflow (zero where the true
-/// result is not zero).
-pub fn check_float(result: f64, may_be_infinite: bool, may_be_zero: bool) -> SqlResult<f64> {
-    if result.is_infinite() && !may_be_infinite {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "value out of range: overflow",
-        ))
-    } else if result == 0.0 && !may_be_zero {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "value out of range: underflow",
-        ))
-    } else {
-        Ok(result)
-    }
 }
 
 /// The sum or difference, which the caller has computed.

@@ -228,18 +228,23 @@ fn ordinal(number: &[u8], is_lower: bool) -> SqlResult<String> {
             format!("\"{number}\" is not a number"),
         ));
     }
-    let ending = match number {
-        [.., b'1', _] => "TH",
-        [.., b'1'] => "ST",
-        [.., b'2'] => "ND",
-        [.., b'3'] => "RD",
-        _ => "TH",
-    };
+    let ending = ordinal_suffix(number);
     Ok(if is_lower {
         ending.to_ascii_lowercase()
     } else {
         ending.to_owned()
     })
+}
+
+/// The same in capitals, for any text.
+pub(crate) fn ordinal_suffix(digits: &[u8]) -> &'static str {
+    match digits {
+        [.., b'1', _] => "TH",
+        [.., b'1'] => "ST",
+        [.., b'2'] => "ND",
+        [.., b'3'] => "RD",
+        _ => "TH",
+    }
 }
 
 /// A number from 1 to 3999 in Roman numerals.

@@ -10,7 +10,8 @@ use num_traits::{Signed, ToPrimitive, Zero};
 
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
-use meridian_sql_types::types::numeric::Small;
+pub(crate) use meridian_sql_types::types::numeric::{MAX_INTEGER_DIGITS, MAX_SCALE, overflow};
+use meridian_sql_types::types::numeric::{Small, power_of_ten};
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -18,18 +19,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 pub(super) const SIGNIFICANT_DIGITS: i64 = 16;
 /// The maximum scale of inexact results.
 pub(super) const MAX_DISPLAY_SCALE: i64 = 1000;
-/// The maximum scale of any value.
-pub const MAX_SCALE: i64 = 16383;
-/// No value has more digits before the point.
-pub const MAX_INTEGER_DIGITS: i64 = 131_072;
-
-/// The error for a value with too many digits before the point.
-pub fn overflow() -> SqlError {
-    SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        "value overflows numeric format",
-    )
-}
 
 /// The error for a division by zero, of any type.
 pub fn division_by_zero() -> SqlError {
@@ -47,11 +36,7 @@ pub struct Digits {
 
 /// A power of ten.
 pub fn ten_to(exponent: i64) -> BigInt {
-    let exponent = u32::try_from(exponent.max(0)).unwrap_or(u32::MAX);
-    tick(exponent as usize);
-    10_u64
-        .checked_pow(exponent)
-        .map_or_else(|| BigInt::from(10).pow(exponent), BigInt::from)
+    power_of_ten(exponent.max(0).unsigned_abs())
 }
 
 /// Divides and rounds halves away from zero.

@@ -4,6 +4,7 @@ use super::names::{self, DAYS, MONTHS, ROMAN};
 use super::template::{Case, Field, Item, Pattern, parse};
 use super::unexpected;
 use crate::args::text;
+use crate::number_format::ordinal_suffix;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     Civil, HOUR, JULIAN_EPOCH, MINUTE, SECOND, days_from_date, iso_year_start, weekday,
@@ -119,7 +120,7 @@ fn write(fields: &Fields, pattern: Pattern, out: &mut String) -> SqlResult<()> {
         let digits = format!("{value:0width$}");
         out.push_str(&digits);
         if let Some(case) = pattern.ordinal.filter(|_| pattern.field != Field::ZoneMinute) {
-            out.push_str(&case.apply(ordinal(&digits)));
+            out.push_str(&case.apply(ordinal_suffix(digits.as_bytes())));
         }
         return Ok(());
     }
@@ -166,7 +167,9 @@ fn write(fields: &Fields, pattern: Pattern, out: &mut String) -> SqlResult<()> {
         Field::YearWithComma => {
             let year = fields.shown(fields.year);
             let text = format!("{},{:03}", year / 1_000, year % 1_000);
-            let ending = pattern.ordinal.map(|case| case.apply(ordinal(&text)));
+            let ending = pattern
+                .ordinal
+                .map(|case| case.apply(ordinal_suffix(text.as_bytes())));
             text + &ending.unwrap_or_default()
         }
         _ => String::new(),
@@ -209,18 +212,6 @@ fn roman(fields: &Fields, pattern: Pattern) -> String {
     };
     let width = if pattern.is_unpadded { 0 } else { 4 };
     format!("{:width$}", pattern.case.apply(names::at(&ROMAN, index)))
-}
-
-/// The ordinal suffix, in capitals.
-fn ordinal(digits: &str) -> &'static str {
-    let mut last = digits.bytes().rev();
-    match (last.next(), last.next()) {
-        (_, Some(b'1')) => "TH",
-        (Some(b'1'), _) => "ST",
-        (Some(b'2'), _) => "ND",
-        (Some(b'3'), _) => "RD",
-        _ => "TH",
-    }
 }
 
 /// The value and width of a field that is a number. A sign takes one more place.

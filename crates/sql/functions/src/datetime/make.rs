@@ -10,6 +10,7 @@ use meridian_sql_types::types::datetime::convert::{timestamp_out_of_range, utc_o
 use meridian_sql_types::types::datetime::read;
 use meridian_sql_types::types::datetime::tokens::Fault;
 use meridian_sql_types::types::datetime::zone::Zone;
+use meridian_sql_types::types::float::write_f64;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
@@ -50,29 +51,10 @@ fn time(args: &[Datum], first: usize) -> SqlResult<i64> {
 
 /// A number as `%g` writes it, zero-padded to a width.
 fn general(value: f64, width: usize) -> String {
-    if !value.is_finite() {
-        return if value.is_nan() {
-            "NaN"
-        } else if value > 0.0 {
-            "Infinity"
-        } else {
-            "-Infinity"
-        }
-        .to_owned();
-    }
-    let scientific = format!("{value:.5e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    let trim = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
-    };
-    if (-4..6).contains(&exponent) {
-        let decimals = usize::try_from(5 - exponent).unwrap_or_default();
-        return format!("{:0>width$}", trim(&format!("{value:.decimals$}")));
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{}e{sign}{:02}", trim(digits), exponent.abs())
+    let mut text = String::new();
+    // Six significant digits are nine fewer than usual.
+    write_f64(value, -9, &mut text);
+    format!("{text:0>width$}")
 }
 
 /// `make_date(int, int, int)`

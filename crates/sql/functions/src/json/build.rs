@@ -28,11 +28,7 @@ fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bo
         Datum::Int8(value) => (value.to_string().into(), true),
         Datum::Float4(value) => (written().into(), value.is_finite()),
         Datum::Float8(value) => (written().into(), value.is_finite()),
-        Datum::Numeric(Numeric::Finite(value)) => {
-            let mut out = String::new();
-            number::write(value, &mut out);
-            (out.into(), true)
-        }
+        Datum::Numeric(Numeric::Finite(_)) => (written().into(), true),
         Datum::Text(value) => (value.as_ref().into(), false),
         Datum::Enum(value) => (value.label.as_ref().into(), false),
         Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {

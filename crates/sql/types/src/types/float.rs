@@ -19,6 +19,25 @@ pub fn parse_f32(text: &str) -> SqlResult<f32> {
     parse(text, "real", |value: f32| value == 0.0 || value.is_infinite())
 }
 
+/// Refuses overflow (an infinite result of finite arguments) and underflow (zero where the true
+/// result is not zero).
+#[inline]
+pub fn check_float(result: f64, may_be_infinite: bool, may_be_zero: bool) -> SqlResult<f64> {
+    if result.is_infinite() && !may_be_infinite {
+        Err(SqlError::new(
+            state::NUMERIC_VALUE_OUT_OF_RANGE,
+            "value out of range: overflow",
+        ))
+    } else if result == 0.0 && !may_be_zero {
+        Err(SqlError::new(
+            state::NUMERIC_VALUE_OUT_OF_RANGE,
+            "value out of range: underflow",
+        ))
+    } else {
+        Ok(result)
+    }
+}
+
 /// Reads a number in the syntax of C's `strtod`. `is_edge`: whether a result is 0 or infinite,
 /// which is out of range if the digits say something else.
 fn parse<F: FromStr + Copy>(text: &str, name: &str, is_edge: fn(F) -> bool) -> SqlResult<F> {

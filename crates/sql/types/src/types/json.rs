@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::error::state;
 use crate::interrupt::{Pace, tick};
+use crate::types::numeric::write_decimal;
 use crate::value::Json;
 use crate::{Datum, SqlError, SqlResult};
 use reader::{Event, Reader};
@@ -188,7 +189,7 @@ pub fn write_jsonb(value: &Json, out: &mut String) {
         Json::Null => out.push_str("null"),
         Json::Bool(true) => out.push_str("true"),
         Json::Bool(false) => out.push_str("false"),
-        Json::Number(value) => number::write(value, out),
+        Json::Number(value) => write_decimal(value, out),
         Json::String(text) => write_string(text, out),
         Json::Array(values) => {
             out.push('[');

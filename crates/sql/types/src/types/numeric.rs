@@ -21,8 +21,10 @@ use crate::interrupt::tick;
 use crate::value::Numeric;
 use crate::{SqlError, SqlResult};
 
-const MAX_SCALE: i64 = 16_383;
-const MAX_INTEGER_DIGITS: i64 = 131_072;
+/// The maximum number of digits after the point.
+pub const MAX_SCALE: i64 = 16_383;
+/// The maximum number of digits before the point.
+pub const MAX_INTEGER_DIGITS: i64 = 131_072;
 /// The maximum precision of a typmod, and the maximum absolute value of its scale.
 const MAX_PRECISION: u64 = 1000;
 
@@ -166,14 +168,16 @@ pub fn checked(value: BigDecimal) -> SqlResult<Numeric> {
     Ok(finite(integer, scale))
 }
 
-fn overflow() -> SqlError {
+/// The error for a value with too many digits.
+pub fn overflow() -> SqlError {
     SqlError::new(
         state::NUMERIC_VALUE_OUT_OF_RANGE,
         "value overflows numeric format",
     )
 }
 
-fn power_of_ten(exponent: u64) -> BigInt {
+/// 10^`exponent`.
+pub fn power_of_ten(exponent: u64) -> BigInt {
     tick(usize::try_from(exponent).unwrap_or(usize::MAX));
     match u32::try_from(exponent)
         .ok()

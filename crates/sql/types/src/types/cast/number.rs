@@ -3,6 +3,7 @@
 use num_traits::ToPrimitive;
 
 use crate::error::state;
+use crate::types::float::check_float;
 use crate::types::numeric::{self, out_of_range};
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -81,19 +82,8 @@ fn from_float(value: f64, to: Oid) -> Option<SqlResult<Datum>> {
 
 fn narrow(value: f64) -> SqlResult<Datum> {
     let narrowed = value as f32;
-    let error = |what| {
-        SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("value out of range: {what}"),
-        )
-    };
-    if narrowed.is_infinite() && value.is_finite() {
-        Err(error("overflow"))
-    } else if narrowed == 0.0 && value != 0.0 {
-        Err(error("underflow"))
-    } else {
-        Ok(Datum::Float4(narrowed))
-    }
+    check_float(narrowed.into(), value.is_infinite(), value == 0.0)?;
+    Ok(Datum::Float4(narrowed))
 }
 
 fn from_numeric(value: &Numeric, to: Oid) -> Option<SqlResult<Datum>> {

@@ -1,26 +1,14 @@
 //! Numbers in JSON, which are those of numeric.
 
 use bigdecimal::BigDecimal;
-use num_bigint::{BigInt, Sign};
+use num_bigint::BigInt;
 
-use crate::error::state;
+use crate::SqlResult;
 use crate::interrupt::tick;
-use crate::types::numeric::steps;
-use crate::{SqlError, SqlResult};
-
-/// The maximum number of digits after the point.
-const MAX_SCALE: i64 = 16_383;
-/// The maximum number of digits before the point.
-const MAX_INTEGER_DIGITS: i64 = 131_072;
+use crate::types::numeric::{MAX_INTEGER_DIGITS, MAX_SCALE, overflow, steps};
 
 /// Reads a number that is written in JSON's syntax. It keeps the digits after the point.
 pub fn parse(text: &str) -> SqlResult<BigDecimal> {
-    let overflow = || {
-        SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "value overflows numeric format",
-        )
-    };
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().map_err(|_| overflow())?),
         None => (text, 0),
@@ -52,25 +40,4 @@ pub fn parse(text: &str) -> SqlResult<BigDecimal> {
     let number = BigDecimal::new(number, scale.max(0));
     tick(steps(&number));
     Ok(number)
-}
-
-/// Appends a number with all digits of its scale, never with an exponent.
-pub fn write(number: &BigDecimal, out: &mut String) {
-    tick(steps(number));
-    let (digits, scale) = number.as_bigint_and_exponent();
-    if digits.sign() == Sign::Minus {
-        out.push('-');
-    }
-    let mut digits = digits.magnitude().to_string();
-    match usize::try_from(scale) {
-        Ok(0) => {}
-        Ok(scale) => {
-            let missing = (scale + 1).saturating_sub(digits.len());
-            digits.insert_str(0, &"0".repeat(missing));
-            digits.insert(digits.len() - scale, '.');
-        }
-        Err(_) if digits == "0" => {}
-        Err(_) => digits.push_str(&"0".repeat(usize::try_from(-scale).unwrap_or_default())),
-    }
-    out.push_str(&digits);
 }

@@ -4,15 +4,16 @@ use std::cmp::Ordering;
 
 use super::args::{any, float, float4};
 use super::arithmetic::check_float;
+use super::datetime::arithmetic::{add_intervals, divide};
 use super::{Accumulator, Aggregate, ExactSum};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-/// count
+/// count and regr_count
 #[derive(Default)]
-struct Count(i64);
+pub(super) struct Count(i64);
 
 impl Accumulator for Count {
     fn add(&mut self, _: &[Datum]) -> SqlResult<()> {
@@ -100,7 +101,7 @@ impl Accumulator for Intervals {
         let Datum::Interval(value) = any(args, 0)? else {
             return Err(SqlError::internal("sum of another type than interval"));
         };
-        self.sum = super::datetime::arithmetic::add_intervals(self.sum, *value)?;
+        self.sum = add_intervals(self.sum, *value)?;
         self.count += 1;
         Ok(())
     }
@@ -109,14 +110,7 @@ impl Accumulator for Intervals {
         let sum = Datum::Interval(self.sum);
         match self.wanted {
             _ if self.count == 0 => Ok(Datum::Null),
-            Wanted::Average => {
-                let divide = super::operators()
-                    .find(|found| {
-                        found.symbol == "/" && found.left == Some(Oid::INTERVAL) && found.right == Oid::FLOAT8
-                    })
-                    .ok_or_else(|| SqlError::unsupported("the average of intervals"))?;
-                (divide.call)(context, &[sum, Datum::Float8(self.count as f64)])
-            }
+            Wanted::Average => divide(context, &[sum, Datum::Float8(self.count as f64)]),
             Wanted::Sum | Wanted::ShortSum => Ok(sum),
         }
     }
@@ -185,12 +179,6 @@ macro_rules! begin {
     };
 }
 
-const NO_INTERVAL: Interval = Interval {
-    months: 0,
-    days: 0,
-    micros: 0,
-};
-
 /// count, sum and avg.
 pub const SUMS: &[Aggregate] = &[
     strict("count", &[], Oid::INT8, |_| Box::<Count>::default()),
@@ -207,7 +195,7 @@ pub const SUMS: &[Aggregate] = &[
         "sum",
         &[Oid::INTERVAL],
         Oid::INTERVAL,
-        begin!(Intervals, Sum, NO_INTERVAL),
+        begin!(Intervals, Sum, Interval::default()),
     ),
     strict("avg", &[Oid::INT2], Oid::NUMERIC, begin!(Average)),
     strict("avg", &[Oid::INT4], Oid::NUMERIC, begin!(Average)),
@@ -219,7 +207,7 @@ pub const SUMS: &[Aggregate] = &[
         "avg",
         &[Oid::INTERVAL],
         Oid::INTERVAL,
-        begin!(Intervals, Average, NO_INTERVAL),
+        begin!(Intervals, Average, Interval::default()),
     ),
 ];
 

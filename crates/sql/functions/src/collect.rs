@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::aggregates::strict;
 use super::args::{any, boolean, check_bytes, int};
-use super::{Accumulator, Aggregate, operators};
+use super::datetime::arithmetic::{add, multiply, subtract};
+use super::{Accumulator, Aggregate};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::size;
@@ -218,28 +219,14 @@ struct Percentile {
     result_element: Oid,
 }
 
-fn apply(context: &Context, symbol: &str, left: Oid, right: Oid, args: &[Datum]) -> SqlResult<Datum> {
-    let operator = operators()
-        .find(|found| found.symbol == symbol && found.left == Some(left) && found.right == right)
-        .ok_or_else(|| SqlError::unsupported("a percentile of intervals"))?;
-    (operator.call)(context, args)
-}
-
 /// The value between two others.
 fn interpolate(context: &Context, low: &Datum, high: &Datum, share: f64) -> SqlResult<Datum> {
     if let (Datum::Float8(low), Datum::Float8(high)) = (low, high) {
         return Ok(Datum::Float8(low + share * (high - low)));
     }
-    let interval = Oid::INTERVAL;
-    let difference = apply(context, "-", interval, interval, &[high.clone(), low.clone()])?;
-    let part = apply(
-        context,
-        "*",
-        interval,
-        Oid::FLOAT8,
-        &[difference, Datum::Float8(share)],
-    )?;
-    apply(context, "+", interval, interval, &[part, low.clone()])
+    let difference = subtract(context, &[high.clone(), low.clone()])?;
+    let part = multiply(context, &[difference, Datum::Float8(share)])?;
+    add(context, &[part, low.clone()])
 }
 
 impl Percentile {

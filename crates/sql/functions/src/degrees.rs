@@ -1,7 +1,7 @@
 //! Trigonometric functions of degrees. Multiples of 30 and 45 degrees have exact results.
 
 use super::args::float;
-use super::math::{RADIANS_PER_DEGREE, check_domain};
+use super::math::{RADIANS_PER_DEGREE, check_domain, in_unit};
 use super::{Function, Oid};
 use meridian_sql_types::{Datum, SqlResult};
 
@@ -116,14 +116,6 @@ fn from_radians(radians: f64) -> f64 {
     radians / 1.0_f64.atan() * 45.0
 }
 
-fn is_finite(value: f64) -> bool {
-    value.is_finite()
-}
-
-fn is_in_unit(value: f64) -> bool {
-    value.abs() <= 1.0
-}
-
 fn call(args: &[Datum], compute: fn(f64) -> f64, is_valid: fn(f64) -> bool) -> SqlResult<Datum> {
     let value = float(args, 0)?;
     if value.is_nan() {
@@ -146,11 +138,11 @@ macro_rules! functions {
 
 /// Trigonometric functions of degrees.
 pub const FUNCTIONS: &[Function] = functions! {
-    "sind" sind, is_finite;
-    "cosd" cosd, is_finite;
-    "tand" tand, is_finite;
-    "cotd" cotd, is_finite;
-    "asind" asind, is_in_unit;
-    "acosd" acosd, is_in_unit;
+    "sind" sind, f64::is_finite;
+    "cosd" cosd, f64::is_finite;
+    "tand" tand, f64::is_finite;
+    "cotd" cotd, f64::is_finite;
+    "asind" asind, in_unit;
+    "acosd" acosd, in_unit;
     "atand" |value| from_radians(value.atan()), |_| true;
 };

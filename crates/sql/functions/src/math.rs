@@ -76,15 +76,6 @@ macro_rules! numerics_function {
     };
 }
 
-/// A function of numerics that iterates, with the positions of its arguments.
-macro_rules! iterating {
-    ($name:literal, $types:ident, $($position:literal)*, $compute:expr) => {
-        Function::new($name, $types, Oid::NUMERIC, |_, args| {
-            $compute($(numeric(args, $position)?),*).map(Datum::Numeric)
-        })
-    };
-}
-
 /// A function of integers of one size.
 macro_rules! integer_function {
     ($name:literal, $type:ident $convert:ident, 1, $compute:expr) => {
@@ -305,15 +296,11 @@ macro_rules! integer_functions {
     };
 }
 
-fn finite(value: f64) -> bool {
-    value.is_finite()
-}
-
 fn any(_: f64) -> bool {
     true
 }
 
-fn in_unit(value: f64) -> bool {
+pub(super) fn in_unit(value: f64) -> bool {
     value.abs() <= 1.0
 }
 
@@ -389,9 +376,9 @@ const FLOAT_FUNCTIONS: &[Function] = &[
     Function::new("atan2", FLOATS, Oid::FLOAT8, |_, args| {
         Ok(Datum::Float8(float(args, 0)?.atan2(float(args, 1)?)))
     }),
-    limited_function!("sin", f64::sin, finite),
-    limited_function!("cos", f64::cos, finite),
-    limited_function!("tan", f64::tan, finite),
+    limited_function!("sin", f64::sin, f64::is_finite),
+    limited_function!("cos", f64::cos, f64::is_finite),
+    limited_function!("tan", f64::tan, f64::is_finite),
     Function::new("cot", FLOAT, Oid::FLOAT8, |_, args| {
         let value = float(args, 0)?;
         check_domain(value.is_nan() || value.is_finite())?;
@@ -444,15 +431,15 @@ const NUMERIC_FUNCTIONS: &[Function] = &[
     Function::new("trunc", NUMERIC, Oid::NUMERIC, TRUNCATE),
     Function::new("trunc", NUMERIC_INT, Oid::NUMERIC, TRUNCATE),
     numeric_function!("sqrt", logarithms::sqrt),
-    iterating!("exp", NUMERIC, 0, logarithms::exp),
-    iterating!("ln", NUMERIC, 0, logarithms::ln),
-    iterating!("log", NUMERIC, 0, logarithms::log10),
-    iterating!("log10", NUMERIC, 0, logarithms::log10),
-    iterating!("log", NUMERICS, 0 1, logarithms::log),
+    numeric_function!("exp", logarithms::exp),
+    numeric_function!("ln", logarithms::ln),
+    numeric_function!("log", logarithms::log10),
+    numeric_function!("log10", logarithms::log10),
+    numerics_function!("log", logarithms::log),
     numerics_function!("mod", exact::remainder),
     numerics_function!("div", logarithms::whole_quotient),
-    iterating!("gcd", NUMERICS, 0 1, logarithms::gcd),
-    iterating!("lcm", NUMERICS, 0 1, logarithms::lcm),
+    numerics_function!("gcd", logarithms::gcd),
+    numerics_function!("lcm", logarithms::lcm),
     Function::new("power", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("pow", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |_, args| {

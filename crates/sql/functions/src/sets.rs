@@ -5,8 +5,9 @@ use std::iter::successors;
 
 use super::args::{any, array, boolean, int, int4, numeric};
 use super::arrays::upper;
+use super::datetime::arithmetic;
 use super::numeric::{add, sign};
-use super::{Call, Rows, SetFunction, array_search, operators};
+use super::{Rows, SetFunction, array_search};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::{Interval, Numeric};
@@ -64,7 +65,7 @@ fn numerics(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 /// A series of timestamps of either type.
-fn timestamps(context: &Context, args: &[Datum], oid: Oid) -> SqlResult<Rows> {
+fn timestamps(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let (start, stop, step) = (
         any(args, 0)?.clone(),
         any(args, 1)?.clone(),
@@ -77,14 +78,10 @@ fn timestamps(context: &Context, args: &[Datum], oid: Oid) -> SqlResult<Rows> {
     if matches!(step, Datum::Interval(step) if !step.is_finite()) {
         return Err(invalid("step size cannot be infinite"));
     }
-    let add: Call = operators()
-        .find(|found| found.symbol == "+" && found.left == Some(oid) && found.right == Oid::INTERVAL)
-        .ok_or_else(|| SqlError::unsupported("generate_series of timestamps"))?
-        .call;
     let context = context.clone();
     let series = successors(Some(Ok(start)), move |value| {
         let value = value.as_ref().ok()?.clone();
-        Some(add(&context, &[value, step.clone()]))
+        Some(arithmetic::add(&context, &[value, step.clone()]))
     })
     .take_while(move |value| !matches!(value, Ok(value) if compare(value, &stop) == end));
     Ok(Box::new(series.map(|value| value.map(|value| vec![value]))))
@@ -167,7 +164,7 @@ macro_rules! time_series {
             "generate_series",
             &[Oid::$type, Oid::$type, Oid::INTERVAL],
             &[("", Oid::$type)],
-            |context, args| timestamps(context, args, Oid::$type),
+            timestamps,
         )
     };
 }

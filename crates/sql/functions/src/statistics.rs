@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::aggregates::strict;
+use super::aggregates::{Count, strict};
 use super::args::{any, float, int};
 use super::logarithms::root;
 use super::numeric::{Digits, from_int};
@@ -181,21 +181,6 @@ impl Accumulator for Regression {
     }
 }
 
-/// regr_count
-#[derive(Default)]
-struct PairCount(i64);
-
-impl Accumulator for PairCount {
-    fn add(&mut self, _: &[Datum]) -> SqlResult<()> {
-        self.0 += 1;
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        Ok(Datum::Int8(self.0))
-    }
-}
-
 macro_rules! spreads {
     ($($name:literal $is_sample:literal $is_deviation:literal,)*) => {
         &[$(
@@ -246,7 +231,7 @@ macro_rules! regressions {
             $(strict($name, &[Oid::FLOAT8, Oid::FLOAT8], Oid::FLOAT8, |_| {
                 Box::new(Regression { pairs: Pairs::default(), compute: $compute })
             }),)*
-            strict("regr_count", &[Oid::FLOAT8, Oid::FLOAT8], Oid::INT8, |_| Box::<PairCount>::default()),
+            strict("regr_count", &[Oid::FLOAT8, Oid::FLOAT8], Oid::INT8, |_| Box::<Count>::default()),
         ]
     };
 }

@@ -3,9 +3,10 @@
 use super::{interval_out_of_range, unexpected};
 use crate::numeric::division_by_zero;
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND, is_timestamp};
+use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND};
 use meridian_sql_types::types::datetime::convert::{
-    date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range, utc_of,
+    checked_timestamp, date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range,
+    utc_of,
 };
 use meridian_sql_types::types::datetime::to_local;
 use meridian_sql_types::types::order::interval_length;
@@ -178,18 +179,12 @@ fn add_days(date: i32, days: i64) -> SqlResult<Datum> {
 fn add_time(date: i32, time: i64) -> SqlResult<i64> {
     match timestamp_of_date(date)? {
         start if !is_finite(start) => Ok(start),
-        start => checked(start.checked_add(time)),
+        start => checked_timestamp(start.checked_add(time)),
     }
 }
 
 fn add_clock(time: i64, micros: i64) -> i64 {
     (time + micros % DAY).rem_euclid(DAY)
-}
-
-fn checked(timestamp: Option<i64>) -> SqlResult<i64> {
-    timestamp
-        .filter(|&found| is_timestamp(found))
-        .ok_or_else(timestamp_out_of_range)
 }
 
 /// Adds an interval to a timestamp: first the months, then the days, then the time.
@@ -198,7 +193,7 @@ pub fn add_interval(local: i64, interval: Interval) -> SqlResult<i64> {
         return infinite_sum(local, interval);
     }
     let local = add_calendar(local, interval)?;
-    checked(local.checked_add(interval.micros))
+    checked_timestamp(local.checked_add(interval.micros))
 }
 
 /// Adds an interval to an instant. Months and days keep the local time of the session's time zone.
@@ -218,7 +213,7 @@ pub fn add_interval_in_zone(utc: i64, interval: Interval, context: &Context) -> 
             utc = utc_of(add_calendar(to_local(utc, context), step)?, context)?;
         }
     }
-    checked(utc.checked_add(interval.micros))
+    checked_timestamp(utc.checked_add(interval.micros))
 }
 
 /// Adds the months and days.
@@ -230,7 +225,7 @@ fn add_calendar(local: i64, interval: Interval) -> SqlResult<i64> {
     }
     if interval.days != 0 {
         let moved = i128::from(local) + i128::from(interval.days) * i128::from(DAY);
-        local = checked(moved.try_into().ok())?;
+        local = checked_timestamp(moved.try_into().ok())?;
     }
     Ok(local)
 }

@@ -6,10 +6,8 @@ use super::arithmetic::{add, difference};
 use super::names::{DAYS, MONTHS, at, short};
 use super::{interval_out_of_range, unexpected};
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::calendar::{
-    Civil, DAY, SECOND, days_in_month, is_timestamp, weekday,
-};
-use meridian_sql_types::types::datetime::convert::{is_finite, timestamp_out_of_range};
+use meridian_sql_types::types::datetime::calendar::{Civil, DAY, SECOND, days_in_month, weekday};
+use meridian_sql_types::types::datetime::convert::{checked_timestamp, is_finite};
 use meridian_sql_types::types::datetime::zone::{Zone, abbreviation_at};
 use meridian_sql_types::types::datetime::{to_local, to_utc, write};
 use meridian_sql_types::types::order::compare;
@@ -87,11 +85,7 @@ pub fn timezone(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         }
         _ => return Err(unexpected(args)),
     };
-    let shift = |time: i64, seconds: i32| {
-        time.checked_add(i64::from(seconds) * SECOND)
-            .filter(|&found| is_timestamp(found))
-            .ok_or_else(timestamp_out_of_range)
-    };
+    let shift = |time: i64, seconds: i32| checked_timestamp(time.checked_add(i64::from(seconds) * SECOND));
     match *value {
         Datum::Timestamp(local) => shift(local, -zone.offset_of(local)).map(Datum::TimestampTz),
         Datum::TimestampTz(utc) => shift(utc, zone.offset_at(utc)).map(Datum::Timestamp),

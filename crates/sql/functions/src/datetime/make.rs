@@ -6,7 +6,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     self, DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH_DAYS, days_from_date, days_in_month, is_timestamp,
 };
-use meridian_sql_types::types::datetime::convert::{timestamp_out_of_range, utc_of};
+use meridian_sql_types::types::datetime::convert::{checked_timestamp, utc_of};
 use meridian_sql_types::types::datetime::read;
 use meridian_sql_types::types::datetime::tokens::Fault;
 use meridian_sql_types::types::datetime::zone::Zone;
@@ -104,11 +104,7 @@ pub fn make_timestamptz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
     let offset = zone(text(args, 6)?)?.offset_of(local);
     let utc = local - i64::from(offset) * SECOND;
-    if is_timestamp(utc) {
-        Ok(Datum::TimestampTz(utc))
-    } else {
-        Err(timestamp_out_of_range())
-    }
+    checked_timestamp(Some(utc)).map(Datum::TimestampTz)
 }
 
 /// A time zone, or an offset with its sign.

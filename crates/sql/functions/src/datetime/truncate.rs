@@ -4,11 +4,9 @@ use super::parts::{Part, era};
 use super::{not_recognized, not_supported, unexpected};
 use crate::args::text;
 use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::calendar::weekday;
-use meridian_sql_types::types::datetime::calendar::{
-    Civil, DAY, HOUR, MINUTE, SECOND, date_from_days, is_timestamp,
-};
-use meridian_sql_types::types::datetime::convert::{is_finite, timestamp_out_of_range};
+use meridian_sql_types::types::datetime::calendar::{Civil, DAY, HOUR, MINUTE, SECOND, date_from_days};
+use meridian_sql_types::types::datetime::calendar::{days_from_date, weekday};
+use meridian_sql_types::types::datetime::convert::{checked_timestamp, is_finite};
 use meridian_sql_types::types::datetime::interval::Unit;
 use meridian_sql_types::types::datetime::zone::Zone;
 use meridian_sql_types::value::Interval;
@@ -28,7 +26,7 @@ pub fn date_trunc(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match *value {
         Datum::Timestamp(local) => {
             let start = start(part, local).ok_or_else(unsupported)?;
-            checked(start).map(Datum::Timestamp)
+            checked_timestamp(Some(start)).map(Datum::Timestamp)
         }
         Datum::TimestampTz(utc) => {
             let zone = match args.get(2) {
@@ -42,7 +40,7 @@ pub fn date_trunc(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 Some(_) => offset,
                 None => i64::from(zone.offset_of(start)) * SECOND,
             };
-            checked(start - offset).map(Datum::TimestampTz)
+            checked_timestamp(Some(start - offset)).map(Datum::TimestampTz)
         }
         Datum::Interval(interval) => {
             let error = || match part {
@@ -54,14 +52,6 @@ pub fn date_trunc(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 .ok_or_else(error)
         }
         _ => Err(unexpected(args)),
-    }
-}
-
-fn checked(timestamp: i64) -> SqlResult<i64> {
-    if is_timestamp(timestamp) {
-        Ok(timestamp)
-    } else {
-        Err(timestamp_out_of_range())
     }
 }
 
@@ -99,14 +89,7 @@ fn start(part: Part, local: i64) -> Option<i64> {
         _ => return None,
     };
     // The start of an era may lie before the first timestamp. The caller checks.
-    let days = Civil {
-        year,
-        month,
-        day,
-        time: 0,
-    }
-    .days();
-    Some(days * DAY)
+    Some(days_from_date(year, month, day) * DAY)
 }
 
 fn truncate_interval(part: Part, interval: Interval) -> Option<Interval> {
@@ -175,5 +158,5 @@ pub fn date_bin(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let distance = source
         .checked_sub(origin)
         .ok_or_else(super::interval_out_of_range)?;
-    checked(source - distance.rem_euclid(stride)).map(wrap)
+    checked_timestamp(Some(source - distance.rem_euclid(stride))).map(wrap)
 }

@@ -2,6 +2,7 @@
 
 mod numeric;
 
+use super::datetime::calendar;
 use super::{inet, json, range, record, text};
 use crate::error::state;
 use crate::interrupt::{self, tick};
@@ -9,11 +10,6 @@ use crate::stack::with_stack;
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// The timestamps from 4714-11-24 BC to 294276-12-31, in microseconds since 2000.
-const TIMESTAMPS: std::ops::Range<i64> = -211_813_488_000_000_000..9_223_371_331_200_000_000;
-/// The dates from 4714-11-24 BC to 5874897-12-31, in days since 2000.
-pub(super) const DATES: std::ops::Range<i32> = -2_451_545..2_145_031_949;
-const DAY_MICROS: i64 = 86_400_000_000;
 /// The version of jsonb's format.
 const JSONB_VERSION: u8 = 1;
 
@@ -76,7 +72,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
         Oid::INET | Oid::CIDR => Datum::Inet(inet::read(std::mem::take(bytes))?),
         Oid::DATE => {
             let days = take_i32(bytes)?;
-            if !DATES.contains(&days) && !matches!(days, i32::MIN | i32::MAX) {
+            if calendar::date(days.into()).is_none() && !matches!(days, i32::MIN | i32::MAX) {
                 return Err(range("date"));
             }
             Datum::Date(days)
@@ -96,7 +92,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
         }
         Oid::TIMESTAMP | Oid::TIMESTAMPTZ => {
             let micros = take_i64(bytes)?;
-            if !TIMESTAMPS.contains(&micros) && !matches!(micros, i64::MIN | i64::MAX) {
+            if !calendar::is_timestamp(micros) && !matches!(micros, i64::MIN | i64::MAX) {
                 return Err(range("timestamp"));
             }
             if ty.oid == Oid::TIMESTAMP {
@@ -164,7 +160,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
 
 fn take_time(bytes: &mut &[u8]) -> SqlResult<i64> {
     let micros = take_i64(bytes)?;
-    if (0..=DAY_MICROS).contains(&micros) {
+    if (0..=calendar::DAY).contains(&micros) {
         Ok(micros)
     } else {
         Err(SqlError::new(state::DATETIME_FIELD_OVERFLOW, "time out of range"))

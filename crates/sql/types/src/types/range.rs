@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 pub use io::{parse, parse_with, receive, receive_with, send, write};
 
-use super::{binary, order};
+use super::datetime::calendar;
+use super::order;
 use crate::error::state;
 use crate::interrupt::tick;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -250,8 +251,8 @@ fn successor(value: &Datum) -> SqlResult<Option<Datum>> {
             state::NUMERIC_VALUE_OUT_OF_RANGE,
             "bigint",
         ),
-        Datum::Date(days) if binary::DATES.contains(days) => {
-            let next = Some(days + 1).filter(|next| binary::DATES.contains(next));
+        Datum::Date(days) if calendar::date((*days).into()).is_some() => {
+            let next = calendar::date(i64::from(*days) + 1);
             (next.map(Datum::Date), state::DATETIME_FIELD_OVERFLOW, "date")
         }
         _ => return Ok(None),

@@ -12,6 +12,13 @@ pub fn timestamp_out_of_range() -> SqlError {
     SqlError::new(state::DATETIME_FIELD_OVERFLOW, "timestamp out of range")
 }
 
+/// Refuses a finite timestamp that is out of range. `None`: computing it has overflowed.
+pub fn checked_timestamp(timestamp: Option<i64>) -> SqlResult<i64> {
+    timestamp
+        .filter(|&found| is_timestamp(found))
+        .ok_or_else(timestamp_out_of_range)
+}
+
 /// The error for a date that no timestamp can have.
 pub fn date_out_of_range_for_timestamp() -> SqlError {
     SqlError::new(state::DATETIME_FIELD_OVERFLOW, "date out of range for timestamp")

@@ -1,5 +1,7 @@
 //! The words of dates and times.
 
+use super::names::{DAYS, MONTHS, short};
+
 /// What a word means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
@@ -86,49 +88,18 @@ pub fn find(word: &str) -> Option<Word> {
         "j" | "jd" | "julian" => Word::Label(Label::Julian),
         "t" => Word::Label(Label::Time),
         "dow" | "doy" | "isodow" | "isoyear" => Word::Label(Label::Other),
-        _ if is_weekday(word) => Word::Weekday,
-        _ => Word::Month(month(word)?),
+        "tues" | "weds" | "thur" | "thurs" => Word::Weekday,
+        "sept" => Word::Month(9),
+        _ if number_of(word, &DAYS).is_some() => Word::Weekday,
+        _ => Word::Month(number_of(word, &MONTHS)?),
     })
 }
 
-fn is_weekday(word: &str) -> bool {
-    matches!(
-        word,
-        "sun"
-            | "sunday"
-            | "mon"
-            | "monday"
-            | "tue"
-            | "tues"
-            | "tuesday"
-            | "wed"
-            | "weds"
-            | "wednesday"
-            | "thu"
-            | "thur"
-            | "thurs"
-            | "thursday"
-            | "fri"
-            | "friday"
-            | "sat"
-            | "saturday"
-    )
-}
-
-fn month(word: &str) -> Option<i64> {
-    Some(match word {
-        "jan" | "january" => 1,
-        "feb" | "february" => 2,
-        "mar" | "march" => 3,
-        "apr" | "april" => 4,
-        "may" => 5,
-        "jun" | "june" => 6,
-        "jul" | "july" => 7,
-        "aug" | "august" => 8,
-        "sep" | "sept" | "september" => 9,
-        "oct" | "october" => 10,
-        "nov" | "november" => 11,
-        "dec" | "december" => 12,
-        _ => return None,
-    })
+/// The number, from 1, of the name that a word spells in full or with three letters.
+fn number_of(word: &str, names: &[&'static str]) -> Option<i64> {
+    let is_meant =
+        |name: &'static str| word.eq_ignore_ascii_case(name) || word.eq_ignore_ascii_case(short(name));
+    (1..)
+        .zip(names)
+        .find_map(|(number, name)| is_meant(name).then_some(number))
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::Context;
 use crate::encoding::{key, row};
-use crate::types::text;
+use crate::types::{binary, text};
 
 fn value(written: &str, ty: Oid) -> Datum {
     text::parse(written, ty.into(), &Context::default()).unwrap()

@@ -1,11 +1,10 @@
 //! The system column `ctid`. It is the primary key, as an opaque text in the order of the key. So
 //! unlike PostgreSQL's, it stays the same when the row changes, and names no page.
 
-use std::fmt::Write;
-
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::encoding::key;
+use meridian_sql_types::types::text::bytes::write_hexadecimal;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Binder;
@@ -94,10 +93,7 @@ fn ctid(_: &Context, key: &[Datum]) -> SqlResult<Datum> {
     for value in key {
         key::append(value, false, &mut bytes);
     }
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-    }
+    let mut text = String::new();
+    write_hexadecimal(&bytes, &mut text);
     Ok(Datum::text(text))
 }

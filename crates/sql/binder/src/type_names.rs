@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::{FIRST_OID, INFORMATION_SCHEMA, PG_CATALOG};
 use meridian_sql_parser::ast::{self, ExprKind, IntervalField, Literal};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::fields;
-use meridian_sql_types::types::{Category, TypeKind, bits};
+use meridian_sql_types::types::{Category, TypeKind, bits, text};
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
 use crate::Binder;
@@ -214,12 +214,10 @@ fn modifier_value(expr: &ast::Expr) -> SqlResult<i32> {
             ));
         }
     };
-    let number = text.trim().parse::<i128>().map_err(|_| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("invalid input syntax for type integer: \"{text}\""),
-        )
-    })?;
+    let number = text
+        .trim()
+        .parse::<i128>()
+        .map_err(|_| text::invalid("integer", &text))?;
     i32::try_from(number).map_err(|_| {
         SqlError::new(
             state::NUMERIC_VALUE_OUT_OF_RANGE,

@@ -10,7 +10,7 @@ use super::args::{bytea, check_bytes, int, text};
 use super::strings::{overlay_range, size, substring_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Pace, tick};
-use meridian_sql_types::types::text::bytes::{parse_escaped, parse_hexadecimal};
+use meridian_sql_types::types::text::bytes::{parse_escaped, parse_hexadecimal, write_hexadecimal};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 fn invalid(message: impl Into<String>) -> SqlError {
@@ -18,10 +18,9 @@ fn invalid(message: impl Into<String>) -> SqlError {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().paced().flat_map(|byte| [byte >> 4, byte & 15]);
+    let mut digits = String::new();
+    write_hexadecimal(bytes, &mut digits);
     digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
 }
 
 /// The length of lines in base64.

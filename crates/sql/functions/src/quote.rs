@@ -5,10 +5,10 @@ use super::strings::write;
 use super::{Function, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
-use meridian_sql_types::limits;
 use meridian_sql_types::memory::Scratch;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{limits, types};
 
 pub use meridian_sql_types::keywords::quote_identifier as identifier;
 
@@ -202,12 +202,10 @@ fn width_of(value: &Datum, context: &Context) -> SqlResult<i32> {
     }
     let written = write(value, context);
     tick(written.len());
-    written.trim().parse().map_err(|_| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("invalid input syntax for type integer: \"{written}\""),
-        )
-    })
+    written
+        .trim()
+        .parse()
+        .map_err(|_| types::text::invalid("integer", &written))
 }
 
 /// Appends a value, with spaces up to the width. A negative width puts them behind it.

@@ -2,6 +2,7 @@
 
 use super::View;
 use meridian_sql_types::error::state;
+use meridian_sql_types::settings::boolean;
 use meridian_sql_types::{SqlError, SqlResult};
 
 const BARRIER: &str = "security_barrier";
@@ -56,17 +57,5 @@ impl View {
     /// WITH CHECK OPTION: `local` or `cascaded`.
     pub fn check_option(&self) -> Option<&str> {
         self.option(CHECK_OPTION)
-    }
-}
-
-/// The value of a boolean option, which may be abbreviated.
-fn boolean(text: &str) -> Option<bool> {
-    let begins = |word: &str| !text.is_empty() && word.starts_with(text);
-    match text {
-        "on" | "1" => Some(true),
-        "of" | "off" | "0" => Some(false),
-        _ if begins("true") || begins("yes") => Some(true),
-        _ if begins("false") || begins("no") => Some(false),
-        _ => None,
     }
 }

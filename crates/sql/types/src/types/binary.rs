@@ -120,14 +120,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
             json::parse_jsonb(take_text(bytes)?)?
         }
         Oid::JSON => json::parse_json(take_text(bytes)?)?,
-        Oid::CHAR => {
-            let [byte] = take(bytes)?;
-            match byte {
-                0 => Datum::text(""),
-                _ if byte.is_ascii() => Datum::text(char::from(byte).to_string()),
-                _ => Datum::text(format!("\\{byte:03o}")),
-            }
-        }
+        Oid::CHAR => text::char_of(u8::from_be_bytes(take(bytes)?)),
         Oid::VOID => Datum::text(""),
         Oid::RECORD => with_stack(|| read_record(bytes, depth))?,
         oid if oid.subtype().is_some() => {

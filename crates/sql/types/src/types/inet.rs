@@ -67,10 +67,7 @@ pub fn mask(bits: u8) -> u128 {
 pub fn parse(text: &str, ty: Oid) -> SqlResult<Inet> {
     let is_cidr = ty == Oid::CIDR;
     let name = if is_cidr { "cidr" } else { "inet" };
-    let invalid = || {
-        let what = format!("invalid input syntax for type {name}: \"{text}\"");
-        SqlError::new(state::INVALID_TEXT_REPRESENTATION, what)
-    };
+    let invalid = || super::text::invalid(name, text);
     let (address, bits) = match text.trim().split_once('/') {
         Some((address, bits)) => (address, Some(bits)),
         None => (text.trim(), None),

@@ -9,12 +9,13 @@ mod string;
 
 use std::fmt::Write;
 
-pub use string::{MAX_NAME_BYTES, char_byte, fit_char, fit_varchar, truncate, truncate_name};
+pub use string::{MAX_NAME_BYTES, char_byte, char_of, fit_char, fit_varchar, truncate, truncate_name};
 
 use super::text_search::configurations;
 use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
 use crate::error::state;
 use crate::interrupt::{self, tick};
+use crate::settings::boolean;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -85,7 +86,7 @@ pub(super) fn parse_string(text: &str, ty: Type) -> SqlResult<Datum> {
         Oid::VARCHAR => Datum::text(fit_varchar(text, ty.modifier, false)?),
         Oid::BPCHAR => Datum::text(fit_char(text, ty.modifier, false)?),
         Oid::NAME => Datum::text(truncate_name(text)),
-        Oid::CHAR => Datum::text(string::first_byte(text)),
+        Oid::CHAR => char_of(char_byte(text)),
         _ => Datum::text(text),
     })
 }
@@ -105,7 +106,7 @@ pub(super) fn unknown_type(oid: Oid) -> SqlError {
 }
 
 /// The error for a text that is no value of a type.
-pub(super) fn invalid(type_name: &str, text: &str) -> SqlError {
+pub fn invalid(type_name: &str, text: &str) -> SqlError {
     SqlError::new(
         state::INVALID_TEXT_REPRESENTATION,
         format!("invalid input syntax for type {type_name}: \"{text}\""),
@@ -113,21 +114,12 @@ pub(super) fn invalid(type_name: &str, text: &str) -> SqlError {
 }
 
 /// Whether C's `isspace` counts a character as a space.
-pub(super) fn is_space(c: char) -> bool {
+pub fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0b' | '\x0c')
 }
 
-/// Every unambiguous prefix of a word stands for it.
 fn parse_bool(text: &str) -> SqlResult<bool> {
-    let word = text.trim_matches(is_space).to_ascii_lowercase();
-    let begins = |full: &str, least| word.len() >= least && full.starts_with(&word);
-    if begins("true", 1) || begins("yes", 1) || word == "on" || word == "1" {
-        Ok(true)
-    } else if begins("false", 1) || begins("no", 1) || begins("off", 2) || word == "0" {
-        Ok(false)
-    } else {
-        Err(invalid("boolean", text))
-    }
+    boolean(text.trim_matches(is_space)).ok_or_else(|| invalid("boolean", text))
 }
 
 /// Reads an OID. `-` stands for 0.

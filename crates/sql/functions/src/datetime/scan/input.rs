@@ -2,6 +2,7 @@
 
 use crate::datetime::template::Pattern;
 use meridian_sql_types::error::state;
+pub use meridian_sql_types::types::text::is_space;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The error for a text that does not fit its template.
@@ -54,11 +55,6 @@ pub struct Input<'a> {
     pub text: &'a str,
     /// The bytes that have been read.
     pub position: usize,
-}
-
-/// Whether spaces in the text include a character.
-pub fn is_space(c: char) -> bool {
-    c.is_ascii_whitespace() || c == '\x0b'
 }
 
 /// The integer at the start of a text, after spaces, and how many bytes it takes; 0 without digits.

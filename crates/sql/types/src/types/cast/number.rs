@@ -5,6 +5,7 @@ use num_traits::ToPrimitive;
 use crate::error::state;
 use crate::types::float::check_float;
 use crate::types::numeric::{self, out_of_range};
+use crate::types::text::char_of;
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -99,12 +100,8 @@ fn from_numeric(value: &Numeric, to: Oid) -> Option<SqlResult<Datum>> {
 
 /// The character with a code. 0 is the empty value, and negative codes are the bytes above ASCII.
 fn to_char(code: i32) -> SqlResult<Datum> {
-    match code.to_i8() {
-        None => Err(out_of_range("\"char\"")),
-        Some(0) => Ok(Datum::text("")),
-        Some(code) if code > 0 => Ok(Datum::text(char::from(code as u8).to_string())),
-        Some(code) => Ok(Datum::text(format!("\\{:03o}", code as u8))),
-    }
+    let code = code.to_i8().ok_or_else(|| out_of_range("\"char\""))?;
+    Ok(char_of(code.cast_unsigned()))
 }
 
 /// Converts a number or boolean within jsonb.

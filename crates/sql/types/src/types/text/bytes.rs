@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use uuid::Uuid;
+
 use crate::error::state;
 use crate::interrupt::{Pace, tick};
 use crate::types::text::invalid;
@@ -96,7 +98,8 @@ pub(super) fn write_bytea(bytes: &[u8], is_escaped: bool, out: &mut String) {
     }
 }
 
-fn write_hexadecimal(bytes: &[u8], out: &mut String) {
+/// Appends two digits in lower case for each byte.
+pub fn write_hexadecimal(bytes: &[u8], out: &mut String) {
     out.reserve(bytes.len() * 2);
     for byte in bytes.iter().paced() {
         for digit in [byte >> 4, byte & 15] {
@@ -133,10 +136,9 @@ fn parse_uuid_digits(text: &str) -> Option<[u8; 16]> {
 
 /// Appends a uuid with its hyphens.
 pub(super) fn write_uuid(uuid: &[u8; 16], out: &mut String) {
-    for (index, byte) in uuid.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            out.push('-');
-        }
-        write_hexadecimal(&[*byte], out);
-    }
+    out.push_str(
+        Uuid::from_bytes(*uuid)
+            .hyphenated()
+            .encode_lower(&mut Uuid::encode_buffer()),
+    );
 }

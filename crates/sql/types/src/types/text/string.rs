@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::error::state;
-use crate::{SqlError, SqlResult};
+use crate::{Datum, SqlError, SqlResult};
 
 /// The maximum length of a name, in bytes.
 pub const MAX_NAME_BYTES: usize = 63;
@@ -76,12 +76,12 @@ pub fn truncate(text: &str, max_bytes: usize) -> &str {
     ends.find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// A text as a value of "char", which has one byte. One that is not ASCII is written as `\303`.
-pub(super) fn first_byte(text: &str) -> Cow<'_, str> {
-    match char_byte(text) {
-        0 => "".into(),
-        byte if byte.is_ascii() => char::from(byte).to_string().into(),
-        byte => format!("\\{byte:03o}").into(),
+/// A value of "char", which has one byte. One that is not ASCII is written as `\303`.
+pub fn char_of(byte: u8) -> Datum {
+    match byte {
+        0 => Datum::text(""),
+        1..0x80 => Datum::text(char::from(byte).to_string()),
+        _ => Datum::text(format!("\\{byte:03o}")),
     }
 }
 

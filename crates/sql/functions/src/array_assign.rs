@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::args::{any, elements, reserve};
-use super::arrays::upper;
+use super::arrays::{check_size, upper};
 use meridian_sql_types::error::state;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -126,17 +126,6 @@ fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &
         }
     }
     Ok(Datum::Array(Arc::new(new)))
-}
-
-fn check_size(count: usize) -> SqlResult<()> {
-    const MAX_ELEMENTS: usize = (1 << 27) - 1;
-    match count {
-        ..=MAX_ELEMENTS => Ok(()),
-        _ => Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
-        )),
-    }
 }
 
 /// Replaces the elements from `at` on. The array grows as far as needed, with NULLs between.

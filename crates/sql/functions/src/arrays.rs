@@ -110,7 +110,7 @@ fn join(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// The lower bound and the length of the dimension that the second argument names, from 1.
-fn dimension(args: &[Datum]) -> SqlResult<Option<(i32, usize)>> {
+pub fn dimension(args: &[Datum]) -> SqlResult<Option<(i32, usize)>> {
     let index = usize::try_from(int4(args, 1)?)
         .ok()
         .and_then(|index| index.checked_sub(1));
@@ -153,6 +153,18 @@ fn integers(array: &Datum) -> SqlResult<Vec<i32>> {
         .collect()
 }
 
+/// Refuses more elements than an array may have in PostgreSQL.
+pub fn check_size(count: usize) -> SqlResult<()> {
+    const MAX_ELEMENTS: usize = (1 << 27) - 1;
+    match count {
+        ..=MAX_ELEMENTS => Ok(()),
+        _ => Err(SqlError::new(
+            state::PROGRAM_LIMIT_EXCEEDED,
+            format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
+        )),
+    }
+}
+
 fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = any(args, 0)?;
     let lengths = integers(any(args, 1)?)?;
@@ -172,13 +184,8 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         .try_fold(1_usize, |count, length| {
             count.checked_mul(usize::try_from(*length).ok()?)
         })
-        .filter(|count| *count <= MAX_ELEMENTS)
-        .ok_or_else(|| {
-            SqlError::new(
-                state::PROGRAM_LIMIT_EXCEEDED,
-                format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
-            )
-        })?;
+        .unwrap_or(usize::MAX);
+    check_size(count)?;
     let _scratch = reserve(context, elements(count))?;
     // Numbers are copied for each element.
     let _copies = reserve(
@@ -228,8 +235,6 @@ fn trim_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     })))
 }
 
-/// The maximum number of elements of an array, as in PostgreSQL.
-const MAX_ELEMENTS: usize = 134_217_727;
 const ARRAY: Oid = Oid::ANYARRAY;
 const ELEMENT: Oid = Oid::ANYELEMENT;
 const ARRAY_INT: &[Oid] = &[ARRAY, Oid::INT4];

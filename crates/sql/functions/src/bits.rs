@@ -3,7 +3,7 @@
 use std::iter::repeat;
 
 use crate::args::{any, int, int4, opaque};
-use crate::strings::size;
+use crate::strings::{overlay_range, size, substring_range};
 use crate::{Accumulator, Aggregate, Function, Operator};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::bits::{datum, decode};
@@ -45,33 +45,14 @@ fn shift(args: &[Datum], left: i64) -> SqlResult<Datum> {
     datum(BIT, moved.chain(repeat(false)).take(length(args, 0)?))
 }
 
-fn negative_length() -> SqlError {
-    SqlError::new(state::SUBSTRING_ERROR, "negative substring length not allowed")
-}
-
 fn substring(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let start = int(args, 1)? - 1;
-    let end = match args.get(2).and_then(Datum::as_int) {
-        Some(..0) => return Err(negative_length()),
-        Some(length) => count(start + length),
-        None => usize::MAX,
-    };
-    datum(BIT, bits(args, 0)?.take(end).skip(count(start)))
+    let (from, to) = substring_range(args)?;
+    datum(BIT, bits(args, 0)?.take(to).skip(from))
 }
 
 fn overlay(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let start = Some(int(args, 2)?)
-        .filter(|start| *start > 0)
-        .ok_or_else(negative_length)?;
-    let replaced = args
-        .get(3)
-        .and_then(Datum::as_int)
-        .unwrap_or(length(args, 1)? as i64);
-    crate::arithmetic::to_int4(Some(start + replaced))?;
-    let (before, after) = (
-        bits(args, 0)?.take(count(start - 1)),
-        bits(args, 0)?.skip(count(start - 1 + replaced)),
-    );
+    let (from, to) = overlay_range(args, length(args, 1)?)?;
+    let (before, after) = (bits(args, 0)?.take(from), bits(args, 0)?.skip(to));
     datum(BIT, before.chain(bits(args, 1)?).chain(after))
 }
 

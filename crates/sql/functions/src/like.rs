@@ -121,13 +121,13 @@ pub fn matches(text: &str, pattern: &str, escape: Option<char>) -> SqlResult<boo
     }
 }
 
-/// The escape character of the third argument. Without one it is the backslash; an empty text means
+/// The escape character of a pattern. It is the backslash unless it is given; an empty text means
 /// none.
-fn escape(args: &[Datum]) -> SqlResult<Option<char>> {
-    if args.len() < 3 {
+pub(crate) fn escape_character(given: Option<&str>) -> SqlResult<Option<char>> {
+    let Some(given) = given else {
         return Ok(Some(BACKSLASH));
-    }
-    let mut characters = text(args, 2)?.chars();
+    };
+    let mut characters = given.chars();
     let escape = characters.next();
     if characters.next().is_some() {
         return Err(
@@ -136,6 +136,10 @@ fn escape(args: &[Datum]) -> SqlResult<Option<char>> {
         );
     }
     Ok(escape)
+}
+
+fn escape(args: &[Datum]) -> SqlResult<Option<char>> {
+    escape_character(args.get(2).and_then(Datum::as_text))
 }
 
 fn like(args: &[Datum]) -> SqlResult<bool> {
@@ -193,12 +197,12 @@ macro_rules! functions {
                 Function::new($name, THREE, Oid::BOOL, |_, args| Ok(Datum::Bool($test(args)? == $expected))),
             )*
             Function::new("like_escape", &[Oid::BYTEA, Oid::BYTEA], Oid::BYTEA, |_, args| {
-                let escape = escape(&[Datum::Null, Datum::Null, Datum::text(characters(args, 1)?)])?;
+                let escape = escape_character(Some(&characters(args, 1)?))?;
                 let pattern = characters(args, 0)?;
                 Ok(Datum::Bytea(with_backslash(&pattern, escape)?.chars().map(|byte| byte as u8).collect()))
             }),
             Function::new("like_escape", TWO, Oid::TEXT, |_, args| {
-                let escape = escape(&[Datum::Null, Datum::Null, args.get(1).cloned().unwrap_or_default()])?;
+                let escape = escape_character(Some(text(args, 1)?))?;
                 Ok(Datum::text(with_backslash(text(args, 0)?, escape)?))
             }),
         ]

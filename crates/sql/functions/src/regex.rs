@@ -42,6 +42,12 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     }
 }
 
+/// The pattern in the second argument, for a function whose options do not include `g`.
+fn pattern<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> SqlResult<Arc<Compiled>> {
+    let options = options::<ASCII>(args, flags, Some(function))?;
+    cached(text(args, 1)?, options, Purpose::Find)
+}
+
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(state::INVALID_PARAMETER_VALUE, message)
 }
@@ -94,11 +100,7 @@ fn captured(text: &str, found: Found) -> Datum {
 
 fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 2, Some("regexp_match"))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 2, "regexp_match")?;
     Ok(regex
         .find(context, value, 0)?
         .map_or(Datum::Null, |found| captured(value, found)))
@@ -219,11 +221,7 @@ fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
 /// The parts between matches. Empty matches at the ends and adjacent to other matches do not count.
 fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
     let value = text(args, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 2, Some(function))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 2, function)?;
     let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
     let mut from = 0;
@@ -242,11 +240,7 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
 
 fn regexp_count<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut from = start(args, 2)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 3, Some("regexp_count"))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 3, "regexp_count")?;
     let mut count = 0;
     while regex.advance(context, text(args, 0)?, &mut from)?.is_some() {
         count += 1;
@@ -264,11 +258,7 @@ fn nth<const ASCII: bool>(
     let mut from = start(args, 2)?;
     let wanted = number(args, 3, "n", 1, 1)?;
     let group = number(args, flags + 1, "subexpr", 0, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, flags, Some(function))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, flags, function)?;
     let mut found = None;
     for _ in 0..wanted {
         found = regex.advance(context, text(args, 0)?, &mut from)?;

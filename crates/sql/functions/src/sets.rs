@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::iter::successors;
 
-use super::args::{any, array, boolean, int, int4, numeric};
-use super::arrays::upper;
+use super::args::{any, array, boolean, int, numeric};
+use super::arrays::{dimension, upper};
 use super::datetime::arithmetic;
 use super::numeric::{add, sign};
 use super::{Rows, SetFunction, array_search};
@@ -95,11 +95,7 @@ fn unnest(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 fn subscripts(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let index = usize::try_from(int4(args, 1)?)
-        .ok()
-        .and_then(|index| index.checked_sub(1));
-    let dimension = index.and_then(|index| array(args, 0).ok()?.dimensions.get(index).copied());
-    let Some(dimension) = dimension else {
+    let Some(dimension) = dimension(args)? else {
         return Ok(rows(std::iter::empty()));
     };
     let subscripts = dimension.0..=upper(dimension);

@@ -2,7 +2,7 @@
 
 use super::Function;
 use super::args::{any, text};
-use meridian_sql_types::error::state;
+use super::like::escape_character;
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::limits;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -27,14 +27,7 @@ enum Bracket {
 /// empty one means none. Two escaped double quotes mark the part that `substring` returns: the part
 /// before it is as short as possible, the marked one as long as possible.
 pub fn translate(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
-    let mut characters = escape.unwrap_or("\\").chars();
-    let escape = characters.next();
-    if characters.next().is_some() {
-        return Err(
-            SqlError::new(state::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
-                .hint("Escape string must be empty or one character."),
-        );
-    }
+    let escape = escape_character(escape)?;
     let mut result = String::from("^(?:");
     let (mut is_escaped, mut separators, mut bracket) = (false, 0, Bracket::None);
     for character in limits::REGEX.check(pattern)?.chars().paced() {

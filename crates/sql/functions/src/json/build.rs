@@ -8,6 +8,7 @@ use super::invalid;
 use crate::args::{any, array, boolean};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
+use meridian_sql_types::types::array::pairs;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
 use meridian_sql_types::types::{hstore, text};
@@ -322,16 +323,10 @@ fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
             _ => keys.into_iter().zip(values).collect(),
         }
     } else {
-        match lengths(0)?.as_slice() {
-            [] | [_, 2] => {}
-            [length] if length.is_multiple_of(2) => {}
-            [_] => return wrong("array must have even number of elements"),
-            [_, _] => return wrong("array must have two columns"),
-            _ => return wrong("wrong number of array subscripts"),
-        }
-        let texts = texts(args, 0)?;
-        let keys = texts.iter().step_by(2).copied();
-        keys.zip(texts.iter().skip(1).step_by(2).copied()).collect()
+        let pairs = pairs(array(args, 0)?)?.iter();
+        pairs
+            .map(|[key, value]| (key.as_text(), value.as_text()))
+            .collect()
     };
     let no_key = || {
         SqlError::new(

@@ -141,6 +141,17 @@ pub fn check_dimensions(count: usize) -> SqlResult<()> {
     ))
 }
 
+/// The keys and values of an array that has them in turns, or in two columns.
+pub fn pairs(array: &Array) -> SqlResult<&[[Datum; 2]]> {
+    let wrong = match array.dimensions.as_slice() {
+        [(_, length)] if length % 2 != 0 => "array must have even number of elements",
+        [] | [_] | [_, (_, 2)] => return Ok(array.values.as_chunks().0),
+        [_, _] => "array must have two columns",
+        _ => "wrong number of array subscripts",
+    };
+    Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, wrong))
+}
+
 /// What came last within the braces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {

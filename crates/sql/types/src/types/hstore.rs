@@ -86,15 +86,7 @@ pub fn to_json(bytes: &[u8], ty: Oid) -> SqlResult<Datum> {
 
 /// The value for an array of keys and values: in turns, or in two columns.
 pub fn from_array(array: &crate::value::Array) -> SqlResult<Datum> {
-    let wrong = |message| Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
-    match array.dimensions.as_slice() {
-        [] | [_, (_, 2)] => {}
-        [(_, length)] if length % 2 == 0 => {}
-        [_] => return wrong("array must have even number of elements"),
-        [_, _] => return wrong("array must have two columns"),
-        _ => return wrong("wrong number of array subscripts"),
-    }
-    let pairs = array.values.as_chunks().0.iter().paced();
+    let pairs = super::array::pairs(array)?.iter().paced();
     let pairs = pairs.map(|[key, value]| Ok((key_of(key)?, value.as_text())));
     Ok(datum(pairs.collect::<SqlResult<Vec<_>>>()?))
 }

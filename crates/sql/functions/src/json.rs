@@ -24,8 +24,6 @@ use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-pub use build::row_to_json;
-
 const BOOL: Oid = Oid::BOOL;
 const INT4: Oid = Oid::INT4;
 const JSON: Oid = Oid::JSON;
@@ -78,7 +76,7 @@ const fn with_path(name: &'static str, result: Oid, call: Call) -> Function {
 
 /// `value[a][b]`, with the subscripts as texts.
 pub static SUBSCRIPT: Function =
-    Function::new("jsonb_subscript", &[JSONB, TEXT], JSONB, lookup::path).variadic();
+    Function::new("jsonb_subscript", &[JSONB, TEXT], JSONB, lookup::path::<false>).variadic();
 
 /// `SET value[a][b] = new`. Takes the value, the new part, and the subscripts as texts or integers.
 pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid::ANY], JSONB, change::assign)
@@ -89,15 +87,21 @@ pub static ASSIGN: Function = Function::new("jsonb_assign", &[JSONB, JSONB, Oid:
 pub const FUNCTIONS: &[Function] = &[
     Function::new("json_typeof", &[JSON], TEXT, plain::type_name),
     Function::new("json_array_length", &[JSON], INT4, plain::array_length),
-    Function::new("json_extract_path", &[JSON, TEXT], JSON, plain::path).variadic(),
-    Function::new("json_extract_path_text", &[JSON, TEXT], TEXT, plain::path_text).variadic(),
+    Function::new("json_extract_path", &[JSON, TEXT], JSON, plain::path::<false>).variadic(),
+    Function::new("json_extract_path_text", &[JSON, TEXT], TEXT, plain::path::<true>).variadic(),
     Function::new("json_strip_nulls", &[JSON], JSON, plain::strip_nulls),
     Function::new("json_object", &[TEXTS], JSON, build::object_of_texts),
     Function::new("json_object", &[TEXTS, TEXTS], JSON, build::object_of_texts),
     Function::new("jsonb_typeof", &[JSONB], TEXT, lookup::type_name),
     Function::new("jsonb_array_length", &[JSONB], INT4, lookup::array_length),
-    Function::new("jsonb_extract_path", &[JSONB, TEXT], JSONB, lookup::path).variadic(),
-    Function::new("jsonb_extract_path_text", &[JSONB, TEXT], TEXT, lookup::path_text).variadic(),
+    Function::new("jsonb_extract_path", &[JSONB, TEXT], JSONB, lookup::path::<false>).variadic(),
+    Function::new(
+        "jsonb_extract_path_text",
+        &[JSONB, TEXT],
+        TEXT,
+        lookup::path::<true>,
+    )
+    .variadic(),
     Function::new("jsonb_pretty", &[JSONB], TEXT, lookup::prettified),
     Function::new("jsonb_strip_nulls", &[JSONB], JSONB, change::strip_nulls),
     Function::new("jsonb_object", &[TEXTS], JSONB, build::jsonb_object_of_texts),
@@ -132,28 +136,43 @@ pub const FUNCTIONS: &[Function] = &[
     with_path("jsonb_path_query_first", JSONB, path::query_first::<false>),
     with_path("jsonb_path_query_first_tz", JSONB, path::query_first::<true>).volatility(Volatility::Stable),
     // The functions behind the operators. Clients whose placeholder is a question mark call them.
-    Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field),
-    Function::new("json_object_field_text", &[JSON, TEXT], TEXT, plain::field_text),
-    Function::new("json_array_element", &[JSON, INT4], JSON, plain::element),
+    Function::new("json_object_field", &[JSON, TEXT], JSON, plain::field::<false>),
+    Function::new(
+        "json_object_field_text",
+        &[JSON, TEXT],
+        TEXT,
+        plain::field::<true>,
+    ),
+    Function::new("json_array_element", &[JSON, INT4], JSON, plain::element::<false>),
     Function::new(
         "json_array_element_text",
         &[JSON, INT4],
         TEXT,
-        plain::element_text,
+        plain::element::<true>,
     ),
-    Function::new("jsonb_object_field", &[JSONB, TEXT], JSONB, lookup::field),
+    Function::new(
+        "jsonb_object_field",
+        &[JSONB, TEXT],
+        JSONB,
+        lookup::field::<false>,
+    ),
     Function::new(
         "jsonb_object_field_text",
         &[JSONB, TEXT],
         TEXT,
-        lookup::field_text,
+        lookup::field::<true>,
     ),
-    Function::new("jsonb_array_element", &[JSONB, INT4], JSONB, lookup::element),
+    Function::new(
+        "jsonb_array_element",
+        &[JSONB, INT4],
+        JSONB,
+        lookup::element::<false>,
+    ),
     Function::new(
         "jsonb_array_element_text",
         &[JSONB, INT4],
         TEXT,
-        lookup::element_text,
+        lookup::element::<true>,
     ),
     Function::new("jsonb_contains", &[JSONB, JSONB], BOOL, lookup::contains),
     Function::new("jsonb_contained", &[JSONB, JSONB], BOOL, lookup::is_contained),
@@ -217,18 +236,18 @@ const fn operator(left: Oid, symbol: &'static str, right: Oid, result: Oid, call
 
 /// Operators.
 pub const OPERATORS: &[Operator] = &[
-    operator(JSON, "->", TEXT, JSON, plain::field),
-    operator(JSON, "->", INT4, JSON, plain::element),
-    operator(JSON, "->>", TEXT, TEXT, plain::field_text),
-    operator(JSON, "->>", INT4, TEXT, plain::element_text),
-    operator(JSON, "#>", TEXTS, JSON, plain::path),
-    operator(JSON, "#>>", TEXTS, TEXT, plain::path_text),
-    operator(JSONB, "->", TEXT, JSONB, lookup::field),
-    operator(JSONB, "->", INT4, JSONB, lookup::element),
-    operator(JSONB, "->>", TEXT, TEXT, lookup::field_text),
-    operator(JSONB, "->>", INT4, TEXT, lookup::element_text),
-    operator(JSONB, "#>", TEXTS, JSONB, lookup::path),
-    operator(JSONB, "#>>", TEXTS, TEXT, lookup::path_text),
+    operator(JSON, "->", TEXT, JSON, plain::field::<false>),
+    operator(JSON, "->", INT4, JSON, plain::element::<false>),
+    operator(JSON, "->>", TEXT, TEXT, plain::field::<true>),
+    operator(JSON, "->>", INT4, TEXT, plain::element::<true>),
+    operator(JSON, "#>", TEXTS, JSON, plain::path::<false>),
+    operator(JSON, "#>>", TEXTS, TEXT, plain::path::<true>),
+    operator(JSONB, "->", TEXT, JSONB, lookup::field::<false>),
+    operator(JSONB, "->", INT4, JSONB, lookup::element::<false>),
+    operator(JSONB, "->>", TEXT, TEXT, lookup::field::<true>),
+    operator(JSONB, "->>", INT4, TEXT, lookup::element::<true>),
+    operator(JSONB, "#>", TEXTS, JSONB, lookup::path::<false>),
+    operator(JSONB, "#>>", TEXTS, TEXT, lookup::path::<true>),
     operator(JSONB, "@>", JSONB, BOOL, lookup::contains),
     operator(JSONB, "<@", JSONB, BOOL, lookup::is_contained),
     operator(JSONB, "?", TEXT, BOOL, lookup::exists),
@@ -247,15 +266,15 @@ pub const OPERATORS: &[Operator] = &[
 #[rustfmt::skip]
 pub const SETS: &[SetFunction] = &[
     SetFunction::new("json_object_keys", &[JSON], &[("", TEXT)], plain::keys),
-    SetFunction::new("json_each", &[JSON], &[("key", TEXT), ("value", JSON)], plain::each),
-    SetFunction::new("json_each_text", &[JSON], &[("key", TEXT), ("value", TEXT)], plain::each_text),
-    SetFunction::new("json_array_elements", &[JSON], &[("value", JSON)], plain::elements),
-    SetFunction::new("json_array_elements_text", &[JSON], &[("value", TEXT)], plain::elements_text),
+    SetFunction::new("json_each", &[JSON], &[("key", TEXT), ("value", JSON)], plain::each::<false>),
+    SetFunction::new("json_each_text", &[JSON], &[("key", TEXT), ("value", TEXT)], plain::each::<true>),
+    SetFunction::new("json_array_elements", &[JSON], &[("value", JSON)], plain::elements::<false>),
+    SetFunction::new("json_array_elements_text", &[JSON], &[("value", TEXT)], plain::elements::<true>),
     SetFunction::new("jsonb_object_keys", &[JSONB], &[("", TEXT)], lookup::keys),
-    SetFunction::new("jsonb_each", &[JSONB], &[("key", TEXT), ("value", JSONB)], lookup::each),
-    SetFunction::new("jsonb_each_text", &[JSONB], &[("key", TEXT), ("value", TEXT)], lookup::each_text),
-    SetFunction::new("jsonb_array_elements", &[JSONB], &[("value", JSONB)], lookup::elements),
-    SetFunction::new("jsonb_array_elements_text", &[JSONB], &[("value", TEXT)], lookup::elements_text),
+    SetFunction::new("jsonb_each", &[JSONB], &[("key", TEXT), ("value", JSONB)], lookup::each::<false>),
+    SetFunction::new("jsonb_each_text", &[JSONB], &[("key", TEXT), ("value", TEXT)], lookup::each::<true>),
+    SetFunction::new("jsonb_array_elements", &[JSONB], &[("value", JSONB)], lookup::elements::<false>),
+    SetFunction::new("jsonb_array_elements_text", &[JSONB], &[("value", TEXT)], lookup::elements::<true>),
     SetFunction::new("jsonb_path_query", PATH_ARGS, &[("", JSONB)], path::query::<false>).named(PATH_NAMES, PATH_DEFAULTS),
     SetFunction::new("jsonb_path_query_tz", PATH_ARGS, &[("", JSONB)], path::query::<true>).named(PATH_NAMES, PATH_DEFAULTS),
 ];
@@ -263,8 +282,8 @@ pub const SETS: &[SetFunction] = &[
 /// Aggregates.
 #[rustfmt::skip]
 pub const AGGREGATES: &[Aggregate] = &[
-    Aggregate { name: "json_agg", args: &[Oid::ANYELEMENT], result: JSON, is_strict: false, begin: collect::json_array },
-    Aggregate { name: "jsonb_agg", args: &[Oid::ANYELEMENT], result: JSONB, is_strict: false, begin: collect::jsonb_array },
-    Aggregate { name: "json_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSON, is_strict: false, begin: collect::json_object },
-    Aggregate { name: "jsonb_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSONB, is_strict: false, begin: collect::jsonb_object },
+    Aggregate { name: "json_agg", args: &[Oid::ANYELEMENT], result: JSON, is_strict: false, begin: |types| collect::values(types, false) },
+    Aggregate { name: "jsonb_agg", args: &[Oid::ANYELEMENT], result: JSONB, is_strict: false, begin: |types| collect::values(types, true) },
+    Aggregate { name: "json_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSON, is_strict: false, begin: |types| collect::pairs(types, false) },
+    Aggregate { name: "jsonb_object_agg", args: &[Oid::ANY, Oid::ANY], result: JSONB, is_strict: false, begin: |types| collect::pairs(types, true) },
 ];

@@ -56,9 +56,9 @@ pub(super) fn iso(timestamp: &str) -> String {
 }
 
 /// The name of a column of a row. Without names they are f1, f2 and so on.
-fn column(names: &[impl AsRef<str>], at: usize) -> Arc<str> {
-    match names.get(at) {
-        Some(name) => name.as_ref().into(),
+fn column(record: &Record, at: usize) -> Arc<str> {
+    match record.names().and_then(|names| names.get(at)) {
+        Some(name) => name.as_str().into(),
         None => format!("f{}", at + 1).into(),
     }
 }
@@ -106,19 +106,13 @@ fn write_array(array: &Array, context: &Context, pretty: bool, out: &mut String)
     );
 }
 
-fn write_record(
-    names: &[impl AsRef<str>],
-    values: &[Datum],
-    context: &Context,
-    pretty: bool,
-    out: &mut String,
-) {
+fn write_record(values: &Record, context: &Context, pretty: bool, out: &mut String) {
     out.push('{');
     for (at, value) in values.iter().enumerate() {
         if at > 0 {
             out.push_str(separator(pretty));
         }
-        write_string(&column(names, at), out);
+        write_string(&column(values, at), out);
         out.push(':');
         write_json(value, value.type_of(), context, out);
     }
@@ -134,7 +128,7 @@ pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
         Datum::Jsonb(value) => write_jsonb(value, out),
         Datum::Opaque(Oid::HSTORE, bytes) => write_jsonb(&hstore::to_jsonb(bytes), out),
         Datum::Array(array) => write_array(array, context, false, out),
-        Datum::Record(values) => write_record(field_names(values), values, context, false, out),
+        Datum::Record(values) => write_record(values, context, false, out),
         _ => match scalar(value, ty, context) {
             (text, true) => out.push_str(&text),
             (text, false) => write_string(&text, out),
@@ -152,7 +146,7 @@ pub fn json_of(value: &Datum, ty: Oid, context: &Context) -> SqlResult<Json> {
         Datum::Jsonb(value) => value.as_ref().clone(),
         Datum::Opaque(Oid::HSTORE, bytes) => hstore::to_jsonb(bytes),
         Datum::Array(array) => json_of_array(array.element, &array.dimensions, &array.values, context)?,
-        Datum::Record(values) => json_of_record(field_names(values), values, context)?,
+        Datum::Record(values) => json_of_record(values, context)?,
         _ => match scalar(value, ty, context) {
             (text, true) => Json::Number(number::parse(&text)?),
             (text, false) => Json::String(text.into()),
@@ -175,21 +169,10 @@ fn json_of_array(
     parts.collect::<SqlResult<_>>().map(Json::Array)
 }
 
-fn json_of_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context) -> SqlResult<Json> {
-    let pair = |(at, value)| Ok((column(names, at), json_of(value, value.type_of(), context)?));
+fn json_of_record(values: &Record, context: &Context) -> SqlResult<Json> {
+    let pair = |(at, value)| Ok((column(values, at), json_of(value, value.type_of(), context)?));
     let pairs = values.iter().enumerate().map(pair);
     pairs.collect::<SqlResult<_>>().map(object)
-}
-
-fn field_names(record: &Record) -> &[String] {
-    record.names().map_or(&[], |names| names)
-}
-
-/// A row as json, with the names of its columns.
-pub fn row_to_json(names: &[Arc<str>], values: &[Datum], context: &Context) -> Datum {
-    let mut out = String::new();
-    write_record(names, values, context, false, &mut out);
-    Datum::Json(out.into())
 }
 
 /// Refuses values that cannot be keys.
@@ -235,7 +218,7 @@ pub fn record_to_json(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut out = String::new();
     let pretty = args.len() > 1 && boolean(args, 1)?;
     match any(args, 0)? {
-        Datum::Record(values) => write_record(field_names(values), values, context, pretty, &mut out),
+        Datum::Record(values) => write_record(values, context, pretty, &mut out),
         other => return Err(SqlError::internal(format!("expected a row, got {other:?}"))),
     }
     Ok(Datum::Json(out.into()))

@@ -112,7 +112,8 @@ fn ty(types: &[Oid], index: usize) -> Oid {
     types.get(index).copied().unwrap_or(Oid::TEXT)
 }
 
-fn values(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
+/// json_agg and jsonb_agg
+pub fn values(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
     Box::new(Values {
         ty: ty(types, 0),
         values: Vec::new(),
@@ -121,7 +122,8 @@ fn values(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
     })
 }
 
-fn pairs(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
+/// json_object_agg and jsonb_object_agg
+pub fn pairs(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
     Box::new(Pairs {
         key: ty(types, 0),
         value: ty(types, 1),
@@ -129,24 +131,4 @@ fn pairs(types: &[Oid], is_jsonb: bool) -> Box<dyn Accumulator> {
         bytes: 0,
         is_jsonb,
     })
-}
-
-/// json_agg
-pub fn json_array(types: &[Oid]) -> Box<dyn Accumulator> {
-    values(types, false)
-}
-
-/// jsonb_agg
-pub fn jsonb_array(types: &[Oid]) -> Box<dyn Accumulator> {
-    values(types, true)
-}
-
-/// json_object_agg
-pub fn json_object(types: &[Oid]) -> Box<dyn Accumulator> {
-    pairs(types, false)
-}
-
-/// jsonb_object_agg
-pub fn jsonb_object(types: &[Oid]) -> Box<dyn Accumulator> {
-    pairs(types, true)
 }

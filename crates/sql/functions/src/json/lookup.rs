@@ -7,7 +7,7 @@ use super::{array_index, invalid};
 use crate::Rows;
 use crate::args::{int, text};
 use meridian_sql_types::interrupt::tick;
-use meridian_sql_types::types::json::{self, write_jsonb, write_string};
+use meridian_sql_types::types::json::{self, is_scalar, write_jsonb, write_string};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, Datum, SqlResult};
 
@@ -26,6 +26,16 @@ pub fn unquoted(value: &Json) -> Datum {
 
 fn quoted(value: &Json) -> Datum {
     Datum::Jsonb(Arc::new(value.clone()))
+}
+
+/// A part of a document as a result: a text for `->>` and the functions that end in `_text`.
+fn convert<const AS_TEXT: bool>(part: &Json) -> Datum {
+    if AS_TEXT { unquoted(part) } else { quoted(part) }
+}
+
+/// Converts what was found, or returns NULL.
+fn found<const AS_TEXT: bool>(part: Option<&Json>) -> SqlResult<Datum> {
+    Ok(part.map_or(Datum::Null, convert::<AS_TEXT>))
 }
 
 fn find_field<'a>(value: &'a Json, key: &str) -> Option<&'a Json> {
@@ -51,47 +61,20 @@ fn find_path<'a>(value: &'a Json, steps: &[&str]) -> Option<&'a Json> {
     })
 }
 
-fn found(value: Option<&Json>, convert: fn(&Json) -> Datum) -> SqlResult<Datum> {
-    Ok(value.map_or(Datum::Null, convert))
-}
-
 /// `jsonb -> text`
-pub fn field(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_field(jsonb(args, 0)?, text(args, 1)?), quoted)
-}
-
-/// `jsonb ->> text`
-pub fn field_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_field(jsonb(args, 0)?, text(args, 1)?), unquoted)
+pub fn field<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found::<AS_TEXT>(find_field(jsonb(args, 0)?, text(args, 1)?))
 }
 
 /// `jsonb -> integer`
-pub fn element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_element(jsonb(args, 0)?, int(args, 1)?), quoted)
-}
-
-/// `jsonb ->> integer`
-pub fn element_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_element(jsonb(args, 0)?, int(args, 1)?), unquoted)
+pub fn element<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found::<AS_TEXT>(find_element(jsonb(args, 0)?, int(args, 1)?))
 }
 
 /// `jsonb #> text[]`, jsonb_extract_path
-pub fn path(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub fn path<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = jsonb(args, 0)?;
-    found(steps(args, 1)?.and_then(|steps| find_path(value, &steps)), quoted)
-}
-
-/// `jsonb #>> text[]`, jsonb_extract_path_text
-pub fn path_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let value = jsonb(args, 0)?;
-    found(
-        steps(args, 1)?.and_then(|steps| find_path(value, &steps)),
-        unquoted,
-    )
-}
-
-fn is_scalar(value: &Json) -> bool {
-    !matches!(value, Json::Array(_) | Json::Object(_))
+    found::<AS_TEXT>(steps(args, 1)?.and_then(|steps| find_path(value, &steps)))
 }
 
 fn holds(a: &Json, b: &Json) -> bool {
@@ -260,47 +243,30 @@ pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     }
 }
 
-fn pairs(args: &[Datum], name: &str, convert: fn(&Json) -> Datum) -> SqlResult<Rows> {
+/// jsonb_each
+pub fn each<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let suffix = if AS_TEXT { "_text" } else { "" };
     let value = jsonb(args, 0)?;
     match value.as_ref() {
         Json::Object(pairs) => Ok(rows(value, pairs.len(), move |value, at| match value {
             Json::Object(pairs) => pairs
                 .get(at)
-                .map(|(key, value)| vec![Datum::Text(key.clone()), convert(value)]),
+                .map(|(key, value)| vec![Datum::Text(key.clone()), convert::<AS_TEXT>(value)]),
             _ => None,
         })),
-        _ => Err(invalid(format!("cannot call {name} on a non-object"))),
+        _ => Err(invalid(format!("cannot call jsonb_each{suffix} on a non-object"))),
     }
 }
 
-/// jsonb_each
-pub fn each(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    pairs(args, "jsonb_each", quoted)
-}
-
-/// jsonb_each_text
-pub fn each_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    pairs(args, "jsonb_each_text", unquoted)
-}
-
-fn array(args: &[Datum], convert: fn(&Json) -> Datum) -> SqlResult<Rows> {
+/// jsonb_array_elements
+pub fn elements<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let value = jsonb(args, 0)?;
     match value.as_ref() {
         Json::Array(values) => Ok(rows(value, values.len(), move |value, at| match value {
-            Json::Array(values) => values.get(at).map(|value| vec![convert(value)]),
+            Json::Array(values) => values.get(at).map(|value| vec![convert::<AS_TEXT>(value)]),
             _ => None,
         })),
         Json::Object(_) => Err(invalid("cannot extract elements from an object")),
         _ => Err(invalid("cannot extract elements from a scalar")),
     }
-}
-
-/// jsonb_array_elements
-pub fn elements(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    array(args, quoted)
-}
-
-/// jsonb_array_elements_text
-pub fn elements_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    array(args, unquoted)
 }

@@ -76,9 +76,14 @@ fn quoted(text: &str) -> SqlResult<Datum> {
     Ok(Datum::Json(text.into()))
 }
 
+/// A part of a document as a result: a text for `->>` and the functions that end in `_text`.
+fn convert<const AS_TEXT: bool>(part: &str) -> SqlResult<Datum> {
+    if AS_TEXT { unquoted(part) } else { quoted(part) }
+}
+
 /// Converts what was found, or returns NULL.
-fn found(part: Option<&str>, convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
-    part.map_or(Ok(Datum::Null), convert)
+fn found<const AS_TEXT: bool>(part: Option<&str>) -> SqlResult<Datum> {
+    part.map_or(Ok(Datum::Null), convert::<AS_TEXT>)
 }
 
 fn find_field<'a>(value: &'a str, key: &str) -> SqlResult<Option<&'a str>> {
@@ -124,37 +129,19 @@ fn find_path<'a>(value: &'a str, steps: &[&str]) -> SqlResult<Option<&'a str>> {
 }
 
 /// `json -> text`
-pub fn field(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_field(json(args, 0)?, text(args, 1)?)?, quoted)
-}
-
-/// `json ->> text`
-pub fn field_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_field(json(args, 0)?, text(args, 1)?)?, unquoted)
+pub fn field<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found::<AS_TEXT>(find_field(json(args, 0)?, text(args, 1)?)?)
 }
 
 /// `json -> integer`
-pub fn element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_element(json(args, 0)?, int(args, 1)?)?, quoted)
-}
-
-/// `json ->> integer`
-pub fn element_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    found(find_element(json(args, 0)?, int(args, 1)?)?, unquoted)
+pub fn element<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+    found::<AS_TEXT>(find_element(json(args, 0)?, int(args, 1)?)?)
 }
 
 /// `json #> text[]`, json_extract_path
-pub fn path(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+pub fn path<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match steps(args, 1)? {
-        Some(steps) => found(find_path(json(args, 0)?, &steps)?, quoted),
-        None => Ok(Datum::Null),
-    }
-}
-
-/// `json #>> text[]`, json_extract_path_text
-pub fn path_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    match steps(args, 1)? {
-        Some(steps) => found(find_path(json(args, 0)?, &steps)?, unquoted),
+        Some(steps) => found::<AS_TEXT>(find_path(json(args, 0)?, &steps)?),
         None => Ok(Datum::Null),
     }
 }
@@ -243,13 +230,14 @@ pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     }
 }
 
-fn pairs(args: &[Datum], convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Rows> {
+/// json_each
+pub fn each<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     match parts(json(args, 0)?)? {
         Parts::Object(pairs) => rows(
             pairs
                 .into_iter()
                 .paced()
-                .map(|(key, value)| Ok(vec![Datum::text(key), convert(value)?]))
+                .map(|(key, value)| Ok(vec![Datum::text(key), convert::<AS_TEXT>(value)?]))
                 .collect::<SqlResult<_>>()?,
         ),
         Parts::Array(_) => Err(invalid("cannot deconstruct an array as an object")),
@@ -257,35 +245,21 @@ fn pairs(args: &[Datum], convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Row
     }
 }
 
-/// json_each
-pub fn each(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    pairs(args, quoted)
-}
-
-/// json_each_text
-pub fn each_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    pairs(args, unquoted)
-}
-
-fn array(args: &[Datum], name: &str, convert: fn(&str) -> SqlResult<Datum>) -> SqlResult<Rows> {
+/// json_array_elements
+pub fn elements<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
+    let suffix = if AS_TEXT { "_text" } else { "" };
     match parts(json(args, 0)?)? {
         Parts::Array(values) => rows(
             values
                 .into_iter()
-                .map(|value| Ok(vec![convert(value)?]))
+                .map(|value| Ok(vec![convert::<AS_TEXT>(value)?]))
                 .collect::<SqlResult<_>>()?,
         ),
-        Parts::Object(_) => Err(invalid(format!("cannot call {name} on a non-array"))),
-        Parts::Scalar => Err(invalid(format!("cannot call {name} on a scalar"))),
+        Parts::Object(_) => Err(invalid(format!(
+            "cannot call json_array_elements{suffix} on a non-array"
+        ))),
+        Parts::Scalar => Err(invalid(format!(
+            "cannot call json_array_elements{suffix} on a scalar"
+        ))),
     }
-}
-
-/// json_array_elements
-pub fn elements(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    array(args, "json_array_elements", quoted)
-}
-
-/// json_array_elements_text
-pub fn elements_text(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    array(args, "json_array_elements_text", unquoted)
 }

@@ -12,7 +12,7 @@ use super::*;
 use meridian_sql_types::Context;
 use meridian_sql_types::types::json::write_jsonb;
 use meridian_sql_types::types::text;
-use meridian_sql_types::value::Array;
+use meridian_sql_types::value::{Array, Record};
 
 /// An array of texts, or of such arrays.
 fn array(value: &Value) -> Datum {
@@ -195,7 +195,8 @@ fn names_the_columns_of_rows() {
     let names = ["id".into(), "name".into()];
     let values = [Datum::Int4(1), Datum::text("x")];
     let context = Context::default();
-    let json = row_to_json(&names, &values, &context);
+    let row = Datum::Record(Record::named(values.into(), names.into()));
+    let json = super::build::record_to_json(&context, &[row]).unwrap();
     assert_eq!(shown(&json), r#"{"id":1,"name":"x"}"#);
 }
 

@@ -227,7 +227,8 @@ pub fn compare(a: &Json, b: &Json) -> Ordering {
     }
 }
 
-fn is_scalar(value: &Json) -> bool {
+/// Whether a value is neither an array nor an object.
+pub fn is_scalar(value: &Json) -> bool {
     !matches!(value, Json::Array(_) | Json::Object(_))
 }
 

@@ -14,7 +14,7 @@ use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{Field, cast_node, each, is_missing, let_in, null_when, oid_constant};
+use crate::expr::{Field, each, is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
 
 /// Nested composite types can have exponentially many.
@@ -121,7 +121,7 @@ impl Binder<'_> {
         let base = |ty: Oid| self.element_of(ty).unwrap_or(ty);
         let as_text = |expr: Expr| match expr.ty.oid {
             Oid::TEXT => expr,
-            _ => cast_node(expr, Oid::TEXT.into(), true),
+            _ => Expr::cast(expr, Oid::TEXT, true),
         };
         let from = expr.ty.oid;
         if to.oid.0 >= FIRST_OID && !base(from).is_range() {
@@ -133,12 +133,12 @@ impl Binder<'_> {
             Ok(if name.ty == to {
                 name
             } else {
-                cast_node(name, to, is_explicit)
+                Expr::cast(name, to, is_explicit)
             })
         } else if from.is_row() {
-            Ok(cast_node(self.printable(expr)?, to, is_explicit))
+            Ok(Expr::cast(self.printable(expr)?, to, is_explicit))
         } else {
-            Ok(cast_node(expr, to, is_explicit))
+            Ok(Expr::cast(expr, to, is_explicit))
         }
     }
 

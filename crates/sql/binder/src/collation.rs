@@ -17,7 +17,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{Properties, cast_node};
+use crate::expr::Properties;
 pub(crate) use keys::RECORDS;
 use keys::SortCollation;
 
@@ -284,7 +284,7 @@ pub(crate) fn unpadded(value: Expr) -> Expr {
         ty => Oid::TEXT.array().filter(|_| ty.element() == Some(Oid::BPCHAR)),
     };
     match text {
-        Some(text) => cast_node(value, text.into(), false),
+        Some(text) => Expr::cast(value, text, false),
         None => value,
     }
 }

@@ -15,7 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 pub(crate) use self::json::NAMES as JSON_FUNCTIONS;
 use crate::Binder;
-use crate::expr::{cast_node, is_missing, let_in, null_when, oid_constant};
+use crate::expr::{is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
 
 /// The binary form of a composite value has the declared type of each field, even of a NULL.
@@ -52,7 +52,7 @@ impl<'a> Binder<'a> {
             return self.composite_of(values, to, context);
         }
         let Some(fields) = self.fields_of(&record) else {
-            let text = cast_node(record, Oid::TEXT.into(), true);
+            let text = Expr::cast(record, Oid::TEXT, true);
             return Ok(Expr::new(Kind::ToEnum(Box::new(text)), to));
         };
         let operand = Expr::new(Kind::Operand, record.ty);

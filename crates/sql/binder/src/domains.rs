@@ -15,7 +15,7 @@ use meridian_sql_types::value::{Array, Span};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::collation::Derivation;
-use crate::expr::{Properties, each, is_missing, is_null, let_in, not, oid_constant, or, text_constant};
+use crate::expr::{Properties, each, is_missing, is_null, let_in, not, oid_constant, text_constant};
 use crate::records::field;
 use crate::scope::Range;
 use crate::{BOOL, Binder, Clause, names_objects};
@@ -156,7 +156,10 @@ impl Binder<'_> {
                 return Ok(None);
             };
             let results = each(value.clone(), checks, self.array_type(Oid::BOOL)?.into());
-            return Ok(Some(or(vec![not(is_null(results)), is_missing(value.clone())])));
+            return Ok(Some(Expr::or(vec![
+                not(is_null(results)),
+                is_missing(value.clone()),
+            ])));
         }
         if let Some(subtype) = catalog.declared_subtype(ty) {
             let base = catalog.base_type(subtype.into()).oid;
@@ -174,7 +177,7 @@ impl Binder<'_> {
                 let part = field(value.clone(), index, attribute.ty);
                 checks.extend(nested(self, &part, attribute.declared().oid)?);
             }
-            return Ok(Expr::all(checks).map(|checks| or(vec![is_missing(value.clone()), checks])));
+            return Ok(Expr::all(checks).map(|checks| Expr::or(vec![is_missing(value.clone()), checks])));
         }
         // From this domain to the innermost. Errors name the first.
         let definition = |ty: Oid| Some((catalog.type_object(ty)?.as_type()?, catalog.domain(ty)?));

@@ -115,8 +115,8 @@ impl Binder<'_> {
                 operator,
                 right,
             } => self.binary(left, operator, right),
-            ExprKind::And(operands) => self.conditions(operands, "AND").map(and),
-            ExprKind::Or(operands) => self.conditions(operands, "OR").map(or),
+            ExprKind::And(operands) => self.conditions(operands, "AND").map(Expr::and),
+            ExprKind::Or(operands) => self.conditions(operands, "OR").map(Expr::or),
             ExprKind::Not(operand) => self.condition_of(operand, "NOT").map(not),
             ExprKind::Is {
                 operand,
@@ -240,17 +240,12 @@ impl Binder<'_> {
         // A cast to the same type without a typmod drops that of the value, and its domain.
         Ok(match value.kind {
             _ if value.ty.oid != ty.oid => value,
-            _ if base == ty && self.domain_of(&value).is_some() => cast_node(value, ty, true),
+            _ if base == ty && self.domain_of(&value).is_some() => Expr::cast(value, ty, true),
             _ if value.ty == ty => value,
             Kind::Var(_) | Kind::Column(_) | Kind::Const(_) => Expr::new(value.kind, ty),
-            _ => cast_node(value, ty, true),
+            _ => Expr::cast(value, ty, true),
         })
     }
-}
-
-pub(crate) fn cast_node(input: Expr, ty: Type, is_explicit: bool) -> Expr {
-    let input = Box::new(input);
-    Expr::new(Kind::Cast { input, is_explicit }, ty)
 }
 
 pub(crate) fn text_constant(text: &str) -> Expr {
@@ -263,17 +258,6 @@ pub(crate) fn oid_constant(oid: Oid) -> Expr {
 
 pub(crate) fn row(fields: Vec<Expr>) -> Expr {
     Expr::new(Kind::Row(fields), Oid::RECORD)
-}
-
-pub(crate) fn and(operands: Vec<Expr>) -> Expr {
-    Expr::all(operands).unwrap_or(Expr::boolean(true))
-}
-
-pub(crate) fn or(mut operands: Vec<Expr>) -> Expr {
-    match operands.len() {
-        0 | 1 => operands.pop().unwrap_or(Expr::boolean(false)),
-        _ => Expr::new(Kind::Or(operands), BOOL),
-    }
 }
 
 pub(crate) fn not(operand: Expr) -> Expr {

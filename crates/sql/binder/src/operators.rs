@@ -18,7 +18,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(crate) use rows::Operand;
 
 use crate::collation::{sort_key, unpadded};
-use crate::expr::{and, is_null, not, or};
+use crate::expr::{is_null, not};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{BOOL, Binder};
 
@@ -134,7 +134,7 @@ impl Binder<'_> {
         match self.dissimilarity(&operands) {
             None => self.permitted(operator.function, call(operands.into())),
             Some(found) => self.sharing(operands.into(), &mut |_, records| {
-                Ok(and(vec![found.guard(records), call(records.to_vec())]))
+                Ok(Expr::and(vec![found.guard(records), call(records.to_vec())]))
             }),
         }
     }
@@ -343,13 +343,13 @@ impl Binder<'_> {
                 return self.sharing(vec![left, right], &mut |binder, shapes| {
                     let is_equal = Expr::call(equal.function, shapes.to_vec(), BOOL);
                     let is_equal = binder.permitted(equal.function, is_equal)?;
-                    let are_null = and(shapes.iter().cloned().map(is_null).collect());
+                    let are_null = Expr::and(shapes.iter().cloned().map(is_null).collect());
                     Ok(not(Expr::new(Kind::Coalesce(vec![is_equal, are_null]), BOOL)))
                 });
             }
             self.permitted(equal.function, distinct(unpadded(left), unpadded(right)))
         });
-        tests.collect::<SqlResult<_>>().map(or)
+        tests.collect::<SqlResult<_>>().map(Expr::or)
     }
 }
 

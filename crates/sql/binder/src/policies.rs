@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Policy, PolicyCommand, Table};
-use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast;
@@ -18,7 +18,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::scope::Range;
-use crate::{BOOL, Binder, Clause};
+use crate::{Binder, Clause};
 
 /// A row of a table to which the policies for a user apply.
 #[derive(Clone, Copy)]
@@ -119,12 +119,10 @@ impl Binder<'_> {
         for (policy, text) in permissive {
             any.push(self.policy_condition(row, policy, text)?);
         }
-        let any = match any.len() {
-            0 => return Ok(vec![(None, Expr::boolean(false))]),
-            1 => any.swap_remove(0),
-            _ => Expr::new(Kind::Or(any), BOOL),
-        };
-        let mut all = vec![(None, any)];
+        if any.is_empty() {
+            return Ok(vec![(None, Expr::boolean(false))]);
+        }
+        let mut all = vec![(None, Expr::or(any))];
         for (policy, text) in restrictive {
             all.push((
                 Some(policy.name.as_str()),

@@ -67,7 +67,7 @@ impl Binder<'_> {
             let [own, other] = [at, keys.len() + at].map(|at| Expr::column(at, key.ty));
             conditions.push(self.operator(operator, Some(own), other)?);
         }
-        Ok(Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true)))
+        Ok(Expr::and(conditions))
     }
 
     /// The keys of an index and its predicate, with the meaning by which its entries were built.

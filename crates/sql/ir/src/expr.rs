@@ -209,6 +209,25 @@ impl Expr {
         Self::new(Kind::Call { function, args }, ty)
     }
 
+    /// A cast, which the caller knows to exist.
+    pub fn cast(input: Self, ty: impl Into<Type>, is_explicit: bool) -> Self {
+        let input = Box::new(input);
+        Self::new(Kind::Cast { input, is_explicit }, ty)
+    }
+
+    /// The conjunction of these conditions; TRUE if there are none.
+    pub fn and(conditions: Vec<Self>) -> Self {
+        Self::all(conditions).unwrap_or_else(|| Self::boolean(true))
+    }
+
+    /// The disjunction of these conditions; FALSE if there are none.
+    pub fn or(mut conditions: Vec<Self>) -> Self {
+        match conditions.len() {
+            0 | 1 => conditions.pop().unwrap_or_else(|| Self::boolean(false)),
+            _ => Self::new(Kind::Or(conditions), Oid::BOOL),
+        }
+    }
+
     /// The value of a [`Kind::Each`] with this body, given its array and the new elements.
     pub fn gathered(&self, array: &Array, values: Vec<Datum>) -> Datum {
         Datum::Array(Arc::new(Array {

@@ -97,13 +97,7 @@ pub(crate) fn hash_keys(
 /// Values of type `character` are equal whatever their padding, which the cast to `text` removes.
 pub(crate) fn hash_key(expr: Expr) -> Expr {
     match expr.ty.oid {
-        Oid::BPCHAR => Expr::new(
-            Kind::Cast {
-                input: Box::new(expr),
-                is_explicit: false,
-            },
-            Oid::TEXT,
-        ),
+        Oid::BPCHAR => Expr::cast(expr, Oid::TEXT, false),
         _ => expr,
     }
 }

@@ -10,7 +10,6 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::cast_node;
 use crate::Binder;
 use crate::coerce::names_objects;
 
@@ -69,7 +68,7 @@ impl Binder<'_> {
         Ok(
             match (!pads_much).then(|| cast::cast(value, read_as, to, is_explicit, self.context)) {
                 Some(Ok(value)) => Expr::constant(value, to),
-                Some(Err(_)) | None => cast_node(constant, to, is_explicit),
+                Some(Err(_)) | None => Expr::cast(constant, to, is_explicit),
             },
         )
     }

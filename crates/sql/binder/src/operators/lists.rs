@@ -8,7 +8,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Operand;
 use crate::collation::{element_keys, sort_key};
-use crate::expr::{and, or};
 use crate::{BOOL, Binder};
 
 impl Binder<'_> {
@@ -27,14 +26,22 @@ impl Binder<'_> {
                 binder.compare(from, binder.again(value), binder.again(low))?,
                 binder.compare(to, binder.again(value), binder.again(high))?,
             ];
-            Ok(if negated { or(tests) } else { and(tests) })
+            Ok(if negated {
+                Expr::or(tests)
+            } else {
+                Expr::and(tests)
+            })
         };
         if !symmetric {
             return self.sharing_operands([value], &mut |binder, [value]| range(binder, value, &low, &high));
         }
         self.sharing_operands([value, low, high], &mut |binder, [value, low, high]| {
             let ranges = vec![range(binder, value, low, high)?, range(binder, value, high, low)?];
-            Ok(if negated { and(ranges) } else { or(ranges) })
+            Ok(if negated {
+                Expr::and(ranges)
+            } else {
+                Expr::or(ranges)
+            })
         })
     }
 
@@ -84,7 +91,11 @@ impl Binder<'_> {
             for item in items.drain(..) {
                 tests.push(binder.compare(symbol, binder.again(value), item)?);
             }
-            Ok(if negated { and(tests) } else { or(tests) })
+            Ok(if negated {
+                Expr::and(tests)
+            } else {
+                Expr::or(tests)
+            })
         };
         match uses {
             1 => body(self, &[value]),

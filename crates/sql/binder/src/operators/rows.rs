@@ -6,7 +6,7 @@ use meridian_sql_parser::ast::{self, ExprKind};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::expr::{and, not, or, row};
+use crate::expr::{not, row};
 use crate::{BOOL, Binder};
 
 /// An operand of a comparison.
@@ -77,8 +77,8 @@ impl Binder<'_> {
                 state::FEATURE_NOT_SUPPORTED,
                 "cannot compare rows of zero length",
             )),
-            (1, _) | (_, Some(Comparison::Equal)) => Ok(and(tests)),
-            (_, Some(Comparison::NotEqual)) => Ok(or(tests)),
+            (1, _) | (_, Some(Comparison::Equal)) => Ok(Expr::and(tests)),
+            (_, Some(Comparison::NotEqual)) => Ok(Expr::or(tests)),
             (_, Some(_)) => {
                 let operands = tests.into_iter().flat_map(operands).collect();
                 self.sharing(operands, &mut |binder, operands| {
@@ -110,7 +110,7 @@ impl Binder<'_> {
         let decision = Expr::new(Kind::Case(branches, Box::new(apply(symbol, last)?)), BOOL);
         // The decision implies this bound, with which an index can serve keyset pagination.
         let inclusive = symbol.replace('=', "").replace('<', "<=").replace('>', ">=");
-        Ok(and(vec![apply(&inclusive, first)?, decision]))
+        Ok(Expr::and(vec![apply(&inclusive, first)?, decision]))
     }
 }
 

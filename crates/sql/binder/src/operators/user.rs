@@ -13,7 +13,7 @@ use meridian_sql_parser::ast::{self, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::expr::{and, each, is_null, not, or};
+use crate::expr::{each, is_null, not};
 use crate::overloads::Candidate;
 use crate::{BOOL, Binder, is_polymorphic};
 
@@ -155,7 +155,7 @@ impl Binder<'_> {
             let nulls = || both.iter().cloned().map(is_null).collect::<Vec<_>>();
             let is_equal = binder.apply_operator(equality, both.to_vec())?;
             let differs = not(binder.condition(is_equal, "IS DISTINCT FROM")?);
-            let with_null = (or(nulls()), not(and(nulls())));
+            let with_null = (Expr::or(nulls()), not(Expr::and(nulls())));
             Ok(Expr::new(Kind::Case(vec![with_null], Box::new(differs)), BOOL))
         })
     }

@@ -39,14 +39,6 @@ pub(super) fn not(input: Expr) -> Expr {
     Expr::new(Kind::Not(Box::new(input)), Oid::BOOL)
 }
 
-/// The disjunction of these conditions.
-pub(super) fn any_of(mut arms: Vec<Expr>) -> Expr {
-    match arms.len() {
-        0 | 1 => arms.pop().unwrap_or_else(|| Expr::boolean(false)),
-        _ => Expr::new(Kind::Or(arms), Oid::BOOL),
-    }
-}
-
 /// The column whose stored values are equal and ordered like the expression.
 pub(super) fn column_of(expr: &Expr) -> Option<ColumnId> {
     let expr = unwidened(expr);

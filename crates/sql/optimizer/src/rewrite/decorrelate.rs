@@ -49,7 +49,7 @@ impl Rewriter<'_> {
                 let mut conditions = condition.take().conjuncts();
                 self.add_semi_joins(input, &mut conditions);
                 self.add_grouped_joins(input, &mut conditions);
-                *condition = Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true));
+                *condition = Expr::and(conditions);
             }
             Plan::Project(input, columns) => {
                 self.add_grouped_joins(input, columns.iter_mut().map(|(_, expr)| expr));

@@ -11,7 +11,7 @@ use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan, free_columns};
 use meridian_sql_types::stack::with_stack;
 
 use self::classes::Classes;
-use super::conditions::{any_of, can_fail, parts, take_conjuncts};
+use super::conditions::{can_fail, parts, take_conjuncts};
 use super::unique::is_plain_grouping;
 use super::{Rewriter, normalize};
 
@@ -139,7 +139,7 @@ fn demanded(condition: &Expr, columns: &ColumnSet) -> Option<Expr> {
             .iter()
             .map(|arm| demanded(arm, columns))
             .collect::<Option<_>>()
-            .map(any_of),
+            .map(Expr::or),
         _ => {
             let used = free_columns(condition);
             (!used.is_empty() && used.is_subset(columns) && !can_fail(condition)).then(|| condition.clone())

@@ -15,7 +15,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
 use super::Rewriter;
-use super::conditions::{any_of, is_repeatable, not, parts};
+use super::conditions::{is_repeatable, not, parts};
 use crate::properties::is_volatile;
 use crate::restriction::unwidened;
 use crate::{Metadata, fold};
@@ -52,7 +52,7 @@ impl Normalizer<'_> {
             (Kind::Not(input), _) => self.holds_if(*input, !wanted),
             (Kind::Is(input, value), true) => self.holds_if(*input, value),
             (Kind::And(operands), true) | (Kind::Or(operands), false) => {
-                all_of(each(operands).flat_map(Expr::conjuncts).collect())
+                Expr::and(each(operands).flat_map(Expr::conjuncts).collect())
             }
             (kind @ Kind::Or(_), true) => self.disjunction(each(disjuncts(Expr::new(kind, expr.ty)))),
             (kind @ Kind::And(_), false) => self.disjunction(each(Expr::new(kind, expr.ty).conjuncts())),
@@ -111,12 +111,12 @@ impl Normalizer<'_> {
             });
             // An arm with nothing else makes the others irrelevant.
             let Some(rest) = rest.collect::<Option<Vec<_>>>() else {
-                return all_of(common);
+                return Expr::and(common);
             };
             arms = rest.into_iter().flat_map(disjuncts).collect();
         }
-        common.push(any_of(self.with_lists(arms)));
-        all_of(common)
+        common.push(Expr::or(self.with_lists(arms)));
+        Expr::and(common)
     }
 
     /// Merges the arms that equate one operand with values into the first of them.
@@ -217,8 +217,4 @@ fn disjuncts(expr: Expr) -> Vec<Expr> {
         Kind::Or(arms) => with_stack(|| arms.into_iter().flat_map(disjuncts).collect()),
         kind => vec![Expr::new(kind, expr.ty)],
     }
-}
-
-fn all_of(conditions: Vec<Expr>) -> Expr {
-    Expr::all(conditions).unwrap_or_else(|| Expr::boolean(true))
 }

@@ -142,9 +142,5 @@ impl Steps {
 }
 
 fn to_bigint(number: Expr) -> Expr {
-    let cast = Kind::Cast {
-        input: Box::new(number),
-        is_explicit: true,
-    };
-    Expr::new(cast, Oid::INT8)
+    Expr::cast(number, Oid::INT8, true)
 }

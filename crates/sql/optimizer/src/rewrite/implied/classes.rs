@@ -199,16 +199,16 @@ impl Restriction {
         let (mut operand, mut value, mut signature) = (column.clone(), self.value.clone(), self.signature);
         let wider = [column.ty.oid; 2];
         if column.ty.oid != self.ty {
-            operand = cast(operand, self.ty);
+            operand = Expr::cast(operand, self.ty, false);
         }
         if column.ty.oid != self.ty && widened(&operand).is_none() {
-            widened(&cast(Expr::null(self.ty), column.ty.oid))?;
+            widened(&Expr::cast(Expr::null(self.ty), column.ty.oid, false))?;
             let ty = if self.operator.is_some() {
                 column.ty.oid
             } else {
                 column.ty.oid.array()?
             };
-            (operand, value, signature) = (column.clone(), cast(value, ty), &wider);
+            (operand, value, signature) = (column.clone(), Expr::cast(value, ty, false), &wider);
             fold::expression(&mut value, rewriter.env).ok()?;
         }
         let function = rewriter.metadata.operator(symbol(self.operator), signature)?;
@@ -237,17 +237,6 @@ fn symbol(operator: Option<Comparison>) -> &'static str {
         Some(Comparison::Greater) => ">",
         Some(Comparison::GreaterOrEqual) => ">=",
     }
-}
-
-fn cast(input: Expr, to: Oid) -> Expr {
-    let input = Box::new(input);
-    Expr::new(
-        Kind::Cast {
-            input,
-            is_explicit: false,
-        },
-        to,
-    )
 }
 
 /// Whether two values are the same but for the width of integers.

@@ -100,7 +100,7 @@ impl Binder<'_> {
 
     /// The value, or NULL if an outer join has found no row of the range.
     fn unless_missing(&self, range: &Range, value: Expr) -> Expr {
-        match self.row_marker(range) {
+        match range.marker.clone() {
             Some(marker) => null_when(is_null(marker), value),
             None => value,
         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::stored_name;
-use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
@@ -51,11 +50,6 @@ impl Binder<'_> {
     /// Resolves what stands before `.*`.
     pub(crate) fn resolve_range(&self, parts: &[String]) -> SqlResult<Arc<Range>> {
         self.qualifier(parts, "*")
-    }
-
-    /// A value that is NULL just if an outer join has not found the row of a range.
-    pub(crate) fn row_marker(&self, range: &Range) -> Option<Expr> {
-        range.marker.clone()
     }
 
     /// The column of one query level that an unqualified name means.

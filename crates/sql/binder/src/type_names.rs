@@ -11,7 +11,7 @@ use crate::Binder;
 
 /// PostgreSQL adds the size of its length word to the typmods of strings and numbers.
 const HEADER: i32 = 4;
-const MAX_LENGTH: i32 = 10_485_760;
+const MAX_LENGTH: usize = 10_485_760;
 const MAX_NUMERIC_DIGITS: i32 = 1_000;
 /// Times count microseconds.
 pub(crate) const MAX_TIME_PRECISION: i32 = 6;
@@ -243,9 +243,9 @@ fn type_modifier(
     }
     match (ty, numbers) {
         (_, []) => Ok(-1),
-        (Oid::VARCHAR, [length]) => length_modifier("varchar", *length),
-        (Oid::BPCHAR, [length]) => length_modifier("char", *length),
-        (Oid::BIT | Oid::VARBIT, [length]) => bits_modifier(&name.name, *length),
+        (Oid::VARCHAR, [length]) => Ok(checked_length("varchar", *length, MAX_LENGTH)? + HEADER),
+        (Oid::BPCHAR, [length]) => Ok(checked_length("char", *length, MAX_LENGTH)? + HEADER),
+        (Oid::BIT | Oid::VARBIT, [length]) => checked_length(&name.name, *length, bits::MAX_LENGTH),
         (Oid::NUMERIC, [precision]) => numeric_modifier(*precision, 0),
         (Oid::NUMERIC, [precision, scale]) => numeric_modifier(*precision, *scale),
         (Oid::NUMERIC, _) => Err(invalid("invalid NUMERIC type modifier")),
@@ -265,24 +265,11 @@ fn type_modifier(
     }
 }
 
-fn length_modifier(ty: &str, length: i32) -> SqlResult<i32> {
-    match length {
-        1..=MAX_LENGTH => Ok(length + HEADER),
-        ..=0 => Err(invalid(format!("length for type {ty} must be at least 1"))),
-        _ => Err(invalid(format!(
-            "length for type {ty} cannot exceed {MAX_LENGTH}"
-        ))),
-    }
-}
-
-fn bits_modifier(ty: &str, length: i32) -> SqlResult<i32> {
+fn checked_length(ty: &str, length: i32, max: usize) -> SqlResult<i32> {
     match usize::try_from(length) {
-        Ok(1..=bits::MAX_LENGTH) => Ok(length),
         Ok(0) | Err(_) => Err(invalid(format!("length for type {ty} must be at least 1"))),
-        Ok(_) => Err(invalid(format!(
-            "length for type {ty} cannot exceed {}",
-            bits::MAX_LENGTH
-        ))),
+        Ok(given) if given > max => Err(invalid(format!("length for type {ty} cannot exceed {max}"))),
+        Ok(_) => Ok(length),
     }
 }
 

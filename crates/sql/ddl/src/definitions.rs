@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use meridian_sql_ir::catalog::{Column, Object, Table, TypeDefinition, View, is_legacy_definition};
+use meridian_sql_ir::catalog::{Object, Table, TypeDefinition, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_pg_catalog::dependencies::may_name_type;
 use meridian_sql_pg_catalog::views::inspector;
@@ -12,18 +12,9 @@ use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::Ddl;
 
-fn columns_of(object: &Object) -> &[Column] {
-    match object {
-        Object::Table(table) => &table.columns,
-        Object::View(view) => &view.columns,
-        Object::Type(found) => found.attributes(),
-        Object::Schema(_) | Object::Routine(_) | Object::Sequence(_) | Object::Enum(_) => &[],
-    }
-}
-
 /// The old and new names of columns. A statement that renames one neither adds nor drops any.
 fn renamed_columns<'o>(old: &'o Object, new: &'o Object) -> impl Iterator<Item = (&'o str, &'o str)> {
-    let columns = columns_of(old).iter().zip(columns_of(new));
+    let columns = old.all_columns().iter().zip(new.all_columns());
     columns
         .filter(|(old, new)| old.id == new.id && old.name != new.name)
         .map(|(old, new)| (old.name.as_str(), new.name.as_str()))
@@ -49,18 +40,14 @@ fn has_lost_extension(old: &Object, new: &Object) -> bool {
 }
 
 fn has_other_columns(old: &Object, new: &Object) -> bool {
-    let ids = |object| {
-        columns_of(object)
-            .iter()
-            .filter(|column| !column.is_hidden)
-            .map(|column| column.id)
-    };
+    let ids = |object| Object::columns(object).map(|column| column.id);
     !ids(old).eq(ids(new))
 }
 
 /// A default of version 1 can read other tables.
 fn may_have_subquery(object: &Object) -> bool {
-    let mut defaults = columns_of(object)
+    let mut defaults = object
+        .all_columns()
         .iter()
         .filter_map(|column| column.default.as_ref());
     defaults.any(|text| is_legacy_definition(text) && text.contains("SELECT"))

@@ -301,11 +301,7 @@ impl<'a> Ddl<'a> {
             state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
         ];
-        if !if_exists || !missing.contains(&error.code) {
-            return Err(error);
-        }
-        self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
-        Ok(())
+        self.fail_unless(if_exists && missing.contains(&error.code), error)
     }
 
     /// Fails because a name is taken. With IF NOT EXISTS, tells the client instead.

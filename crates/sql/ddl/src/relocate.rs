@@ -7,6 +7,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
+use super::table::require_unused_constraint;
 
 impl Ddl<'_> {
     pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<&'static str> {
@@ -123,12 +124,8 @@ impl Ddl<'_> {
         let (mut table, is_constraint) = (table.clone(), index.is_constraint);
         self.require_create(table.schema)?;
         self.exists(table.schema, &new, false)?;
-        if is_constraint && table.constraint_named(&new).is_some() {
-            let what = format!(
-                "constraint \"{new}\" for relation \"{}\" already exists",
-                table.name
-            );
-            return Err(SqlError::new(state::DUPLICATE_OBJECT, what));
+        if is_constraint {
+            require_unused_constraint(&table, &new)?;
         }
         if let Some(index) = table.indexes.iter_mut().find(|found| found.oid == oid) {
             index.name = new;

@@ -38,6 +38,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(super) use self::columns::{MAX_COLUMNS, stored_collation};
 pub(super) use self::names::generate as generate_name;
 pub(super) use self::names::require_unused_constraint;
+pub(super) use self::parameters::reset as reset_parameters;
 use super::Ddl;
 
 /// PostgreSQL has them in every table, so a dump with such a column would not load there.

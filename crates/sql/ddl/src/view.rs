@@ -12,7 +12,7 @@ use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use super::table::{MAX_COLUMNS, stored_collation};
+use super::table::{MAX_COLUMNS, reset_parameters, stored_collation};
 
 /// The query of a new view.
 pub(super) struct Resolved {
@@ -256,7 +256,7 @@ impl Ddl<'_> {
         for action in actions {
             match action {
                 TableAction::SetParameters(parameters) => self.set_view_options(&mut view, parameters)?,
-                TableAction::ResetParameters(parameters) => reset_options(&mut view, parameters)?,
+                TableAction::ResetParameters(parameters) => reset_parameters(&mut view.options, parameters)?,
                 TableAction::AlterColumn {
                     name,
                     action: ColumnAction::SetDefault(value),
@@ -298,26 +298,6 @@ fn check_column_names(columns: &[Column]) -> SqlResult<()> {
         )),
         None => Ok(()),
     }
-}
-
-fn reset_options(view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
-    for Parameter {
-        namespace,
-        name,
-        value,
-    } in parameters
-    {
-        if value.is_some() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "RESET must not include values for parameters",
-            ));
-        }
-        if namespace.is_none() {
-            view.reset_option(&name.value);
-        }
-    }
-    Ok(())
 }
 
 fn column_of<'v>(view: &'v mut View, name: &str) -> SqlResult<&'v mut Column> {

@@ -25,21 +25,8 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let name = &definition.name.value;
         if table.named(name).is_some() {
-            if !if_not_exists {
-                return Err(column_error(
-                    state::DUPLICATE_COLUMN,
-                    table,
-                    name,
-                    "already exists",
-                ));
-            }
-            self.notice(column_error(
-                state::DUPLICATE_COLUMN,
-                table,
-                name,
-                "already exists, skipping",
-            ));
-            return Ok(());
+            let error = column_error(state::DUPLICATE_COLUMN, table, name, "already exists");
+            return self.skip_duplicate(error, if_not_exists);
         }
         let mut constraints = Constraints::default();
         let unbound = self.define_column(table, definition, &mut constraints).await?;

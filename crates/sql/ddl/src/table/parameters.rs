@@ -129,7 +129,7 @@ pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Par
 }
 
 /// RESET (…). As in PostgreSQL, an unknown name is no error.
-pub(super) fn reset(stored: &mut StorageParameters, given: &[Parameter]) -> SqlResult<()> {
+pub(crate) fn reset(stored: &mut StorageParameters, given: &[Parameter]) -> SqlResult<()> {
     for Parameter {
         namespace,
         name,

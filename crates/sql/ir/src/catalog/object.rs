@@ -310,14 +310,18 @@ impl Object {
         }
     }
 
-    /// The columns that users see of a table or view, or the attributes of a composite type.
-    pub fn columns(&self) -> impl Iterator<Item = &Column> {
-        let all = match self {
-            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.as_slice(),
+    /// The columns of a table or view, hidden ones too, or the attributes of a composite type.
+    pub fn all_columns(&self) -> &[Column] {
+        match self {
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns,
             Self::Type(found) => found.attributes(),
             Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => &[],
-        };
-        all.iter().filter(|column| !column.is_hidden)
+        }
+    }
+
+    /// The columns that users see.
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.all_columns().iter().filter(|column| !column.is_hidden)
     }
 
     /// The column of a table or view with this id.

@@ -25,18 +25,13 @@ impl View {
                 format!("invalid value for enum option \"{name}\": {value}")
             }
             BARRIER | INVOKER | CHECK_OPTION => {
-                self.reset_option(&name);
+                self.options.retain(|(known, _)| *known != name);
                 self.options.push((name, value));
                 return Ok(());
             }
             _ => format!("unrecognized parameter \"{name}\""),
         };
         Err(SqlError::new(state::INVALID_PARAMETER_VALUE, wrong))
-    }
-
-    /// Removes an option.
-    pub fn reset_option(&mut self, name: &str) {
-        self.options.retain(|(known, _)| known != name);
     }
 
     fn option(&self, name: &str) -> Option<&str> {

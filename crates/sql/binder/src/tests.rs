@@ -72,7 +72,11 @@ fn view(number: u32, columns: &[&str], query: &str) -> Object {
 fn operators(text: &str) -> String {
     let (query, _) = bind(text).unwrap();
     assert!(query.plan.free_columns().is_empty(), "{text}");
-    let path = std::iter::successors(Some(&query.plan), |plan| plan.inputs().first().copied());
+    let path = std::iter::successors(Some(&query.plan), |plan| {
+        let mut first = None;
+        plan.for_each_input(&mut |input| first = first.or(Some(input)));
+        first
+    });
     let name = |plan| {
         format!("{plan:?}")
             .chars()

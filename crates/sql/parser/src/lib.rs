@@ -28,7 +28,7 @@ use lexer::Lexer;
 pub use limits::count_tokens;
 use parser::Parser;
 pub use passwords::without_passwords;
-pub use redact::{redact, redact_with};
+pub use redact::redact_with;
 
 /// One statement of a text.
 #[derive(Debug, Clone)]

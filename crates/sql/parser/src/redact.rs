@@ -81,12 +81,7 @@ impl Place {
     }
 }
 
-/// A statement as it was written, with `?` for its values.
-pub fn redact(text: &str) -> String {
-    redact_with(text, Options::default())
-}
-
-/// Like [`redact`], for a statement that was parsed with these options.
+/// A statement as it was written, with `?` for its values. `options`: those it was parsed with.
 pub fn redact_with(text: &str, options: Options) -> String {
     let mut lexer = Lexer::new(text, options);
     let mut shown = String::new();

@@ -39,7 +39,7 @@ impl Catalog {
             })?;
             Ok(Datum::Array(array.into()))
         } else if let Some(subtype) = self.declared_subtype(ty.oid) {
-            range::parse_with(text, ty.oid, &|text| read(text, subtype.into()))
+            range::parse(text, ty.oid, &|text| read(text, subtype.into()))
         } else if self.enum_type(ty.oid).is_some() {
             self.enum_value(ty.oid, text)
         } else {
@@ -62,7 +62,7 @@ impl Catalog {
         } else if let Some(domain) = self.domain(ty.oid) {
             read(bytes, domain.over)
         } else if let Some(subtype) = self.declared_subtype(ty.oid) {
-            range::receive_with(bytes, ty.oid, &|bytes| read(bytes, subtype.into()))
+            range::receive(bytes, ty.oid, &|bytes| read(bytes, subtype.into()))
         } else if self.enum_type(ty.oid).is_some() {
             let label = binary::parse(bytes, Oid::TEXT.into())?;
             self.enum_value(ty.oid, label.as_text().unwrap_or_default())

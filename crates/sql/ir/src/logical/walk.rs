@@ -168,13 +168,6 @@ impl Plan {
     }
 
     /// The inputs.
-    pub fn inputs(&self) -> Vec<&Self> {
-        let mut inputs = Vec::new();
-        self.for_each_input(&mut |input| inputs.push(input));
-        inputs
-    }
-
-    /// The inputs.
     pub fn inputs_mut(&mut self) -> Vec<&mut Self> {
         let mut inputs = Vec::new();
         self.for_each_input_mut(&mut |input| inputs.push(input));

@@ -4,7 +4,7 @@ use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use crate::ast::Statement;
-use crate::{count_tokens, legacy, parse, redact};
+use crate::{count_tokens, legacy, parse, redact_with};
 
 /// The alternatives of a nonterminal. The first one ends the recursion.
 fn alternatives(word: &str) -> Option<&'static str> {
@@ -124,7 +124,7 @@ fn mutations_parse_or_fail_within_the_text() {
             Err(error) => assert!(error.position <= Some(text.chars().count() as u32 + 1), "{text}"),
         }
         assert!(count_tokens(&text).unwrap() <= text.len());
-        assert!(redact(&text).len() <= text.len());
+        assert!(redact_with(&text, crate::Options::default()).len() <= text.len());
         assert!(
             !legacy::query(&text).is_err_and(|error| error.code == "XX000"),
             "{text}"

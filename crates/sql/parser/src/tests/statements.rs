@@ -1,6 +1,6 @@
 use super::{code, statement};
 use crate::ast::*;
-use crate::{parse, redact};
+use crate::{parse, redact_with};
 
 fn ddl(text: &str) -> Ddl {
     match statement(text) {
@@ -143,7 +143,7 @@ fn redacted_statements_stand_alone_and_without_values() {
     let shown: Vec<_> = parse(&text)
         .unwrap()
         .into_iter()
-        .map(|parsed| redact(&text[parsed.source]))
+        .map(|parsed| redact_with(&text[parsed.source], crate::Options::default()))
         .collect();
     assert_eq!(shown, cases.map(|(_, shown)| shown));
 }

@@ -124,7 +124,8 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
         Oid::VOID => Datum::text(""),
         Oid::RECORD => with_stack(|| read_record(bytes, depth))?,
         oid if oid.subtype().is_some() => {
-            range::receive(std::mem::take(bytes), oid, oid.subtype().unwrap_or(oid))?
+            let subtype = oid.subtype().unwrap_or(oid).into();
+            range::receive(std::mem::take(bytes), oid, &|bound| parse(bound, subtype))?
         }
         oid if oid.is_oid() || matches!(oid, Oid::XID | Oid::CID) => {
             Datum::Oid(Oid(u32::from_be_bytes(take(bytes)?)))

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub use io::{parse, parse_with, receive, receive_with, send, write};
+pub use io::{parse, receive, send, write};
 
 use super::datetime::calendar;
 use super::order;

@@ -52,7 +52,10 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
                 "input of anonymous composite types is not implemented",
             ));
         }
-        oid if oid.subtype().is_some() => range::parse(text, oid, oid.subtype().unwrap_or(oid), context)?,
+        oid if oid.subtype().is_some() => {
+            let subtype = oid.subtype().unwrap_or(oid).into();
+            range::parse(text, oid, &|bound| parse(bound, subtype, context))?
+        }
         oid if oid.is_oid() => parse_object(text, oid)?,
         oid if oid.is_text() || matches!(oid, Oid::PG_NODE_TREE | Oid::REFCURSOR | Oid::ACLITEM) => {
             parse_string(text, ty)?

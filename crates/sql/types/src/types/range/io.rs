@@ -7,7 +7,7 @@ use crate::error::state;
 use crate::interrupt::tick;
 use crate::types::array::write_quoted;
 use crate::types::binary::{
-    self, ReadValue, malformed, require_end, take, take_i32, take_part, write_count, write_part,
+    ReadValue, malformed, require_end, take, take_i32, take_part, write_count, write_part,
 };
 use crate::types::record::take_item;
 use crate::types::text::{self, is_space};
@@ -86,13 +86,8 @@ impl Scanner<'_> {
     }
 }
 
-/// Reads a range such as `[1,5)`, or a multirange such as `{[1,5),[7,)}`.
-pub fn parse(text: &str, ty: Oid, subtype: Oid, context: &Context) -> SqlResult<Datum> {
-    parse_with(text, ty, &|bound| text::parse(bound, subtype.into(), context))
-}
-
-/// The same with a function that reads a bound.
-pub fn parse_with(text: &str, ty: Oid, read: &dyn Fn(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
+/// Reads a range such as `[1,5)`, or a multirange such as `{[1,5),[7,)}`. `read` reads a bound.
+pub fn parse(text: &str, ty: Oid, read: &dyn Fn(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
     let mut scanner = Scanner {
         whole: text,
         rest: text,
@@ -157,13 +152,8 @@ fn write_bound(bound: &Bound<Datum>, context: &Context, out: &mut String) {
     }
 }
 
-/// Reads the binary form.
-pub fn receive(bytes: &[u8], ty: Oid, subtype: Oid) -> SqlResult<Datum> {
-    receive_with(bytes, ty, &|bound| binary::parse(bound, subtype.into()))
-}
-
-/// The same with a function that reads a bound.
-pub fn receive_with(mut bytes: &[u8], ty: Oid, read: ReadValue<'_>) -> SqlResult<Datum> {
+/// Reads the binary form. `read` reads a bound.
+pub fn receive(mut bytes: &[u8], ty: Oid, read: ReadValue<'_>) -> SqlResult<Datum> {
     let Some(range) = ty.range() else {
         return receive_range(bytes, ty, read).map(Datum::from);
     };

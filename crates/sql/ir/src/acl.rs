@@ -244,6 +244,21 @@ impl fmt::Display for Granted {
 pub struct Acl(pub Vec<Granted>);
 
 impl Acl {
+    /// The list in which one role has taken the place of another, as grantee and as grantor.
+    #[must_use]
+    pub fn renamed(self, old: &str, new: &str) -> Self {
+        let mut all = Self::default();
+        for mut entry in self.0 {
+            for name in [&mut entry.to, &mut entry.by] {
+                if name == old {
+                    new.clone_into(name);
+                }
+            }
+            all.grant(entry);
+        }
+        all
+    }
+
     /// Whether nothing was granted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -54,16 +54,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 
 /// The entries of an ACL, with the name under which its owner is shown.
 pub(super) fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
-    let mut all = Acl::default();
-    for mut entry in acl.0 {
-        for name in [&mut entry.to, &mut entry.by] {
-            if name == owner {
-                shown.clone_into(name);
-            }
-        }
-        all.grant(entry);
-    }
-    all.0
+    acl.renamed(owner, shown).0
 }
 
 pub(super) fn items(entries: &[Granted]) -> Vec<String> {

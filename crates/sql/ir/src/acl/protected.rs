@@ -166,16 +166,7 @@ impl<'a> Protected<'a> {
 
     /// The stored list after OWNER TO: the new owner takes the place of the old one everywhere.
     pub fn given_to(&self, owner: &str) -> Acl {
-        let mut listed = Acl::default();
-        for mut entry in self.listed().0 {
-            for name in [&mut entry.to, &mut entry.by] {
-                if name == self.owner {
-                    owner.clone_into(name);
-                }
-            }
-            listed.grant(entry);
-        }
-        self.class.stored(owner, listed)
+        self.class.stored(owner, self.listed().renamed(self.owner, owner))
     }
 
     fn is_member(&self, roles: &Roles, user: &str, role: &str) -> bool {

@@ -99,17 +99,8 @@ impl Object {
     pub(crate) fn replace_in_columns(&mut self, old: &str, new: &str) {
         let listed = self.columns().filter(|column| !column.acl.is_empty());
         for id in listed.map(|column| column.id).collect::<Vec<_>>() {
-            let Some(column) = self.column_mut(id) else {
-                continue;
-            };
-            for mut entry in std::mem::take(&mut column.acl.0) {
-                for name in [&mut entry.to, &mut entry.by]
-                    .into_iter()
-                    .filter(|name| *name == old)
-                {
-                    new.clone_into(name);
-                }
-                column.acl.grant(entry);
+            if let Some(column) = self.column_mut(id) {
+                column.acl = std::mem::take(&mut column.acl).renamed(old, new);
             }
         }
     }

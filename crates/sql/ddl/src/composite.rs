@@ -73,11 +73,7 @@ impl Ddl<'_> {
             .filter(is_drop)
             .chain(actions.iter().filter(|action| !is_drop(action)))
         {
-            let found = self
-                .catalog
-                .object(oid)
-                .and_then(|object| object.as_type())
-                .cloned();
+            let found = self.catalog.user_type(oid).cloned();
             let Some((composite, found)) =
                 found.and_then(|found| Some((found.as_composite()?.clone(), found)))
             else {

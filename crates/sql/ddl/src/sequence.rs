@@ -79,12 +79,7 @@ impl Ddl<'_> {
         } = alter;
         if let Some(oid) = self.owned_if_exists(name, *if_exists)? {
             self.require_kind(oid, &name.name, ObjectKind::Sequence)?;
-            if let Some(old) = self
-                .catalog
-                .object(oid)
-                .and_then(|found| found.as_sequence())
-                .cloned()
-            {
+            if let Some(old) = self.catalog.sequence(oid).cloned() {
                 self.change_sequence(old, options).await?;
             }
         }

@@ -91,7 +91,7 @@ impl Ddl<'_> {
 
     /// Refuses a composite type where a statement takes any other relation.
     pub(super) fn refuse_composite(&self, relation: Oid) -> SqlResult<()> {
-        match self.catalog.object(relation).and_then(|object| object.as_type()) {
+        match self.catalog.user_type(relation) {
             Some(found) => Err(SqlError::new(
                 state::WRONG_OBJECT_TYPE,
                 format!("\"{}\" is a composite type", found.name),

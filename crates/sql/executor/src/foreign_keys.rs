@@ -111,9 +111,7 @@ impl PendingCheck {
 
 /// The positions of columns in the rows of a table.
 pub(super) fn positions(table: &Table, ids: &[u32]) -> Vec<usize> {
-    ids.iter()
-        .filter_map(|id| table.columns.iter().position(|column| column.id == *id))
-        .collect()
+    ids.iter().filter_map(|id| table.position(*id)).collect()
 }
 
 pub(super) fn values(row: &Row, positions: &[usize]) -> Row {
@@ -358,7 +356,7 @@ pub(super) fn described_key(table: &Table, ids: &[u32], values: &Row, env: &Env)
     }
     let (mut names, mut shown_values) = (Vec::new(), Vec::new());
     for (id, value) in ids.iter().zip(values) {
-        if let Some(column) = table.columns.iter().find(|column| column.id == *id) {
+        if let Some(column) = table.column(*id) {
             names.push(column.name.as_str());
             shown_values.push(shown(value, column.ty, env));
         }

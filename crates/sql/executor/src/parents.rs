@@ -195,7 +195,7 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
     for part in &index.columns {
         let at = key.to_columns.iter().position(|id| *id == part.column);
         let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
-        let column = parent.columns.iter().find(|column| column.id == part.column);
+        let column = parent.column(part.column);
         let ty = column.map_or(Oid::TEXT.into(), |column| column.ty);
         match as_stored(value, ty)? {
             Some(value) => ordered.push(value),

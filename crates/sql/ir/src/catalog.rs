@@ -352,6 +352,16 @@ impl Catalog {
         self.object(oid)?.as_table()
     }
 
+    /// The sequence with this OID.
+    pub fn sequence(&self, oid: Oid) -> Option<&Sequence> {
+        self.object(oid)?.as_sequence()
+    }
+
+    /// The composite type, domain or range type that the object with this OID is.
+    pub fn user_type(&self, oid: Oid) -> Option<&UserType> {
+        self.object(oid)?.as_type()
+    }
+
     /// The enum type with this OID.
     pub fn enum_type(&self, oid: Oid) -> Option<&EnumType> {
         self.object(oid)?.as_enum()

@@ -130,10 +130,7 @@ impl Ddl<'_> {
         let found = used
             .into_iter()
             .flatten()
-            .find_map(|(oid, _)| match &**self.catalog.object(oid)? {
-                Object::Sequence(sequence) => Some(sequence.clone()),
-                _ => None,
-            });
+            .find_map(|(oid, _)| self.catalog.sequence(oid).cloned());
         found.ok_or_else(|| {
             column_error(
                 state::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -48,12 +48,7 @@ impl Ddl<'_> {
 
     /// Removes a column on which nothing depends any more. Readers skip its stored values.
     pub(crate) async fn remove_column(&mut self, table: Oid, id: u32) -> SqlResult<()> {
-        if let Some(mut found) = self
-            .catalog
-            .object(table)
-            .and_then(|object| object.as_type())
-            .cloned()
-        {
+        if let Some(mut found) = self.catalog.user_type(table).cloned() {
             if let TypeDefinition::Composite(composite) = &mut found.definition {
                 composite.attributes.retain(|attribute| attribute.id != id);
             }

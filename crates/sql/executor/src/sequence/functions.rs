@@ -115,7 +115,7 @@ impl ExecutionContext {
         let seen = self.session.sequence_state.lock();
         let last = seen
             .last
-            .and_then(|oid| Some((env.catalog.object(oid)?.as_sequence()?, *seen.current.get(&oid)?)));
+            .and_then(|oid| Some((env.catalog.sequence(oid)?, *seen.current.get(&oid)?)));
         let (sequence, value) = last.ok_or_else(|| undefined("lastval"))?;
         if !is_covered_by_insert(sequence, env) {
             require_either(sequence, Usage, Select, env)?;
@@ -144,7 +144,7 @@ impl ExecutionContext {
 
     /// The last value of a sequence; NULL if there is none, or if the user may not see it.
     pub(crate) async fn listed_last_value(&self, oid: Oid, env: &Env) -> SqlResult<Datum> {
-        let position = match env.catalog.object(oid).and_then(|object| object.as_sequence()) {
+        let position = match env.catalog.sequence(oid) {
             Some(sequence) if may(oid, Usage, env) || may(oid, Select, env) => {
                 self.sequence_position(sequence).await?
             }

@@ -242,7 +242,7 @@ fn expression(env: &Env, class: &Entry<'_>, column: &Column, is_generated: bool)
 fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
     let named = sequences::named_relations(column.default.as_ref().filter(|_| column.identity.is_some())?);
     named
-        .filter_map(|oid| env.catalog.object(oid)?.as_sequence())
+        .filter_map(|oid| env.catalog.sequence(oid))
         .min_by_key(|found| found.oid)
 }
 

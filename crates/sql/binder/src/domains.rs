@@ -11,7 +11,7 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::value::{Array, Span};
+use meridian_sql_types::value::Span;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::collation::Derivation;
@@ -43,8 +43,9 @@ static BOUNDS: Descriptor = Descriptor::pure("bounds", &[Oid::ANY, Oid::OID], Oi
         return Err(SqlError::internal("a range without its subtype"));
     };
     let bounds = range.spans.iter().flat_map(|span| [&span.lower, &span.upper]);
-    Ok(Datum::Array(
-        Array::new(*subtype, bounds.filter_map(Span::value).cloned().collect()).into(),
+    Ok(Datum::array(
+        *subtype,
+        bounds.filter_map(Span::value).cloned().collect(),
     ))
 });
 

@@ -127,7 +127,7 @@ impl<'a> Evaluator<'a> {
                     scratch.add(size::owned(&value) + size::slot::<Datum>())?;
                     values.push(value);
                 }
-                Ok(body.gathered(&array, values))
+                Ok(array.with_values(body.ty.oid, values))
             }),
             _ => Box::pin(self.combined(expr)),
         }

@@ -107,7 +107,7 @@ pub fn texts_of<'a>(texts: impl IntoIterator<Item = Option<&'a str>>) -> Datum {
         .into_iter()
         .paced()
         .map(|text| text.map_or(Datum::Null, Datum::text));
-    Datum::Array(Arc::new(Array::new(Oid::TEXT, values.collect())))
+    Datum::array(Oid::TEXT, values.collect())
 }
 
 /// An array.

@@ -98,7 +98,7 @@ fn array_position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn array_positions(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(positions(args)?.map_or(Datum::Null, |positions| {
         let positions = positions.map(Datum::Int4).collect();
-        Datum::Array(Arc::new(Array::new(Oid::INT4, positions)))
+        Datum::array(Oid::INT4, positions)
     }))
 }
 
@@ -141,11 +141,7 @@ fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         }
         .clone()
     };
-    Ok(Datum::Array(Arc::new(Array {
-        element: found.element,
-        dimensions: found.dimensions.clone(),
-        values: found.values.iter().map(replace).collect(),
-    })))
+    Ok(found.with_values(found.element, found.values.iter().map(replace).collect()))
 }
 
 /// The number of thresholds that are not above the value.
@@ -204,9 +200,7 @@ pub fn split(context: &Context, args: &[Datum]) -> SqlResult<Option<Vec<Datum>>>
 }
 
 fn string_to_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(split(context, args)?.map_or(Datum::Null, |parts| {
-        Datum::Array(Arc::new(Array::new(Oid::TEXT, parts)))
-    }))
+    Ok(split(context, args)?.map_or(Datum::Null, |parts| Datum::array(Oid::TEXT, parts)))
 }
 
 /// Joins the text forms of all elements. NULLs are left out, unless a text for them is given.

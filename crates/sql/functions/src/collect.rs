@@ -85,10 +85,7 @@ impl Accumulator for Elements {
         if self.values.is_empty() {
             return Ok(Datum::Null);
         }
-        Ok(Datum::Array(Arc::new(Array::new(
-            self.element,
-            self.values.clone(),
-        ))))
+        Ok(Datum::array(self.element, self.values.clone()))
     }
 
     fn bytes(&self) -> usize {
@@ -274,11 +271,7 @@ impl Accumulator for Percentile {
             return self.at(context, &self.fraction);
         };
         let values = fractions.values.iter().map(|fraction| self.at(context, fraction));
-        Ok(Datum::Array(Arc::new(Array {
-            element: self.result_element,
-            dimensions: fractions.dimensions.clone(),
-            values: values.collect::<SqlResult<_>>()?,
-        })))
+        Ok(fractions.with_values(self.result_element, values.collect::<SqlResult<_>>()?))
     }
 
     fn bytes(&self) -> usize {

@@ -57,12 +57,7 @@ fn fetch(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn fetch_all(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (known, keys) = (map(args, 0)?, array(args, 1)?);
     let value = |key: &Datum| text_or_null(key.as_text().and_then(|key| *known.get(key)?));
-    let values = Array {
-        element: TEXT,
-        dimensions: keys.dimensions.clone(),
-        values: keys.values.iter().map(value).collect(),
-    };
-    Ok(Datum::Array(values.into()))
+    Ok(keys.with_values(TEXT, keys.values.iter().map(value).collect()))
 }
 
 fn has_any(_: &Context, args: &[Datum]) -> SqlResult<Datum> {

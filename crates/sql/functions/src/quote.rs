@@ -6,7 +6,6 @@ use super::{Function, Volatility};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::Scratch;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use meridian_sql_types::{limits, types};
 
@@ -75,7 +74,7 @@ fn parse_ident(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         match after.trim_ascii().strip_prefix('.') {
             Some(after) => rest = after,
             None if !after.is_empty() && boolean(args, 1)? => return Err(malformed()),
-            None => return Ok(Datum::Array(Array::new(Oid::TEXT, names).into())),
+            None => return Ok(Datum::array(Oid::TEXT, names)),
         }
     }
 }

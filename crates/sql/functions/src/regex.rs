@@ -14,7 +14,6 @@ use super::{Function, Operator, Rows, SetFunction, similar};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::limits;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The options in an argument. `function` is named in the error if it does not accept `g`.
@@ -95,7 +94,7 @@ fn part(text: &str, span: Option<Range<usize>>) -> Datum {
 fn captured(text: &str, found: Found) -> Datum {
     let skipped = usize::from(found.len() > 1);
     let parts = found.into_iter().skip(skipped).map(|span| part(text, span));
-    Datum::Array(Arc::new(Array::new(Oid::TEXT, parts.collect())))
+    Datum::array(Oid::TEXT, parts.collect())
 }
 
 fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -353,7 +352,7 @@ pub(crate) const fn functions<const ASCII: bool>() -> [Function; 27] {
 
 fn split_to_array<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let parts = split::<ASCII>(context, args, "regexp_split_to_array")?;
-    Ok(Datum::Array(Arc::new(Array::new(T, parts))))
+    Ok(Datum::array(T, parts))
 }
 
 fn split_to_table<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {

@@ -4,7 +4,6 @@
 use std::cmp::Ordering;
 
 use meridian_sql_types::types::order::{compare, compare_char};
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::Function;
@@ -105,7 +104,7 @@ fn integer_accumulate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let old = state::<2>(args, 0)?;
     let count = to_int8(int(old, 0)?.checked_add(1))?;
     let sum = to_int8(int(old, 1)?.checked_add(int(args, 1)?))?;
-    Ok(Datum::Array(Array::new(Oid::INT8, vec![count, sum]).into()))
+    Ok(Datum::array(Oid::INT8, vec![count, sum]))
 }
 
 fn integer_average(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -154,9 +153,7 @@ fn combine(a: &[f64], b: &[f64]) -> SqlResult<Datum> {
         };
         check_float(moment, !is_finite, true).map(Datum::Float8)
     });
-    Ok(Datum::Array(
-        Array::new(Oid::FLOAT8, values.collect::<SqlResult<_>>()?).into(),
-    ))
+    Ok(Datum::array(Oid::FLOAT8, values.collect::<SqlResult<_>>()?))
 }
 
 fn accumulate(_: &Context, args: &[Datum]) -> SqlResult<Datum> {

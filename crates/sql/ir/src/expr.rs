@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use callee::{Callee, DetachedCall, Fields, Fold};
@@ -226,15 +225,6 @@ impl Expr {
             0 | 1 => conditions.pop().unwrap_or_else(|| Self::boolean(false)),
             _ => Self::new(Kind::Or(conditions), Oid::BOOL),
         }
-    }
-
-    /// The value of a [`Kind::Each`] with this body, given its array and the new elements.
-    pub fn gathered(&self, array: &Array, values: Vec<Datum>) -> Datum {
-        Datum::Array(Arc::new(Array {
-            element: self.ty.oid,
-            dimensions: array.dimensions.clone(),
-            values,
-        }))
     }
 
     /// Whether it is the call of a set-returning function.

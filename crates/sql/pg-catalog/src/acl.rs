@@ -11,7 +11,6 @@ use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::error::state;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, rows_of, text_at};
@@ -154,12 +153,9 @@ fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
             ));
         }
     };
-    Ok(Datum::Array(
-        Array::new(
-            Oid::ACLITEM,
-            items(&list.0).into_iter().map(Datum::text).collect(),
-        )
-        .into(),
+    Ok(Datum::array(
+        Oid::ACLITEM,
+        items(&list.0).into_iter().map(Datum::text).collect(),
     ))
 }
 

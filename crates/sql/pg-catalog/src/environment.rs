@@ -10,7 +10,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::keywords;
 use meridian_sql_types::types::datetime::zone;
 use meridian_sql_types::types::text;
-use meridian_sql_types::value::{Array, Interval};
+use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, rows_of, text_at, text_or_null};
@@ -137,7 +137,7 @@ fn current_schemas(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let all = path
         .into_iter()
         .map(|schema| Datum::text(env.catalog.schema_name(schema)));
-    Ok(Datum::Array(Array::new(Oid::NAME, all.collect()).into()))
+    Ok(Datum::array(Oid::NAME, all.collect()))
 }
 
 fn current_setting(env: &Env, args: &[Datum]) -> SqlResult<Datum> {

@@ -283,6 +283,15 @@ impl Array {
             values,
         }
     }
+
+    /// An array with the same dimensions and other elements.
+    pub fn with_values(&self, element: Oid, values: Vec<Datum>) -> Datum {
+        Datum::Array(Arc::new(Self {
+            element,
+            dimensions: self.dimensions.clone(),
+            values,
+        }))
+    }
 }
 
 impl Datum {
@@ -304,6 +313,11 @@ impl Datum {
     /// A text.
     pub fn text(text: impl Into<Arc<str>>) -> Self {
         Self::Text(text.into())
+    }
+
+    /// An array with one dimension that begins at 1.
+    pub fn array(element: Oid, values: Vec<Self>) -> Self {
+        Self::Array(Arc::new(Array::new(element, values)))
     }
 
     /// The type that a value without a known type is shown as. Texts are text, and the names of
@@ -355,11 +369,9 @@ impl Datum {
                 ..value
             }),
             // Built-in types contain no enums.
-            Self::Array(array) if array.element.built_in().is_none() => Self::Array(Arc::new(Array {
-                element: array.element,
-                dimensions: array.dimensions.clone(),
-                values: all(&array.values),
-            })),
+            Self::Array(array) if array.element.built_in().is_none() => {
+                array.with_values(array.element, all(&array.values))
+            }
             Self::Record(record) => Self::Record(record.with_values(all(&record))),
             Self::Range(mut range) if range.ty.built_in().is_none() => {
                 for value in Arc::make_mut(&mut range).values_mut() {

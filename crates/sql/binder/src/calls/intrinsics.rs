@@ -8,7 +8,6 @@ use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
@@ -164,7 +163,5 @@ fn enum_range(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let values = labels
         .into_iter()
         .map(|(_, label)| env.catalog.enum_value(ty.oid, label));
-    Ok(Datum::Array(
-        Array::new(ty.oid, values.collect::<SqlResult<_>>()?).into(),
-    ))
+    Ok(Datum::array(ty.oid, values.collect::<SqlResult<_>>()?))
 }

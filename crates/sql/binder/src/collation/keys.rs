@@ -55,9 +55,7 @@ pub(super) static WITH_SORT_KEY: Descriptor = Descriptor::pure(
         let key = key(context, trimmed.as_ref().unwrap_or(value), collation)?;
         let types = is_padded.then_some([Oid::BYTEA, Oid::BPCHAR]);
         let pair = Record::from([key, value.clone()]).with_types(types.into_iter().flatten());
-        Ok(Datum::Array(
-            Array::new(Oid::RECORD, vec![Datum::Record(pair)]).into(),
-        ))
+        Ok(Datum::array(Oid::RECORD, vec![Datum::Record(pair)]))
     },
 );
 
@@ -78,9 +76,7 @@ pub(super) static ELEMENT_KEYS: Descriptor =
             return Err(unexpected());
         };
         let keys = array.values.iter().map(|value| key(context, value, collation));
-        Ok(Datum::Array(
-            Array::new(Oid::BYTEA, keys.collect::<SqlResult<_>>()?).into(),
-        ))
+        Ok(Datum::array(Oid::BYTEA, keys.collect::<SqlResult<_>>()?))
     });
 
 /// For a record, or an array of records.

@@ -107,7 +107,7 @@ fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
                 }
                 rows.push(record_of(env, &item, element, anonymous, base)?);
             }
-            Ok(Datum::Array(Array::new(element, rows).into()))
+            Ok(Datum::array(element, rows))
         }
         (Some(_), _) => invalid(format!("cannot call {name} on a non-array")),
     }

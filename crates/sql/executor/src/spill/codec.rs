@@ -2,7 +2,6 @@
 //! store them. No file outlives its statement, so this format may change freely.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row;
@@ -114,11 +113,7 @@ fn unpacked(value: &Datum) -> SqlResult<Datum> {
 }
 
 fn with_values(array: &Array, values: Row) -> Datum {
-    Datum::Array(Arc::new(Array {
-        element: array.element,
-        dimensions: array.dimensions.clone(),
-        values,
-    }))
+    array.with_values(array.element, values)
 }
 
 pub(super) fn damaged() -> SqlError {

@@ -7,7 +7,6 @@ use crate::args::{any, text, texts_of};
 use crate::{Rows, unaccent};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text_search::configurations::{self, UNACCENT};
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The OID of the only parser.
@@ -77,7 +76,7 @@ pub fn debug(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
             Datum::text(alias),
             Datum::text(description),
             Datum::text(token),
-            Datum::Array(Array::new(Oid::REGDICTIONARY, dictionary.iter().cloned().collect()).into()),
+            Datum::array(Oid::REGDICTIONARY, dictionary.iter().cloned().collect()),
             dictionary.unwrap_or_default(),
             language.map_or(Datum::Null, |language| {
                 texts_of(lexize(language, token).as_deref().map(Some))

@@ -10,7 +10,6 @@ use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::text::char_byte;
 use meridian_sql_types::types::text_search::vector::{Builder, Entry, Position};
 use meridian_sql_types::types::text_search::{WEIGHTS, weight_of};
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The first argument with other positions for each lexeme. `None` leaves a lexeme out.
@@ -149,7 +148,7 @@ pub fn unnest(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let row = |entry: Entry<'_>| {
         let column = |element, value: fn(Position) -> Datum| match entry.is_stripped() {
             true => Datum::Null,
-            false => Datum::Array(Array::new(element, entry.positions().map(value).collect()).into()),
+            false => Datum::array(element, entry.positions().map(value).collect()),
         };
         Ok(vec![
             Datum::text(entry.lexeme),

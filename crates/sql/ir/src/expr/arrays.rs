@@ -15,7 +15,7 @@ pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, en
         return vector(values, element, ty);
     }
     if value_type != Some(ty) {
-        return Ok(Datum::Array(Array::new(element, values).into()));
+        return Ok(Datum::array(element, values));
     }
     let mut scratch = env.context.memory.scratch();
     let empty = Array::new(element, Vec::new());

@@ -287,8 +287,8 @@ impl Evaluator<'_> {
                 let mut scratch = env.context.memory.scratch();
                 scratch.add(size::buffer(&array.values))?;
                 let each = |operand| Evaluator { row, env, operand }.counted(body, &mut scratch);
-                Ok(body.gathered(
-                    &array,
+                Ok(array.with_values(
+                    body.ty.oid,
                     array.values.iter().paced().map(each).collect::<SqlResult<_>>()?,
                 ))
             }

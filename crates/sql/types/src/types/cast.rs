@@ -9,7 +9,7 @@ use super::opaque::{citext, money};
 use super::{bits, datetime, geometry, hstore, inet, json, numeric, text};
 use crate::error::state;
 use crate::interrupt::tick;
-use crate::value::{Array, Range};
+use crate::value::Range;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 /// The context in which a cast applies.
@@ -43,12 +43,7 @@ pub fn cast(value: Datum, from: Type, to: Type, is_explicit: bool, context: &Con
             .iter()
             .map(|value| cast(value.clone(), from, to, is_explicit, context))
             .collect::<SqlResult<Vec<_>>>()?;
-        let array = Array {
-            element,
-            dimensions: array.dimensions.clone(),
-            values,
-        };
-        return Ok(Datum::Array(array.into()));
+        return Ok(array.with_values(element, values));
     }
     tick(16 + value.steps());
     let value = if from.oid == to.oid {

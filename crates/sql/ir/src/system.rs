@@ -106,6 +106,12 @@ fn is_shadowed(catalog: &Catalog, relation: &str) -> bool {
 }
 
 impl Relation {
+    /// The same columns and rows as another relation.
+    #[must_use]
+    pub const fn renamed(self, name: &'static str, oid: u32) -> Self {
+        Self { oid, name, ..self }
+    }
+
     /// The position of the column of a key.
     pub fn position(&self, key: &Key) -> Option<usize> {
         self.columns.iter().position(|(name, _)| *name == key.column)

@@ -62,58 +62,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         tidx_blks_read: int8 = NULL,
         tidx_blks_hit: int8 = NULL,
     },
-    relation! {
-        PG_CATALOG.pg_statio_all_indexes = 12196,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_user_indexes = 12205,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_all_sequences = 12209, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for sequence in sequences::all(env, scope);
-        relid: oid = sequence.oid,
-        schemaname: name = env.catalog.schema_name(sequence.schema),
-        relname: name = &sequence.name,
-        blks_read: int8 = NULL,
-        blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_user_sequences = 12218, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for sequence in sequences::all(env, scope);
-        relid: oid = sequence.oid,
-        schemaname: name = env.catalog.schema_name(sequence.schema),
-        relname: name = &sequence.name,
-        blks_read: int8 = NULL,
-        blks_hit: int8 = NULL,
-    },
+    STATIO_ALL_INDEXES,
+    STATIO_ALL_INDEXES.renamed("pg_statio_user_indexes", 12205),
+    STATIO_ALL_SEQUENCES,
+    STATIO_ALL_SEQUENCES.renamed("pg_statio_user_sequences", 12218),
     relation! {
         PG_CATALOG.pg_replication_slots = 12257, needs = Needs::Slots;
         empty;
@@ -130,6 +82,34 @@ pub(super) static RELATIONS: &[Relation] = &[
         pid: int4, mode: text, granted: bool, fastpath: bool, waitstart: timestamptz,
     },
 ];
+
+const STATIO_ALL_INDEXES: Relation = relation! {
+    PG_CATALOG.pg_statio_all_indexes = 12196,
+        keys = &[
+            keys::oid("indexrelid"),
+            keys::oid("relid"),
+            keys::name("indexrelname"),
+            keys::name("relname"),
+        ];
+    |env, scope| for (table, index) in indexes::all(env, scope);
+    relid: oid = table.oid,
+    indexrelid: oid = index.oid,
+    schemaname: name = env.catalog.schema_name(table.schema),
+    relname: name = &table.name,
+    indexrelname: name = &index.name,
+    idx_blks_read: int8 = NULL,
+    idx_blks_hit: int8 = NULL,
+};
+
+const STATIO_ALL_SEQUENCES: Relation = relation! {
+    PG_CATALOG.pg_statio_all_sequences = 12209, keys = &[keys::oid("relid"), keys::name("relname")];
+    |env, scope| for sequence in sequences::all(env, scope);
+    relid: oid = sequence.oid,
+    schemaname: name = env.catalog.schema_name(sequence.schema),
+    relname: name = &sequence.name,
+    blks_read: int8 = NULL,
+    blks_hit: int8 = NULL,
+};
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),

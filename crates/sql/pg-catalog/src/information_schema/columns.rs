@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::catalog::{Column, Domain, INFORMATION_SCHEMA, Identity, Sequence};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::function::{CatalogCall, Descriptor};
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::datetime::fields;
 use meridian_sql_types::{Datum, Oid, Type};
@@ -123,49 +123,26 @@ pub(crate) static RELATIONS: &[Relation] = &[
 ];
 
 pub(crate) static FUNCTIONS: &[Descriptor] = &[
-    Descriptor::catalog(
-        "_pg_char_max_length",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, char_max_length)),
-    )
-    .in_schema("information_schema"),
-    Descriptor::catalog(
-        "_pg_char_octet_length",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, char_octet_length)),
-    )
-    .in_schema("information_schema"),
-    Descriptor::catalog(
-        "_pg_numeric_precision",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, numeric_precision)),
-    )
-    .in_schema("information_schema"),
-    Descriptor::catalog(
-        "_pg_numeric_precision_radix",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, numeric_precision_radix)),
-    )
-    .in_schema("information_schema"),
-    Descriptor::catalog(
-        "_pg_numeric_scale",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, numeric_scale)),
-    )
-    .in_schema("information_schema"),
-    Descriptor::catalog(
-        "_pg_datetime_precision",
-        &[Oid::OID, Oid::INT4],
-        Oid::INT4,
-        |_, args| Ok(figure(args, datetime_precision)),
-    )
-    .in_schema("information_schema"),
+    of_type("_pg_char_max_length", |_, args| Ok(figure(args, char_max_length))),
+    of_type("_pg_char_octet_length", |_, args| {
+        Ok(figure(args, char_octet_length))
+    }),
+    of_type("_pg_numeric_precision", |_, args| {
+        Ok(figure(args, numeric_precision))
+    }),
+    of_type("_pg_numeric_precision_radix", |_, args| {
+        Ok(figure(args, numeric_precision_radix))
+    }),
+    of_type("_pg_numeric_scale", |_, args| Ok(figure(args, numeric_scale))),
+    of_type("_pg_datetime_precision", |_, args| {
+        Ok(figure(args, datetime_precision))
+    }),
 ];
+
+/// A function of a type and its typmod.
+const fn of_type(name: &'static str, call: CatalogCall) -> Descriptor {
+    Descriptor::catalog(name, &[Oid::OID, Oid::INT4], Oid::INT4, call).in_schema("information_schema")
+}
 
 fn domain<'a>(env: &'a Env, column: &Column) -> Option<&'a Domain> {
     env.catalog.domain(column.domain?)

@@ -12,108 +12,14 @@ use crate::roles::shown_owner;
 use crate::{databases, roles};
 
 pub(crate) static RELATIONS: &[Relation] = &[
-    relation! {
-        INFORMATION_SCHEMA.table_privileges = 13416, keys = &[keys::name("table_name")];
-        |env, scope| for grant in grants(env, scope, Class::Table, true);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        table_catalog: name = &env.context.database,
-        table_schema: name = env.catalog.schema_name(grant.object.schema()),
-        table_name: name = grant.object.name(),
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-        with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
-    },
-    relation! {
-        INFORMATION_SCHEMA.role_table_grants = 13421, keys = &[keys::name("table_name")];
-        |env, scope| for grant in grants(env, scope, Class::Table, false);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        table_catalog: name = &env.context.database,
-        table_schema: name = env.catalog.schema_name(grant.object.schema()),
-        table_name: name = grant.object.name(),
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-        with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
-    },
-    relation! {
-        INFORMATION_SCHEMA.column_privileges = 13285, keys = &[keys::name("table_name")];
-        |env, scope| for (grant, column) in of_columns(env, scope, true);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        table_catalog: name = &env.context.database,
-        table_schema: name = env.catalog.schema_name(grant.object.schema()),
-        table_name: name = grant.object.name(),
-        column_name: name = &column.name,
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
-    relation! {
-        INFORMATION_SCHEMA.role_column_grants = 13344, keys = &[keys::name("table_name")];
-        |env, scope| for (grant, column) in of_columns(env, scope, false);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        table_catalog: name = &env.context.database,
-        table_schema: name = env.catalog.schema_name(grant.object.schema()),
-        table_name: name = grant.object.name(),
-        column_name: name = &column.name,
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
-    relation! {
-        INFORMATION_SCHEMA.usage_privileges = 13454, keys = &[keys::name("object_name")];
-        |env, scope| for grant in
-            grants(env, scope, Class::Sequence, true).filter(|it| it.privilege == Privilege::Usage);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        object_catalog: name = &env.context.database,
-        object_schema: name = env.catalog.schema_name(grant.object.schema()),
-        object_name: name = grant.object.name(),
-        object_type: varchar = "SEQUENCE",
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
-    relation! {
-        INFORMATION_SCHEMA.role_usage_grants = 13459, keys = &[keys::name("object_name")];
-        |env, scope| for grant in
-            grants(env, scope, Class::Sequence, false).filter(|it| it.privilege == Privilege::Usage);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        object_catalog: name = &env.context.database,
-        object_schema: name = env.catalog.schema_name(grant.object.schema()),
-        object_name: name = grant.object.name(),
-        object_type: varchar = "SEQUENCE",
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
-    relation! {
-        INFORMATION_SCHEMA.routine_privileges = 13353;
-        |env, scope| for grant in grants(env, scope, Class::Function, true);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        specific_catalog: name = &env.context.database,
-        specific_schema: name = env.catalog.schema_name(grant.object.schema()),
-        specific_name: name = format!("{}_{}", grant.object.name(), grant.object.oid()),
-        routine_catalog: name = &env.context.database,
-        routine_schema: name = env.catalog.schema_name(grant.object.schema()),
-        routine_name: name = grant.object.name(),
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
-    relation! {
-        INFORMATION_SCHEMA.role_routine_grants = 13358;
-        |env, scope| for grant in grants(env, scope, Class::Function, false);
-        grantor: name = &grant.by,
-        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
-        specific_catalog: name = &env.context.database,
-        specific_schema: name = env.catalog.schema_name(grant.object.schema()),
-        specific_name: name = format!("{}_{}", grant.object.name(), grant.object.oid()),
-        routine_catalog: name = &env.context.database,
-        routine_schema: name = env.catalog.schema_name(grant.object.schema()),
-        routine_name: name = grant.object.name(),
-        privilege_type: varchar = grant.privilege.name(),
-        is_grantable: yes_or_no = grant.is_grantable,
-    },
+    table_privileges::<true>(),
+    table_privileges::<false>().renamed("role_table_grants", 13421),
+    column_privileges::<true>(),
+    column_privileges::<false>().renamed("role_column_grants", 13344),
+    usage_privileges::<true>(),
+    usage_privileges::<false>().renamed("role_usage_grants", 13459),
+    routine_privileges::<true>(),
+    routine_privileges::<false>().renamed("role_routine_grants", 13358),
     relation! {
         INFORMATION_SCHEMA.enabled_roles = 13325;
         |env| for role in roles::all(env).into_iter().filter(|role| is_enabled(env, &role.name));
@@ -134,6 +40,69 @@ pub(crate) static RELATIONS: &[Relation] = &[
         is_grantable: yes_or_no = true,
     },
 ];
+
+const fn table_privileges<const WITH_PUBLIC: bool>() -> Relation {
+    relation! {
+        INFORMATION_SCHEMA.table_privileges = 13416, keys = const { &[keys::name("table_name")] };
+        |env, scope| for grant in grants(env, scope, Class::Table, WITH_PUBLIC);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+        with_hierarchy: yes_or_no = grant.privilege == Privilege::Select,
+    }
+}
+
+const fn column_privileges<const WITH_PUBLIC: bool>() -> Relation {
+    relation! {
+        INFORMATION_SCHEMA.column_privileges = 13285, keys = const { &[keys::name("table_name")] };
+        |env, scope| for (grant, column) in of_columns(env, scope, WITH_PUBLIC);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        table_catalog: name = &env.context.database,
+        table_schema: name = env.catalog.schema_name(grant.object.schema()),
+        table_name: name = grant.object.name(),
+        column_name: name = &column.name,
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    }
+}
+
+const fn usage_privileges<const WITH_PUBLIC: bool>() -> Relation {
+    relation! {
+        INFORMATION_SCHEMA.usage_privileges = 13454, keys = const { &[keys::name("object_name")] };
+        |env, scope| for grant in
+            grants(env, scope, Class::Sequence, WITH_PUBLIC).filter(|it| it.privilege == Privilege::Usage);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        object_catalog: name = &env.context.database,
+        object_schema: name = env.catalog.schema_name(grant.object.schema()),
+        object_name: name = grant.object.name(),
+        object_type: varchar = "SEQUENCE",
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    }
+}
+
+const fn routine_privileges<const WITH_PUBLIC: bool>() -> Relation {
+    relation! {
+        INFORMATION_SCHEMA.routine_privileges = 13353;
+        |env, scope| for grant in grants(env, scope, Class::Function, WITH_PUBLIC);
+        grantor: name = &grant.by,
+        grantee: name = if grant.to == PUBLIC { "PUBLIC" } else { &grant.to },
+        specific_catalog: name = &env.context.database,
+        specific_schema: name = env.catalog.schema_name(grant.object.schema()),
+        specific_name: name = format!("{}_{}", grant.object.name(), grant.object.oid()),
+        routine_catalog: name = &env.context.database,
+        routine_schema: name = env.catalog.schema_name(grant.object.schema()),
+        routine_name: name = grant.object.name(),
+        privilege_type: varchar = grant.privilege.name(),
+        is_grantable: yes_or_no = grant.is_grantable,
+    }
+}
 
 #[derive(Clone, PartialEq)]
 struct Grant<'a> {

@@ -27,7 +27,6 @@ use meridian_sql_ir::catalog::{
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{Query, QueryColumn};
 use meridian_sql_parser::{ast, legacy, parse_expression, parse_query};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
@@ -300,10 +299,7 @@ impl<'a> Binder<'a> {
         let bound = bind(self);
         let mentions = self.definitions.mentions.take().unwrap_or_default();
         if !self.params.is_empty() {
-            return Err(SqlError::new(
-                state::UNDEFINED_PARAMETER,
-                format!("there is no parameter ${}", self.params.len()),
-            ));
+            return Err(SqlError::undefined_parameter(self.params.len()));
         }
         let mentions = mentions.into_inner();
         let (tree, bound) = bound?;

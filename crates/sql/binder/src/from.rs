@@ -15,7 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::Binder;
 use crate::locks::{Inherited, Locks};
-use crate::names::{Found, undefined_table};
+use crate::names::Found;
 use crate::query::value_of;
 use crate::scope::{Range, Scope, ScopeColumn, Visibility};
 
@@ -209,7 +209,9 @@ impl Binder<'_> {
                 let what = format!("\"{}\" is a composite type", name.name);
                 Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
             }
-            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
+            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => {
+                Err(SqlError::undefined_table(&name.name))
+            }
         }?;
         self.hide_unreadable(&mut leaf.range, &object, self.acting_user());
         Ok(leaf)

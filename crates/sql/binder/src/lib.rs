@@ -92,7 +92,7 @@ pub use clause::Clause;
 pub use coerce::names_objects;
 pub use domains::Constraints as DomainConstraints;
 pub use locks::TableLocks;
-pub use names::{Found, undefined_table};
+pub use names::Found;
 pub use output::output_name;
 pub use query::has_modifying_cte;
 pub use routine_names::is_polymorphic;

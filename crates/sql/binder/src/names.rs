@@ -100,7 +100,7 @@ impl Binder<'_> {
                 SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
             }
             Ok(None) | Err(_) => missing_relation(schema.as_deref(), name)
-                .unwrap_or_else(|| undefined_table(&written.dotted())),
+                .unwrap_or_else(|| SqlError::undefined_table(written.dotted())),
         };
         Err(self.at(error, *location))
     }
@@ -110,12 +110,9 @@ impl Binder<'_> {
         let Found::Object(object) = self.existing_relation(name)? else {
             return Err(system_catalog(&name.name));
         };
-        let table = object.as_table().ok_or_else(|| {
-            SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not a table", name.name),
-            )
-        })?;
+        let table = object
+            .as_table()
+            .ok_or_else(|| SqlError::wrong_kind(&name.name, "a table"))?;
         self.uses.push(table.oid);
         Ok(Arc::new(table.clone()))
     }
@@ -124,21 +121,8 @@ impl Binder<'_> {
     pub fn column_position(&self, table: &Table, name: &str) -> SqlResult<usize> {
         table
             .named(name)
-            .ok_or_else(|| undefined_column(&table.name, name))
+            .ok_or_else(|| SqlError::undefined_column(name, &table.name))
     }
-}
-
-/// The error for a relation that does not exist.
-pub fn undefined_table(name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_TABLE,
-        format!("relation \"{name}\" does not exist"),
-    )
-}
-
-pub(crate) fn undefined_column(relation: &str, name: &str) -> SqlError {
-    let what = format!("column \"{name}\" of relation \"{relation}\" does not exist");
-    SqlError::new(state::UNDEFINED_COLUMN, what)
 }
 
 /// The error for a change of a system relation.

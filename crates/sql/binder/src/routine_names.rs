@@ -8,7 +8,6 @@ use meridian_sql_parser::ast::{self, ParameterMode, ParameterType, QualifiedName
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::names::undefined_column;
 use crate::{Binder, Found};
 
 /// Whether a type is polymorphic: each call decides what it stands for.
@@ -160,6 +159,6 @@ impl Binder<'_> {
                     .map(|column| column.declared().oid)
             }
         };
-        found.ok_or_else(|| undefined_column(&relation.name, name))
+        found.ok_or_else(|| SqlError::undefined_column(name, &relation.name))
     }
 }

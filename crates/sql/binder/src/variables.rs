@@ -113,12 +113,9 @@ impl Binder<'_> {
 
     /// `$number` in the body of a routine.
     pub(crate) fn numbered_variable(&mut self, variables: &dyn Variables, number: u32) -> SqlResult<Expr> {
-        let slot = variables.numbered(number as usize).ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_PARAMETER,
-                format!("there is no parameter ${number}"),
-            )
-        })?;
+        let slot = variables
+            .numbered(number as usize)
+            .ok_or_else(|| SqlError::undefined_parameter(number))?;
         Ok(self.variable(variables, slot))
     }
 

@@ -242,12 +242,7 @@ fn find<'w>(name: &str, named: &'w [NamedWindow]) -> SqlResult<(&'w ast::Window,
         .iter()
         .enumerate()
         .find(|(_, known)| known.name.value == name);
-    let (index, found) = found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("window \"{name}\" does not exist"),
-        )
-    })?;
+    let (index, found) = found.ok_or_else(|| SqlError::undefined_object("window", name))?;
     Ok((&found.window, named.split_at(index).0))
 }
 

@@ -23,8 +23,7 @@ impl Ddl<'_> {
         for attribute in written {
             let name = &attribute.name.value;
             if composite.attributes.iter().any(|known| known.name == *name) {
-                let what = format!("column \"{name}\" specified more than once");
-                return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+                return Err(SqlError::repeated_column(name));
             }
             self.add_attribute(&mut composite, attribute)?;
         }
@@ -77,8 +76,7 @@ impl Ddl<'_> {
             let Some((composite, found)) =
                 found.and_then(|found| Some((found.as_composite()?.clone(), found)))
             else {
-                let what = format!("\"{}\" is not a composite type", name.name);
-                return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                return Err(SqlError::wrong_kind(&name.name, "a composite type"));
             };
             let tables = self.typed_tables(&found, *cascade)?;
             self.alter_attribute(found, composite, action, *cascade).await?;

@@ -126,8 +126,5 @@ fn check_label(label: &str) -> SqlResult<()> {
 }
 
 fn duplicate(label: &str) -> SqlError {
-    SqlError::new(
-        state::DUPLICATE_OBJECT,
-        format!("enum label \"{label}\" already exists"),
-    )
+    SqlError::duplicate_object("enum label", label)
 }

@@ -336,8 +336,7 @@ pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> 
     if name == DATABASE_OWNER {
         return Err(misplaced_database_owner());
     }
-    let what = format!("role \"{name}\" does not exist");
-    Err(SqlError::new(state::UNDEFINED_OBJECT, what).hint("Create it with CREATE ROLE, or with kv-cli."))
+    Err(SqlError::undefined_object("role", name).hint("Create it with CREATE ROLE, or with kv-cli."))
 }
 
 pub(super) fn class_of(class: ObjectClass) -> Class {

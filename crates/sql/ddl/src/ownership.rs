@@ -180,12 +180,7 @@ impl Ddl<'_> {
     pub(super) fn owned_index(&self, name: &QualifiedName) -> SqlResult<(Table, Oid)> {
         let oid = self.owned_oid(name)?;
         let found = self.catalog.index(oid).map(|(table, _)| (table.clone(), oid));
-        found.ok_or_else(|| {
-            SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not an index", name.name),
-            )
-        })
+        found.ok_or_else(|| SqlError::wrong_kind(&name.name, "an index"))
     }
 
     /// The schema with this name, which the user must own.

@@ -124,10 +124,7 @@ impl Ddl<'_> {
         if self.catalog.relation_in(schema, name).is_none() {
             return Ok(false);
         }
-        let error = SqlError::new(
-            state::DUPLICATE_TABLE,
-            format!("relation \"{name}\" already exists"),
-        );
+        let error = SqlError::duplicate_table(name);
         self.skip_duplicate(error, if_not_exists).map(|()| true)
     }
 
@@ -144,10 +141,7 @@ impl Ddl<'_> {
                 .is_some_and(|ty| ty.built_in().is_some())
             || relation.is_some_and(|found| found.as_sequence().is_none())
         {
-            return Err(SqlError::new(
-                state::DUPLICATE_OBJECT,
-                format!("type \"{name}\" already exists"),
-            ));
+            return Err(SqlError::duplicate_object("type", name));
         }
         Ok(())
     }

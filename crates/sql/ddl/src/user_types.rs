@@ -60,8 +60,7 @@ impl Ddl<'_> {
     pub(super) fn type_of_kind(&self, name: &QualifiedName, kind: ObjectKind) -> SqlResult<Oid> {
         let ty = self.type_named(name)?;
         if kind == ObjectKind::Domain && self.catalog.domain(ty).is_none() {
-            let what = format!("\"{}\" is not a domain", name.dotted());
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_kind(name.dotted(), "a domain"));
         }
         Ok(ty)
     }
@@ -228,10 +227,7 @@ impl Ddl<'_> {
             ));
         }
         if schema == own && multirange == new.name {
-            return Err(SqlError::new(
-                state::DUPLICATE_OBJECT,
-                format!("type \"{multirange}\" already exists"),
-            ));
+            return Err(SqlError::duplicate_object("type", multirange));
         }
         self.check_type_name(schema, &multirange)?;
         self.put(Object::Type(new));

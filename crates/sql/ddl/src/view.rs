@@ -156,18 +156,12 @@ impl Ddl<'_> {
             return Ok(None);
         };
         if !or_replace {
-            return Err(SqlError::new(
-                state::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists"),
-            ));
+            return Err(SqlError::duplicate_table(name));
         }
         self.require_owner(oid)?;
         match self.catalog.object(oid).map(|object| &**object) {
             Some(Object::View(view)) => Ok(Some(view.clone())),
-            _ => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" is not a view"),
-            )),
+            _ => Err(SqlError::wrong_kind(name, "a view")),
         }
     }
 
@@ -292,10 +286,7 @@ fn check_column_names(columns: &[Column]) -> SqlResult<()> {
     }
     let mut names = std::collections::BTreeSet::new();
     match columns.iter().find(|column| !names.insert(&column.name)) {
-        Some(column) => Err(SqlError::new(
-            state::DUPLICATE_COLUMN,
-            format!("column \"{}\" specified more than once", column.name),
-        )),
+        Some(column) => Err(SqlError::repeated_column(&column.name)),
         None => Ok(()),
     }
 }
@@ -303,12 +294,7 @@ fn check_column_names(columns: &[Column]) -> SqlResult<()> {
 fn column_of<'v>(view: &'v mut View, name: &str) -> SqlResult<&'v mut Column> {
     let name = stored_name(name, view.columns.iter().map(|column| column.name.as_str())).to_owned();
     let found = view.columns.iter_mut().find(|column| column.name == name);
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_COLUMN,
-            format!("column \"{name}\" of relation \"{}\" does not exist", view.name),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_column(name, &view.name))
 }
 
 fn rename_column(view: &mut View, from: &str, to: &str) -> SqlResult<()> {

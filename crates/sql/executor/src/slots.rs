@@ -84,8 +84,7 @@ fn lost(name: &str) -> SqlError {
 }
 
 fn unknown(name: &str) -> SqlError {
-    let what = format!("replication slot \"{name}\" does not exist");
-    SqlError::new(state::UNDEFINED_OBJECT, what)
+    SqlError::undefined_object("replication slot", name)
 }
 
 fn check_name(name: &str) -> SqlResult<()> {
@@ -163,10 +162,7 @@ impl Slots {
             return Err(error.hint("Use pgoutput."));
         }
         let listing = Listing::with_users(&*self.store).await?.ok_or_else(too_early)?;
-        let duplicate = || {
-            let what = format!("replication slot \"{name}\" already exists");
-            SqlError::new(state::DUPLICATE_OBJECT, what)
-        };
+        let duplicate = || SqlError::duplicate_object("replication slot", name);
         // Slots that are created concurrently may exceed the limit a little.
         let others = listing.slots.iter().filter(|slot| slot.name != name);
         let others = others.filter(|slot| listing.exists(slot)).count();

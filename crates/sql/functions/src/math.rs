@@ -14,8 +14,6 @@ const FLOAT: &[Oid] = &[Oid::FLOAT8];
 const FLOATS: &[Oid] = &[Oid::FLOAT8, Oid::FLOAT8];
 const NUMERIC: &[Oid] = &[Oid::NUMERIC];
 const NUMERICS: &[Oid] = &[Oid::NUMERIC, Oid::NUMERIC];
-/// The SQLSTATE for invalid arguments of width_bucket.
-const INVALID_ARGUMENT_FOR_WIDTH_BUCKET: &str = "2201G";
 /// Above this, adding one makes no difference to the square.
 const LARGE: f64 = 268_435_456.0;
 /// The size of a degree.
@@ -206,7 +204,7 @@ fn scale_of(args: &[Datum], scale: fn(&Digits) -> i64) -> SqlResult<Datum> {
 }
 
 fn bucket_error(message: &str) -> SqlError {
-    SqlError::new(INVALID_ARGUMENT_FOR_WIDTH_BUCKET, message)
+    SqlError::new(state::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message)
 }
 
 fn bucket_count(args: &[Datum]) -> SqlResult<i32> {

@@ -3,12 +3,10 @@
 use super::Function;
 use super::args::{any, text};
 use super::like::escape_character;
+use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::limits;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-
-/// The SQLSTATE for a third separator.
-const INVALID_USE_OF_ESCAPE_CHARACTER: &str = "2200C";
 
 /// Where the translation is in `[...]`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,7 +37,7 @@ pub fn translate(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
                     1 => "){1,1}(?:",
                     _ => {
                         return Err(SqlError::new(
-                            INVALID_USE_OF_ESCAPE_CHARACTER,
+                            state::INVALID_USE_OF_ESCAPE_CHARACTER,
                             "SQL regular expression may not contain more than two escape-double-quote \
                              separators",
                         ));

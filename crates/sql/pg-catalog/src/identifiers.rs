@@ -122,9 +122,7 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
             let name = plain_name()?;
             let oid = role_oid(lookup.context, &name);
             let found = role_name(lookup.context, lookup.catalog, oid).map(|_| oid);
-            found.ok_or_else(|| {
-                SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-            })
+            found.ok_or_else(|| SqlError::undefined_object("role", name))
         }
         _ => resolve_callable(lookup, text, ty),
     }

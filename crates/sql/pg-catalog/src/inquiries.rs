@@ -9,7 +9,6 @@ use meridian_sql_ir::privileges::columns::{for_columns, granted_on};
 use meridian_sql_ir::privileges::inquiry;
 use meridian_sql_ir::privileges::inquiry::{ADMINISTRATOR, Inquiry, SIGNATURES};
 use meridian_sql_ir::privileges::{Acl, Class, DATABASE_OWNER, Privilege, Privileges, Protected};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::oid_at;
@@ -102,10 +101,7 @@ fn of_relation(env: &Env, args: &[Datum], valid: Privileges) -> SqlResult<Datum>
         return Ok(Datum::Null);
     };
     if valid == Class::Sequence.all() && class.kind() != "S" {
-        return Err(SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            format!("\"{}\" is not a sequence", class.name),
-        ));
+        return Err(SqlError::wrong_kind(class.name, "a sequence"));
     }
     if let Source::System(relation) = class.source {
         return Ok(of_built_in(env, &inquiry, BuiltIn::Relation(relation)));
@@ -160,7 +156,7 @@ fn of_column(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let found = match column.as_text() {
         Some(name) => Some(
             all.find(|(_, known, _)| *known == name)
-                .ok_or_else(|| names::no_column(class.name, name))?,
+                .ok_or_else(|| SqlError::undefined_column(name, class.name))?,
         ),
         None => all.find(|(number, ..)| column.as_int() == Some(i64::from(*number))),
     };
@@ -247,10 +243,7 @@ fn of_listed(
             &env.context,
             Some(Protected::new(Class::Schema, ADMINISTRATOR, &Acl::default())),
         )),
-        (None, Some(name)) => Err(SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("{kind} \"{name}\" does not exist"),
-        )),
+        (None, Some(name)) => Err(SqlError::undefined_object(kind, name)),
         (None, None) => Ok(Datum::Null),
     }
 }

@@ -159,12 +159,7 @@ pub fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
         .find_map(|schema| relation_in(lookup.catalog, schema, &name.name));
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_TABLE,
-            format!("relation \"{}\" does not exist", name.dotted()),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_table(name.dotted()))
 }
 
 /// The relation that an argument gives by its name or its OID.
@@ -183,12 +178,7 @@ pub fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
         .find_map(|schema| type_in(lookup.catalog, schema, &name.name));
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("type \"{}\" does not exist", name.dotted()),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_object("type", name.dotted()))
 }
 
 /// The column of a table or view with this name.
@@ -197,14 +187,7 @@ pub fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
     object
         .columns()
         .find(|column| column.name == name)
-        .ok_or_else(|| no_column(object.name(), name))
-}
-
-pub(super) fn no_column(relation: &str, name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_COLUMN,
-        format!("column \"{name}\" of relation \"{relation}\" does not exist"),
-    )
+        .ok_or_else(|| SqlError::undefined_column(name, object.name()))
 }
 
 /// The schema and the name of a relation of any kind.

@@ -1,5 +1,6 @@
 //! Errors with PostgreSQL's SQLSTATE codes.
 
+mod common;
 mod refusal;
 pub mod state;
 

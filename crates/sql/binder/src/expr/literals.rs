@@ -95,12 +95,7 @@ impl Binder<'_> {
         let index = u16::try_from(number)
             .ok()
             .and_then(|number| usize::from(number).checked_sub(1));
-        let index = index.ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_PARAMETER,
-                format!("there is no parameter ${number}"),
-            )
-        })?;
+        let index = index.ok_or_else(|| SqlError::undefined_parameter(number))?;
         if self.params.len() <= index {
             self.params.resize(index + 1, Oid::UNKNOWN);
         }

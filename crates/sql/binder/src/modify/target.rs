@@ -14,7 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::views::Layer;
 use crate::access::Access;
 use crate::from::circular_view;
-use crate::names::{system_catalog, undefined_column, undefined_table};
+use crate::names::system_catalog;
 use crate::resolve::SYSTEM_COLUMNS;
 use crate::scope::Range;
 use crate::{Binder, Found, MAX_DEPTH};
@@ -84,12 +84,12 @@ impl Target {
             .iter()
             .position(|column| !column.is_hidden && column.name == name);
         found.ok_or_else(|| match self.views.first() {
-            Some(layer) => undefined_column(&layer.view.name, name),
+            Some(layer) => SqlError::undefined_column(name, &layer.view.name),
             None if self.command == Command::Update && SYSTEM_COLUMNS.contains(&name) => SqlError::new(
                 state::FEATURE_NOT_SUPPORTED,
                 format!("cannot assign to system column \"{name}\""),
             ),
-            None => undefined_column(&self.table.name, name),
+            None => SqlError::undefined_column(name, &self.table.name),
         })
     }
 
@@ -174,7 +174,7 @@ impl Binder<'_> {
                     }
                     let table = object
                         .written_table()
-                        .ok_or_else(|| undefined_table(&name.name))?;
+                        .ok_or_else(|| SqlError::undefined_table(&name.name))?;
                     return Ok(Target {
                         command,
                         table: Arc::new(table),

@@ -59,10 +59,7 @@ impl<'a> Options<'a> {
                 }
                 "tablespace" if is_default || option.text()? == "pg_default" => {}
                 "tablespace" => {
-                    return Err(SqlError::new(
-                        state::UNDEFINED_OBJECT,
-                        format!("tablespace \"{}\" does not exist", option.text()?),
-                    ));
+                    return Err(SqlError::undefined_object("tablespace", option.text()?));
                 }
                 _ => {
                     return Err(SqlError::new(

@@ -62,8 +62,7 @@ impl Ddl<'_> {
         };
         // The owners that removals have left pass as roles elsewhere.
         if role.is_some() && !roles.is_open() && roles.get(&name).is_none() {
-            let what = format!("role \"{name}\" does not exist");
-            return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
+            return Err(SqlError::undefined_object("role", name));
         }
         // A setting can make the sessions of a role run code of others, with all that they reach.
         let is_privileged = |role: &str| {

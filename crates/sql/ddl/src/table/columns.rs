@@ -120,10 +120,7 @@ impl Ddl<'_> {
     /// A column with the table's next id, which the caller adds.
     pub(super) fn new_column(&self, table: &mut Table, name: &str, ty: Type) -> SqlResult<Column> {
         if table.named(name).is_some() {
-            return Err(SqlError::new(
-                state::DUPLICATE_COLUMN,
-                format!("column \"{name}\" specified more than once"),
-            ));
+            return Err(SqlError::repeated_column(name));
         }
         refuse_system_name(name)?;
         if table.visible().count() >= MAX_COLUMNS {

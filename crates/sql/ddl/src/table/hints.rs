@@ -20,10 +20,7 @@ pub(super) fn check_tablespace(name: Option<&Ident>) -> SqlResult<()> {
         Some("pg_global") => Err(invalid(
             "only shared relations can be placed in pg_global tablespace",
         )),
-        Some(name) => Err(SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("tablespace \"{name}\" does not exist"),
-        )),
+        Some(name) => Err(SqlError::undefined_object("tablespace", name)),
     }
 }
 
@@ -34,15 +31,8 @@ pub(super) fn check_table_method(name: Option<&Ident>) -> SqlResult<()> {
             let what = format!("access method \"{name}\" is not of type TABLE");
             Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what))
         }
-        Some(name) => Err(no_method(name)),
+        Some(name) => Err(SqlError::undefined_object("access method", name)),
     }
-}
-
-pub(super) fn no_method(name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_OBJECT,
-        format!("access method \"{name}\" does not exist"),
-    )
 }
 
 impl Ddl<'_> {

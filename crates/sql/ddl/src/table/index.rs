@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::columns::stored_collation;
-use super::hints::{check_tablespace, no_method};
+use super::hints::check_tablespace;
 use super::parameters::{self, Subject, invalid};
 use super::{SYSTEM_COLUMNS, find_column};
 use crate::Ddl;
@@ -293,7 +293,7 @@ pub(super) fn set_method(
         "gist" | "rtree" => Some(InvertedMethod::Gist),
         "spgist" => Some(InvertedMethod::Spgist),
         "brin" => Some(InvertedMethod::Brin),
-        _ => return Err(no_method(method)),
+        _ => return Err(SqlError::undefined_object("access method", method)),
     };
     refuse_for_method(index, index.is_unique, "unique indexes")?;
     refuse_for_method(

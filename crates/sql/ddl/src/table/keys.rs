@@ -195,16 +195,10 @@ impl Ddl<'_> {
     /// The index with this name, if it is what a constraint would have created.
     fn adoptable(&self, table: &Table, name: &str) -> SqlResult<Index> {
         let Some(oid) = self.catalog.relation_in(table.schema, name) else {
-            return Err(SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("index \"{name}\" does not exist"),
-            ));
+            return Err(SqlError::undefined_object("index", name));
         };
         if self.catalog.object(oid).is_some() {
-            return Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" is not an index"),
-            ));
+            return Err(SqlError::wrong_kind(name, "an index"));
         }
         let not_ready = |what: &str| {
             Err(SqlError::new(

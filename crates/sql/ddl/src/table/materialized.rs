@@ -90,10 +90,7 @@ impl Ddl<'_> {
             let what = format!("\"{}\" is not a materialized view", name.name);
             return Err(match found {
                 Some(_) => refused(&what),
-                None => SqlError::new(
-                    state::WRONG_OBJECT_TYPE,
-                    format!("\"{}\" is not a table or materialized view", name.name),
-                ),
+                None => SqlError::wrong_kind(&name.name, "a table or materialized view"),
             });
         };
         if *concurrently {

@@ -24,10 +24,7 @@ impl Ddl<'_> {
     /// Refuses the name of a relation in the schema of this table.
     pub(super) fn require_unused_name(&self, table: &Table, name: &str) -> SqlResult<()> {
         match self.has_relation(table, name) {
-            true => Err(SqlError::new(
-                state::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists"),
-            )),
+            true => Err(SqlError::duplicate_table(name)),
             false => Ok(()),
         }
     }

@@ -94,8 +94,7 @@ impl Ddl<'_> {
             }
             ReindexTarget::Table => {
                 let Some(table) = self.catalog.table(self.owned_oid(name)?) else {
-                    let what = format!("\"{}\" is not a table or materialized view", name.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                    return Err(SqlError::wrong_kind(&name.name, "a table or materialized view"));
                 };
                 vec![table.clone()]
             }

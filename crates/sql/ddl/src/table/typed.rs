@@ -45,8 +45,7 @@ impl Ddl<'_> {
             };
             let name = &written.name.value;
             if options.iter().any(|known| known.name.value == *name) {
-                let what = format!("column \"{name}\" specified more than once");
-                return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+                return Err(SqlError::repeated_column(name));
             }
             for (property, _) in &written.properties {
                 let kind = match property {

@@ -191,12 +191,10 @@ pub(super) fn watched_columns(table: &Table, names: &[ast::Ident]) -> SqlResult<
     let mut ids = Vec::new();
     for name in names.iter().map(|name| &name.value) {
         let Some(column) = table.named(name).and_then(|position| table.columns.get(position)) else {
-            let what = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            return Err(SqlError::new(state::UNDEFINED_COLUMN, what));
+            return Err(SqlError::undefined_column(name, &table.name));
         };
         if ids.contains(&column.id) {
-            let what = format!("column \"{name}\" specified more than once");
-            return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+            return Err(SqlError::repeated_column(name));
         }
         ids.push(column.id);
     }

@@ -176,7 +176,7 @@ fn argument<'a>(args: &[Datum], env: &'a Env) -> SqlResult<&'a Sequence> {
     let object = env.catalog.object(*oid);
     object.and_then(|object| object.as_sequence()).ok_or_else(|| {
         let name = object.map_or_else(|| oid.to_string(), |object| object.name().to_owned());
-        SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
+        SqlError::wrong_kind(name, "a sequence")
     })
 }
 

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Pace, spend, tick};
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::stack::with_stack;
@@ -266,10 +265,11 @@ impl Evaluator<'_> {
             Kind::Const(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Operand => {
                 self.borrowed(expr).cloned().ok_or_else(missing)
             }
-            Kind::Param(index) => env.params.get(*index).cloned().ok_or_else(|| {
-                let message = format!("there is no parameter ${}", index + 1);
-                SqlError::new(state::UNDEFINED_PARAMETER, message)
-            }),
+            Kind::Param(index) => env
+                .params
+                .get(*index)
+                .cloned()
+                .ok_or_else(|| SqlError::undefined_parameter(index + 1)),
             Kind::Var(_) | Kind::Subquery(_) => Err(SqlError::internal("an expression was not lowered")),
             Kind::SubPlan(_) => Err(SqlError::internal(
                 "a subquery was evaluated outside the executor",

@@ -70,10 +70,7 @@ pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) ->
     match named.as_text().unwrap_or_default() {
         "public" => Ok(PUBLIC),
         name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.exists(name) => Ok(name),
-        name => Err(SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("role \"{name}\" does not exist"),
-        )),
+        name => Err(SqlError::undefined_object("role", name)),
     }
 }
 

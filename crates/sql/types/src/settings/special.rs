@@ -45,10 +45,9 @@ pub(super) fn canonical(context: &Context, setting: &Setting, value: String) -> 
         "default_tablespace" if !is_tablespace(&value) => {
             Err(setting.invalid(&value).hint("The only tablespace is pg_default."))
         }
-        "temp_tablespaces" if !identifiers(&value).iter().flatten().all(is_tablespace) => Err(SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("tablespace \"{value}\" does not exist"),
-        )),
+        "temp_tablespaces" if !identifiers(&value).iter().flatten().all(is_tablespace) => {
+            Err(SqlError::undefined_object("tablespace", value))
+        }
         "lc_messages" | "lc_monetary" | "lc_numeric" | "lc_time" if !is_locale(&value) => {
             Err(setting.invalid(&value))
         }

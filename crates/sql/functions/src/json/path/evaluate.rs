@@ -21,11 +21,6 @@ use meridian_sql_types::types::jsonpath::tree::{Method, Node, Path, Step};
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Context, SqlError};
 
-const INVALID_SUBSCRIPT: &str = "22033";
-const ARRAY_NOT_FOUND: &str = "22039";
-const MEMBER_NOT_FOUND: &str = "2203A";
-const OBJECT_NOT_FOUND: &str = "2203C";
-
 /// The limit on the values that an evaluation visits. A short path such as `$.**.**.**` can lead to
 /// more than fit into memory.
 pub const MAX_VISITS: usize = 10_000_000;
@@ -272,11 +267,11 @@ impl<'a> Scope<'a> {
                 Some(value) => self.follow(value, rest, self.is_lax, found),
                 None if self.skips_missing => Ok(()),
                 None if matches!(*item, Json::Object(_)) => fail(
-                    MEMBER_NOT_FOUND,
+                    state::SQL_JSON_MEMBER_NOT_FOUND,
                     format!("JSON object does not contain key \"{key}\""),
                 ),
                 None => fail(
-                    MEMBER_NOT_FOUND,
+                    state::SQL_JSON_MEMBER_NOT_FOUND,
                     "jsonpath member accessor can only be applied to an object",
                 ),
             },
@@ -285,7 +280,7 @@ impl<'a> Scope<'a> {
             }
             Step::AnyKey if self.skips_missing => Ok(()),
             Step::AnyKey => fail(
-                OBJECT_NOT_FOUND,
+                state::SQL_JSON_OBJECT_NOT_FOUND,
                 "jsonpath wildcard member accessor can only be applied to an object",
             ),
             Step::AnyElement if is_array || self.is_lax => {
@@ -293,7 +288,7 @@ impl<'a> Scope<'a> {
             }
             Step::AnyElement if self.skips_missing => Ok(()),
             Step::AnyElement => fail(
-                ARRAY_NOT_FOUND,
+                state::SQL_JSON_ARRAY_NOT_FOUND,
                 "jsonpath wildcard array accessor can only be applied to an array",
             ),
             Step::Elements(ranges) => self.follow_elements(item, ranges, rest, found),
@@ -332,7 +327,7 @@ impl<'a> Scope<'a> {
     fn pairs(self, object: &Json) -> Result<Items<'a>, Failure> {
         let Json::Object(pairs) = object else {
             return fail(
-                OBJECT_NOT_FOUND,
+                state::SQL_JSON_OBJECT_NOT_FOUND,
                 "jsonpath item method .keyvalue() can only be applied to an object",
             );
         };
@@ -399,7 +394,7 @@ impl<'a> Scope<'a> {
             _ if self.is_lax => 1,
             _ => {
                 return fail(
-                    ARRAY_NOT_FOUND,
+                    state::SQL_JSON_ARRAY_NOT_FOUND,
                     "jsonpath array accessor can only be applied to an array",
                 );
             }
@@ -410,7 +405,10 @@ impl<'a> Scope<'a> {
             let from = scope.subscript(from)?;
             let to = to.as_ref().map_or(Ok(from), |to| scope.subscript(to))?;
             if !self.skips_missing && (from < 0 || from > to || to >= end) {
-                return fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds");
+                return fail(
+                    state::INVALID_SQL_JSON_SUBSCRIPT,
+                    "jsonpath array subscript is out of bounds",
+                );
             }
             for at in from.max(0)..(to + 1).min(end) {
                 if let Some(item) = usize::try_from(at).ok().and_then(|at| element(&item, at)) {
@@ -426,20 +424,20 @@ impl<'a> Scope<'a> {
         self.evaluate(node, &mut items)?;
         let [item] = items.as_slice() else {
             return fail(
-                INVALID_SUBSCRIPT,
+                state::INVALID_SQL_JSON_SUBSCRIPT,
                 "jsonpath array subscript is not a single numeric value",
             );
         };
         let Json::Number(number) = item.as_ref() else {
             return fail(
-                INVALID_SUBSCRIPT,
+                state::INVALID_SQL_JSON_SUBSCRIPT,
                 "jsonpath array subscript is not a single numeric value",
             );
         };
         match number.with_scale(0).to_i32() {
             Some(index) => Ok(index.into()),
             None => fail(
-                INVALID_SUBSCRIPT,
+                state::INVALID_SQL_JSON_SUBSCRIPT,
                 "jsonpath array subscript is out of integer range",
             ),
         }

@@ -9,17 +9,13 @@ use super::evaluate::{Failure, fail};
 use super::moments::{Moment, string};
 use crate::json::lookup::name_of;
 use crate::numeric;
+use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::number;
 use meridian_sql_types::types::jsonpath::tree::Method;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::{Json, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-
-const ARRAY_NOT_FOUND: &str = "22039";
-const NON_NUMERIC_ITEM: &str = "22036";
-const SINGLETON_REQUIRED: &str = "22038";
-const NUMBER_NOT_FOUND: &str = "2203B";
 
 /// Compares two values with an operator; `None` if they cannot be compared. `zone`: the session, if
 /// its time zone may be used.
@@ -52,7 +48,7 @@ pub fn signed<'a>(symbol: &str, item: Cow<'a, Json>) -> Result<Cow<'a, Json>, Fa
         Json::Number(value) if symbol == "-" => Ok(Cow::Owned(Json::Number(-value))),
         Json::Number(_) => Ok(item),
         _ => fail(
-            NUMBER_NOT_FOUND,
+            state::SQL_JSON_NUMBER_NOT_FOUND,
             format!("operand of unary jsonpath operator {symbol} is not a numeric value"),
         ),
     }
@@ -67,7 +63,7 @@ pub fn calculate(symbol: &str, left: &[Cow<'_, Json>], right: &[Cow<'_, Json>]) 
             _ => Ok(Numeric::NaN),
         },
         _ => fail(
-            SINGLETON_REQUIRED,
+            state::SINGLETON_SQL_JSON_ITEM_REQUIRED,
             format!("{side} operand of jsonpath operator {symbol} is not a single numeric value"),
         ),
     };
@@ -99,7 +95,7 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
         (Method::Size, _) if is_lax => Json::Number(1.into()),
         (Method::Size, _) => {
             return fail(
-                ARRAY_NOT_FOUND,
+                state::SQL_JSON_ARRAY_NOT_FOUND,
                 format!("jsonpath item method .{name}() can only be applied to an array"),
             );
         }
@@ -113,7 +109,7 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
         (Method::Double, Json::Number(number)) => {
             if !number.to_f64().is_some_and(f64::is_finite) {
                 return fail(
-                    NON_NUMERIC_ITEM,
+                    state::NON_NUMERIC_SQL_JSON_ITEM,
                     format!(
                         "numeric argument of jsonpath item method .{name}() is out of range for type \
                          double precision"
@@ -126,7 +122,7 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
             Ok(number) => Json::Number(number),
             Err(_) => {
                 return fail(
-                    NON_NUMERIC_ITEM,
+                    state::NON_NUMERIC_SQL_JSON_ITEM,
                     format!(
                         "string argument of jsonpath item method .{name}() is not a valid representation \
                          of a double precision number"
@@ -136,13 +132,13 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
         },
         (Method::Double, _) => {
             return fail(
-                NON_NUMERIC_ITEM,
+                state::NON_NUMERIC_SQL_JSON_ITEM,
                 format!("jsonpath item method .{name}() can only be applied to a string or numeric value"),
             );
         }
         _ => {
             return fail(
-                NON_NUMERIC_ITEM,
+                state::NON_NUMERIC_SQL_JSON_ITEM,
                 format!("jsonpath item method .{name}() can only be applied to a numeric value"),
             );
         }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_sql_ir::catalog::{Object, View};
 use meridian_sql_ir::privileges::{Privilege, denied, may, require};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::Binder;
@@ -123,7 +122,7 @@ impl Binder<'_> {
     pub(crate) fn require_own_session(&self, object: &Object) -> SqlResult<()> {
         if self.checks == Checks::All && self.catalog.is_of_other_session(object.schema(), self.context) {
             let what = "cannot access temporary tables of other sessions";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         Ok(())
     }

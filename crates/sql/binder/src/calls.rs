@@ -55,13 +55,13 @@ impl Clauses<'_> {
             () if !order_by.is_empty() => "ORDER BY",
             () if filter.is_some() => "FILTER",
             () if over.is_some() => {
-                return Err(wrong_kind(format!(
+                return Err(SqlError::wrong_object(format!(
                     "OVER specified, but {name} is not a window function nor an aggregate function"
                 )));
             }
             () => return Ok(()),
         };
-        Err(wrong_kind(format!(
+        Err(SqlError::wrong_object(format!(
             "{clause} specified, but {name} is not an aggregate function"
         )))
     }
@@ -268,7 +268,7 @@ impl Binder<'_> {
         match (function.implementation, clauses.over) {
             (Implementation::Aggregate(_), _) => self.aggregate_call(resolved, clauses, location),
             (Implementation::Window(_), Some(over)) => self.window_call(resolved, clauses, over, location),
-            (Implementation::Window(_), None) => Err(wrong_kind(format!(
+            (Implementation::Window(_), None) => Err(SqlError::wrong_object(format!(
                 "window function {} requires an OVER clause",
                 name.name
             ))),
@@ -369,8 +369,4 @@ impl Binder<'_> {
             false => Expr::call(function, args, ty),
         })
     }
-}
-
-pub(crate) fn wrong_kind(message: String) -> SqlError {
-    SqlError::new(state::WRONG_OBJECT_TYPE, message)
 }

@@ -201,10 +201,9 @@ impl Binder<'_> {
             (Oid::UNKNOWN, known) | (known, Oid::UNKNOWN) => known,
             (a, b) if self.category(a) != self.category(b) => {
                 let (a, b) = (self.type_name(a), self.type_name(b));
-                return Err(SqlError::new(
-                    state::DATATYPE_MISMATCH,
-                    format!("{construct} types {a} and {b} cannot be matched"),
-                ));
+                return Err(SqlError::type_mismatch(format!(
+                    "{construct} types {a} and {b} cannot be matched"
+                )));
             }
             (a, b) if !self.is_preferred(a) && self.is_implicit(a, b) && !self.is_implicit(b, a) => b,
             (a, _) => a,
@@ -249,7 +248,7 @@ impl Binder<'_> {
         if !self.is_assignable(expr.ty.oid, ty) {
             let (wanted, given) = (self.type_name(ty), self.type_name(expr.ty.oid));
             let message = format!("argument of {construct} must be type {wanted}, not type {given}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+            return Err(SqlError::type_mismatch(message));
         }
         self.coerce(expr, ty.into(), CastContext::Assignment)
     }

@@ -119,7 +119,7 @@ impl Binder<'_> {
     pub(crate) fn require_collatable(&self, ty: Oid) -> SqlResult<()> {
         if !self.is_collatable(ty) {
             let message = format!("collations are not supported by type {}", self.type_name(ty));
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+            return Err(SqlError::type_mismatch(message));
         }
         Ok(())
     }

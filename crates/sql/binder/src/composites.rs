@@ -135,8 +135,9 @@ impl<'a> Binder<'a> {
         if rest.is_empty() && !self.is_assignable(value.ty.oid, target.ty.oid) {
             let [to, from] = [target.declared(), value.ty].map(|ty| self.type_name(ty.oid));
             let what = format!("subfield \"{name}\" is of type {to} but expression is of type {from}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what)
-                .hint("You will need to rewrite or cast the expression."));
+            return Err(
+                SqlError::type_mismatch(what).hint("You will need to rewrite or cast the expression.")
+            );
         }
         // The new part is computed outside of the Let below, where the statement's operand is.
         let part = match rest {

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, IsTest, Location, Quantifier};
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -104,10 +103,7 @@ impl Binder<'_> {
             ExprKind::Parameter(number) => self.parameter(*number),
             ExprKind::Column(parts) => self.column_reference(parts, location),
             ExprKind::Star(parts) => self.star_reference(parts, location),
-            ExprKind::Default => Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "DEFAULT is not allowed in this context",
-            )),
+            ExprKind::Default => Err(SqlError::syntax("DEFAULT is not allowed in this context")),
             ExprKind::Indirection { base, path } => self.indirection(base, path),
             ExprKind::Unary { operator, operand } => self.unary(operator, operand),
             ExprKind::Binary {

@@ -174,7 +174,7 @@ impl Binder<'_> {
         let mut leaf = match &*object {
             Object::Table(table) if table.materialized.is_some() && lock.is_some() => {
                 let what = format!("cannot lock rows in materialized view \"{}\"", table.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             Object::Table(table) if !table.is_populated() && self.checks == crate::Checks::All => {
                 let what = format!("materialized view \"{}\" has not been populated", table.name);
@@ -202,12 +202,12 @@ impl Binder<'_> {
             Object::View(view) => self.view(view, lock),
             Object::Sequence(_) if lock.is_some() => {
                 let what = format!("cannot lock rows in sequence \"{}\"", name.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             Object::Sequence(sequence) => self.sequence_state(sequence),
             Object::Type(_) => {
                 let what = format!("\"{}\" is a composite type", name.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => {
                 Err(SqlError::undefined_table(&name.name))

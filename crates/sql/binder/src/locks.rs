@@ -82,10 +82,7 @@ impl Locking {
 
 fn refuse(clause: Option<Inherited>, why: &str) -> SqlResult<()> {
     clause.map_or(Ok(()), |clause| {
-        Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("{} {why}", clause.keywords),
-        ))
+        Err(SqlError::no_feature(format!("{} {why}", clause.keywords)))
     })
 }
 

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnId, JoinKind, Modify, Operation, Plan, Query, TableRules};
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::scope::Visibility;
@@ -155,10 +154,7 @@ impl Binder<'_> {
         }
         let items = self.in_clause(Clause::Plain("RETURNING"), |binder| binder.select_list(returning))?;
         if items.is_empty() && !returning.is_empty() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "RETURNING must have at least one column",
-            ));
+            return Err(SqlError::syntax("RETURNING must have at least one column"));
         }
         let mut query = self.projected(plan, items)?;
         self.settle_columns(&mut query)?;

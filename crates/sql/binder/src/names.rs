@@ -97,7 +97,7 @@ impl Binder<'_> {
             }
             Err(error) if error.code != state::INVALID_SCHEMA_NAME => error,
             Ok(None) if self.schema_with(schema.as_deref(), name)?.is_some() => {
-                SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))
+                SqlError::wrong_object(format!("\"{name}\" is an index"))
             }
             Ok(None) | Err(_) => missing_relation(schema.as_deref(), name)
                 .unwrap_or_else(|| SqlError::undefined_table(written.dotted())),

@@ -46,10 +46,7 @@ impl Binder<'_> {
                     return Err(self.error_at(state::INVALID_COLUMN_REFERENCE, what, key.expr.start()));
                 }
                 if count == 0 {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
-                        "SELECT DISTINCT must have at least one column",
-                    ));
+                    return Err(SqlError::syntax("SELECT DISTINCT must have at least one column"));
                 }
                 (0..count).collect()
             }
@@ -188,11 +185,10 @@ impl Binder<'_> {
             "<" | ">" | "#<#" | "#>#" => Ok((self.sortable(value)?, name.contains('>'))),
             // These compare bytes under every collation.
             "~<~" | "~>~" => Ok((value, name == "~>~")),
-            _ => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("operator {name} is not a valid ordering operator"),
-            )
-            .hint("Ordering operators must be \"<\" or \">\" members of btree operator families.")),
+            _ => Err(
+                SqlError::wrong_object(format!("operator {name} is not a valid ordering operator"))
+                    .hint("Ordering operators must be \"<\" or \">\" members of btree operator families."),
+            ),
         }
     }
 

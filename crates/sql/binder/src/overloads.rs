@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
@@ -176,7 +175,7 @@ impl Binder<'_> {
         let compatible = instance.compatible.or(instance.element).unwrap_or(Oid::TEXT);
         let undetermined = || {
             let message = "could not determine polymorphic type because input has type unknown";
-            SqlError::new(state::DATATYPE_MISMATCH, message)
+            SqlError::type_mismatch(message)
         };
         let element = || {
             instance

@@ -80,7 +80,7 @@ impl Binder<'_> {
                 Oid::RECORD => "record type has not been registered".to_owned(),
                 ty => format!("type {} is not composite", self.type_name(ty)),
             };
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, message));
+            return Err(SqlError::wrong_object(message));
         };
         // Each field gets a copy of the record, so nested expansions grow exponentially.
         let mut nodes = 0_usize;
@@ -138,7 +138,7 @@ impl Binder<'_> {
                         "column notation .{name} applied to type {}, which is not a composite type",
                         self.type_name(ty)
                     );
-                    SqlError::new(state::WRONG_OBJECT_TYPE, message)
+                    SqlError::wrong_object(message)
                 }
             })
     }

@@ -76,11 +76,11 @@ impl Binder<'_> {
             [database, schema, name] if self.is_own_database(database) => (Some(schema), name),
             [_, _, _] => {
                 let what = format!("cross-database references are not implemented: {}", whole());
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+                return Err(SqlError::no_feature(what));
             }
             _ => {
                 let what = format!("improper qualified name (too many dotted names): {}", whole());
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
         };
         let schema = schema.map(String::as_str).filter(|_| !self.is_lenient());

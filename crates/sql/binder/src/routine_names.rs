@@ -98,7 +98,7 @@ impl Binder<'_> {
             Some(routine) if kind.includes(routine.is_procedure) => Ok(routine.clone()),
             Some(_) => {
                 let what = format!("{} is not a {}", self.signature_text(name, &types), kind.name());
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             None => Err(self.no_routine(kind, name, Some(&types))),
         }

@@ -198,10 +198,10 @@ impl Binder<'_> {
                 }
                 Ok(position)
             }
-            ast::ExprKind::Literal(_) if !self.is_lenient() => Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                format!("non-integer constant in {}", clause.name()),
-            )),
+            ast::ExprKind::Literal(_) if !self.is_lenient() => Err(SqlError::syntax(format!(
+                "non-integer constant in {}",
+                clause.name()
+            ))),
             _ => Ok(None),
         }
     }

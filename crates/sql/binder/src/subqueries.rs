@@ -3,7 +3,6 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{Query, QueryColumn, Subquery, SubqueryKind};
 use meridian_sql_parser::ast::{self, Location, Quantifier};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult, Type};
 
 use crate::operators::Operand;
@@ -51,10 +50,7 @@ impl Binder<'_> {
             } else {
                 "few"
             };
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                format!("subquery has too {amount} columns"),
-            ));
+            return Err(SqlError::syntax(format!("subquery has too {amount} columns")));
         }
         let right = query
             .columns
@@ -74,7 +70,7 @@ impl Binder<'_> {
         let clause = self.level.clause;
         if !clause.allows_subqueries() && !self.is_lenient() {
             let message = format!("cannot use subquery in {}", clause.name().trim_end_matches('s'));
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message));
+            return Err(SqlError::no_feature(message));
         }
         self.query(query)
     }
@@ -83,10 +79,7 @@ impl Binder<'_> {
 fn only_column(query: &Query) -> SqlResult<&QueryColumn> {
     match query.columns.as_slice() {
         [column] => Ok(column),
-        _ => Err(SqlError::new(
-            state::SYNTAX_ERROR,
-            "subquery must return only one column",
-        )),
+        _ => Err(SqlError::syntax("subquery must return only one column")),
     }
 }
 

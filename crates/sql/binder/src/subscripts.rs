@@ -102,7 +102,7 @@ impl Binder<'_> {
                 "cannot subscript type {} because it does not support subscripting",
                 self.type_name(array.oid)
             );
-            SqlError::new(state::DATATYPE_MISMATCH, message)
+            SqlError::type_mismatch(message)
         })?;
         let mut ty = Type {
             oid: element,
@@ -154,10 +154,7 @@ impl Binder<'_> {
 
     fn hstore_subscript(&mut self, path: &[Indirection]) -> SqlResult<Expr> {
         let [Indirection::Index(written)] = path else {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "hstore allows only one subscript",
-            ));
+            return Err(SqlError::no_feature("hstore allows only one subscript"));
         };
         let key = self.expr(written)?;
         self.coerce(key, Oid::TEXT.into(), CastContext::Assignment)
@@ -167,10 +164,7 @@ impl Binder<'_> {
     fn jsonb_subscripts(&mut self, path: &[Indirection]) -> SqlResult<Vec<Expr>> {
         let keys = path.iter().map(|step| {
             let Indirection::Index(written) = step else {
-                return Err(SqlError::new(
-                    state::DATATYPE_MISMATCH,
-                    "jsonb subscript does not support slices",
-                ));
+                return Err(SqlError::type_mismatch("jsonb subscript does not support slices"));
             };
             let key = self.expr(written)?;
             let Some(ty) = [Oid::TEXT, Oid::INT4]
@@ -227,9 +221,9 @@ impl Binder<'_> {
             ),
             Oid::JSONB => (&JSONB_ASSIGN, self.jsonb_subscripts(path)?, ty),
             shape if geometry::element_type(shape).is_some() => {
-                let index = self.shape_subscript(path)?.ok_or_else(|| {
-                    SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")
-                })?;
+                let index = self
+                    .shape_subscript(path)?
+                    .ok_or_else(|| SqlError::array_subscript("wrong number of array subscripts"))?;
                 (
                     &SHAPE_ASSIGN,
                     vec![index],
@@ -252,8 +246,9 @@ impl Binder<'_> {
             let message = format!(
                 "subscripted assignment to \"{column}\" requires type {to} but expression is of type {from}"
             );
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message)
-                .hint("You will need to rewrite or cast the expression."));
+            return Err(
+                SqlError::type_mismatch(message).hint("You will need to rewrite or cast the expression.")
+            );
         }
         let mut args = vec![old, self.coerce(value, part, CastContext::Assignment)?];
         args.extend(subscripts);
@@ -288,8 +283,5 @@ fn one() -> Expr {
 }
 
 fn misplaced_star() -> SqlError {
-    SqlError::new(
-        state::FEATURE_NOT_SUPPORTED,
-        "row expansion via \"*\" is not supported here",
-    )
+    SqlError::no_feature("row expansion via \"*\" is not supported here")
 }

@@ -87,7 +87,7 @@ impl Binder<'_> {
             return Ok(());
         }
         let message = format!("cross-database references are not implemented: {}", name.dotted());
-        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
+        Err(SqlError::no_feature(message))
     }
 
     /// The type with this name. Fails if only PostgreSQL has it.
@@ -208,8 +208,7 @@ fn modifier_value(expr: &ast::Expr) -> SqlResult<i32> {
         ExprKind::Literal(Literal::Numeric(text) | Literal::String(text)) => text.clone(),
         ExprKind::Column(parts) if parts.len() == 1 => parts.concat(),
         _ => {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
+            return Err(SqlError::syntax(
                 "type modifiers must be simple constants or identifiers",
             ));
         }
@@ -218,12 +217,8 @@ fn modifier_value(expr: &ast::Expr) -> SqlResult<i32> {
         .trim()
         .parse::<i128>()
         .map_err(|_| text::invalid("integer", &text))?;
-    i32::try_from(number).map_err(|_| {
-        SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("value \"{text}\" is out of range for type integer"),
-        )
-    })
+    i32::try_from(number)
+        .map_err(|_| SqlError::out_of_range(format!("value \"{text}\" is out of range for type integer")))
 }
 
 fn type_modifier(
@@ -239,7 +234,7 @@ fn type_modifier(
     if let Some((first, last)) = interval {
         let precision = numbers.first().and_then(|digits| u64::try_from(*digits).ok());
         let modifier = fields::modifier(&format!("{first:?} to {last:?}"), precision);
-        return modifier.ok_or_else(|| invalid("invalid INTERVAL type modifier"));
+        return modifier.ok_or_else(|| SqlError::invalid_value("invalid INTERVAL type modifier"));
     }
     match (ty, numbers) {
         (_, []) => Ok(-1),
@@ -248,27 +243,31 @@ fn type_modifier(
         (Oid::BIT | Oid::VARBIT, [length]) => checked_length(&name.name, *length, bits::MAX_LENGTH),
         (Oid::NUMERIC, [precision]) => numeric_modifier(*precision, 0),
         (Oid::NUMERIC, [precision, scale]) => numeric_modifier(*precision, *scale),
-        (Oid::NUMERIC, _) => Err(invalid("invalid NUMERIC type modifier")),
-        (_, [digits]) if is_time && *digits < 0 => Err(invalid(format!(
+        (Oid::NUMERIC, _) => Err(SqlError::invalid_value("invalid NUMERIC type modifier")),
+        (_, [digits]) if is_time && *digits < 0 => Err(SqlError::invalid_value(format!(
             "{}({digits}) precision must not be negative",
             name.name.to_uppercase()
         ))),
         (Oid::INTERVAL, [digits]) => Ok(ALL_FIELDS | MAX_TIME_PRECISION.min(*digits)),
         (_, [digits]) if is_time => Ok(MAX_TIME_PRECISION.min(*digits)),
         _ if is_time || matches!(ty, Oid::VARCHAR | Oid::BPCHAR | Oid::BIT | Oid::VARBIT) => {
-            Err(invalid("invalid type modifier"))
+            Err(SqlError::invalid_value("invalid type modifier"))
         }
-        _ => Err(SqlError::new(
-            state::SYNTAX_ERROR,
-            format!("type modifier is not allowed for type \"{}\"", name.dotted()),
-        )),
+        _ => Err(SqlError::syntax(format!(
+            "type modifier is not allowed for type \"{}\"",
+            name.dotted()
+        ))),
     }
 }
 
 fn checked_length(ty: &str, length: i32, max: usize) -> SqlResult<i32> {
     match usize::try_from(length) {
-        Ok(0) | Err(_) => Err(invalid(format!("length for type {ty} must be at least 1"))),
-        Ok(given) if given > max => Err(invalid(format!("length for type {ty} cannot exceed {max}"))),
+        Ok(0) | Err(_) => Err(SqlError::invalid_value(format!(
+            "length for type {ty} must be at least 1"
+        ))),
+        Ok(given) if given > max => Err(SqlError::invalid_value(format!(
+            "length for type {ty} cannot exceed {max}"
+        ))),
         Ok(_) => Ok(length),
     }
 }
@@ -276,14 +275,10 @@ fn checked_length(ty: &str, length: i32, max: usize) -> SqlResult<i32> {
 fn numeric_modifier(precision: i32, scale: i32) -> SqlResult<i32> {
     for (part, value, minimum) in [("precision", precision, 1), ("scale", scale, -MAX_NUMERIC_DIGITS)] {
         if !(minimum..=MAX_NUMERIC_DIGITS).contains(&value) {
-            return Err(invalid(format!(
+            return Err(SqlError::invalid_value(format!(
                 "NUMERIC {part} {value} must be between {minimum} and {MAX_NUMERIC_DIGITS}"
             )));
         }
     }
     Ok(((precision << 16) | (scale & 0x7ff)) + HEADER)
-}
-
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
 }

@@ -7,7 +7,7 @@ use meridian_sql_parser::ast::{self, FrameBound, Location, NamedWindow};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::calls::{Clauses, Resolved, wrong_kind};
+use crate::calls::{Clauses, Resolved};
 
 use crate::{Binder, Clause};
 
@@ -209,7 +209,7 @@ impl Binder<'_> {
         let unsupported = |types: String| {
             let message =
                 format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {types}");
-            SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
+            SqlError::no_feature(message)
         };
         let distance = match key {
             Oid::INT2 | Oid::INT4 | Oid::INT8 => Oid::INT8,
@@ -272,7 +272,7 @@ fn check_extension(
 
 fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
     let message = if clauses.within_group {
-        return Err(wrong_kind(format!(
+        return Err(SqlError::wrong_object(format!(
             "window function {} cannot have WITHIN GROUP",
             call.function.name
         )));
@@ -285,7 +285,7 @@ fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
     } else {
         return Ok(());
     };
-    Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
+    Err(SqlError::no_feature(message))
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {

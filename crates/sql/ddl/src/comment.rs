@@ -23,7 +23,7 @@ impl Ddl<'_> {
                     .filter(|found| found.as_sequence().is_none())
                 else {
                     let what = format!("cannot set comment on relation \"{}\"", relation.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                    return Err(SqlError::wrong_object(what)
                         .detail("Only the columns of tables and views have comments."));
                 };
                 let id = names::column(object, &name.value)?.id;

@@ -158,7 +158,7 @@ impl Ddl<'_> {
                 attribute.name,
                 found.dependent.describe(&env)
             );
-            Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+            Err(SqlError::no_feature(what))
         })
     }
 }

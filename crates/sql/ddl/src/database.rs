@@ -7,7 +7,6 @@ use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::privileges::{Protected, refusal, require_member};
 use meridian_sql_parser::ast::{self, DatabaseAction, Role};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 pub use self::options::{check_template, new_database};
@@ -77,7 +76,7 @@ impl Ddl<'_> {
                 if was_open && !database.allows_connections && database.number == self.catalog.database.number
                 {
                     let what = "cannot disallow connections for current database";
-                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                    return Err(SqlError::invalid_value(what));
                 }
             }
             DatabaseAction::Setting(change) => {

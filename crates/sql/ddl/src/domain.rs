@@ -17,10 +17,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::Ddl;
 use super::table::generate_name;
 
-fn syntax_error(what: &str) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, what)
-}
-
 impl Ddl<'_> {
     pub(super) async fn create_domain(
         &mut self,
@@ -45,10 +41,10 @@ impl Ddl<'_> {
                 "\"{}\" is not a valid base type for a domain",
                 self.binder().type_name(over.oid)
             );
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         }
         if compression.is_some() {
-            return Err(syntax_error("compression is not possible for domains"));
+            return Err(SqlError::syntax("compression is not possible for domains"));
         }
         self.require_type(over.oid)?;
         let mut domain = Domain {
@@ -68,17 +64,17 @@ impl Ddl<'_> {
                 ColumnProperty::Null | ColumnProperty::NotNull => {
                     domain.not_null = *property == ColumnProperty::NotNull;
                     if not_null.replace(domain.not_null) == Some(!domain.not_null) {
-                        return Err(syntax_error("conflicting NULL/NOT NULL constraints"));
+                        return Err(SqlError::syntax("conflicting NULL/NOT NULL constraints"));
                     }
                 }
                 ColumnProperty::Default(value) => {
                     if default.replace(value).is_some() {
-                        return Err(syntax_error("multiple default expressions"));
+                        return Err(SqlError::syntax("multiple default expressions"));
                     }
                     domain.default = self.domain_default(&name.name, &domain, value)?;
                 }
                 ColumnProperty::Generated(_) | ColumnProperty::Identity(_) => {
-                    return Err(syntax_error("GENERATED is not possible for domains"));
+                    return Err(SqlError::syntax("GENERATED is not possible for domains"));
                 }
             }
         }
@@ -128,7 +124,7 @@ impl Ddl<'_> {
                 ConstraintKind::Key(key) if key.primary => "primary key",
                 _ => "unique",
             };
-            return Err(syntax_error(&format!(
+            return Err(SqlError::syntax(format!(
                 "{kind} constraints not possible for domains"
             )));
         };

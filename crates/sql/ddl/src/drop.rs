@@ -28,10 +28,9 @@ impl Ddl<'_> {
             } else {
                 "CASCADE"
             };
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("DROP INDEX CONCURRENTLY does not support {what}"),
-            ));
+            return Err(SqlError::no_feature(format!(
+                "DROP INDEX CONCURRENTLY does not support {what}"
+            )));
         }
         let mut targets = Vec::new();
         for name in names {

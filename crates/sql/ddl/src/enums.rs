@@ -93,11 +93,10 @@ impl Ddl<'_> {
 fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
     let at = |index: usize| found.labels.get(index).map(|(ordinal, _)| *ordinal);
     match (index.checked_sub(1).and_then(at), at(index)) {
-        (Some(before), Some(after)) if after - before < 2 => Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "no further label fits between these two",
-        )
-        .hint("Create a type with all labels, and convert the columns to it.")),
+        (Some(before), Some(after)) if after - before < 2 => {
+            Err(SqlError::over_limit("no further label fits between these two")
+                .hint("Create a type with all labels, and convert the columns to it."))
+        }
         (Some(before), Some(after)) => Ok(before.midpoint(after)),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
@@ -107,12 +106,7 @@ fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
 
 fn index_of(found: &EnumType, label: &str) -> SqlResult<usize> {
     let index = found.labels.iter().position(|(_, known)| known == label);
-    index.ok_or_else(|| {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("\"{label}\" is not an existing enum label"),
-        )
-    })
+    index.ok_or_else(|| SqlError::invalid_value(format!("\"{label}\" is not an existing enum label")))
 }
 
 fn check_label(label: &str) -> SqlResult<()> {

@@ -32,11 +32,8 @@ impl Ddl<'_> {
             let names_column =
                 error.code == state::UNDEFINED_COLUMN || error.message.starts_with("missing FROM-clause");
             match names_column {
-                true => SqlError::new(
-                    state::FEATURE_NOT_SUPPORTED,
-                    "cannot use column reference in DEFAULT expression",
-                )
-                .at(error.position),
+                true => SqlError::no_feature("cannot use column reference in DEFAULT expression")
+                    .at(error.position),
                 false => error,
             }
         })?;
@@ -157,8 +154,7 @@ impl Ddl<'_> {
             "column \"{}\" is of type {to} but default expression is of type {from}",
             column.name
         );
-        Err(SqlError::new(state::DATATYPE_MISMATCH, what)
-            .hint("You will need to rewrite or cast the expression."))
+        Err(SqlError::type_mismatch(what).hint("You will need to rewrite or cast the expression."))
     }
 
     /// The ids of the columns that a stored expression names.
@@ -207,7 +203,7 @@ impl Ddl<'_> {
                     "{kind} for column \"{}\" cannot be cast automatically to type {ty}",
                     column.name
                 );
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                return Err(SqlError::type_mismatch(what));
             }
         }
         let mut others: Vec<_> = table
@@ -249,12 +245,8 @@ impl Ddl<'_> {
     /// The columns of views and generated columns have types that were derived from this one.
     fn refuse_retyping(&self, old: &Table, table: &Table, id: u32) -> SqlResult<()> {
         let name = old.column(id).map_or("", |column| &column.name);
-        let refused = |user: &str| {
-            SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("cannot alter type of a column used by {user}"),
-            )
-        };
+        let refused =
+            |user: &str| SqlError::no_feature(format!("cannot alter type of a column used by {user}"));
         // A view can also take the column from a value of the row type.
         let is_type = self.before.is_used_as_type(old.oid);
         for object in self.catalog.possible_dependents([old.oid]) {
@@ -275,7 +267,7 @@ impl Ddl<'_> {
             })
         {
             let what = "cannot alter type of a column used in a trigger definition";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(format!(
+            return Err(SqlError::no_feature(what).detail(format!(
                 "trigger {} on table {} depends on column \"{name}\"",
                 trigger.name, old.name
             )));
@@ -290,7 +282,7 @@ impl Ddl<'_> {
                 );
                 if used.contains(&(old.oid, id)) {
                     let what = "cannot alter type of a column used in a policy definition";
-                    return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(format!(
+                    return Err(SqlError::no_feature(what).detail(format!(
                         "policy {} on table {} depends on column \"{name}\"",
                         policy.name, secured.name
                     )));
@@ -343,8 +335,7 @@ fn varying_system_column(definition: &Definition<'_>) -> Option<String> {
 /// The stored form of a key or a predicate of an index.
 fn indexable(definition: &Definition<'_>, value: &Expr, if_mutable: &str) -> SqlResult<String> {
     if !definition.system_columns().is_empty() {
-        return Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
+        return Err(SqlError::no_feature(
             "index creation on system columns is not supported",
         ));
     }

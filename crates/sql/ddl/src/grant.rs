@@ -97,10 +97,7 @@ impl Ddl<'_> {
         if let Some(role) = granted_by
             && self.role_named(role)? != self.context.user
         {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "grantor must be current user",
-            ));
+            return Err(SqlError::no_feature("grantor must be current user"));
         }
         match target {
             GrantTarget::Objects {
@@ -369,12 +366,7 @@ fn named_privileges(written: &[ast::Privilege], on_relations: bool) -> SqlResult
             Some(name) => all.push(
                 Privilege::named(name)
                     .filter(|_| name == name.to_lowercase())
-                    .ok_or_else(|| {
-                        SqlError::new(
-                            state::SYNTAX_ERROR,
-                            format!("unrecognized privilege type \"{name}\""),
-                        )
-                    })?,
+                    .ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))?,
             ),
         }
     }

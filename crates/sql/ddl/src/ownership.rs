@@ -145,7 +145,7 @@ impl Ddl<'_> {
         }
         let article = |kind| if kind == "index" { "an" } else { "a" };
         let what = format!("\"{name}\" is not {} {}", article(kind.name()), kind.name());
-        Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).hint(format!("It is {} {found}.", article(found))))
+        Err(SqlError::wrong_object(what).hint(format!("It is {} {found}.", article(found))))
     }
 
     /// The table or materialized view with this name, which the user must own.
@@ -198,10 +198,7 @@ impl Ddl<'_> {
         }
         match self.catalog.enum_type(oid) {
             Some(_) => Ok(oid),
-            None => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("{} is not an enum", name.name),
-            )),
+            None => Err(SqlError::wrong_object(format!("{} is not an enum", name.name))),
         }
     }
 }

@@ -86,18 +86,18 @@ impl Ddl<'_> {
         match policy.command {
             Some(PolicyCommand::Select | PolicyCommand::Delete) if check.is_some() => {
                 let what = "WITH CHECK cannot be applied to SELECT or DELETE";
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
             Some(PolicyCommand::Insert) if using.is_some() => {
                 let what = "only WITH CHECK expression allowed for INSERT";
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
             _ => {}
         }
         if roles.contains(&Role::Public) {
             if roles.len() > 1 {
                 let what = "ignoring specified roles other than PUBLIC";
-                self.warn(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                self.warn(SqlError::invalid_value(what));
             }
             policy.roles = vec![PUBLIC.to_owned()];
         } else if !roles.is_empty() {

@@ -3,7 +3,6 @@
 use meridian_sql_ir::catalog::{Object, PG_CATALOG};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, require, require_member};
 use meridian_sql_parser::ast::{self, ObjectAction, ObjectKind, Role};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
@@ -72,11 +71,8 @@ impl Ddl<'_> {
             ));
         }
         let follows_table = |what| {
-            SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("cannot change {what} of index \"{}\"", name.name),
-            )
-            .hint("Change its table instead.")
+            SqlError::wrong_object(format!("cannot change {what} of index \"{}\"", name.name))
+                .hint("Change its table instead.")
         };
         match (self.catalog.object(oid).cloned(), action) {
             (Some(object), ObjectAction::Rename(new)) => self.rename(&object, new.value.clone())?,
@@ -191,12 +187,7 @@ impl Ddl<'_> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }
-        let temporary = || {
-            SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "cannot move objects into or out of temporary schemas",
-            )
-        };
+        let temporary = || SqlError::no_feature("cannot move objects into or out of temporary schemas");
         if schema == "pg_temp" {
             return Err(temporary());
         }
@@ -247,9 +238,10 @@ impl Ddl<'_> {
             return None;
         };
         let (name, table) = (&sequence.name, self.catalog.table(sequence.owned_by?.0)?);
-        let error = SqlError::new(state::FEATURE_NOT_SUPPORTED, format!("{what} \"{name}\"")).detail(
-            format!("Sequence \"{name}\" is linked to table \"{}\".", table.name),
-        );
+        let error = SqlError::no_feature(format!("{what} \"{name}\"")).detail(format!(
+            "Sequence \"{name}\" is linked to table \"{}\".",
+            table.name
+        ));
         Some(error.hint("Change the table instead."))
     }
 }

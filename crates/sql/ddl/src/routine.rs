@@ -26,10 +26,7 @@ fn invalid(what: impl Into<String>) -> SqlError {
 }
 
 fn is_aggregate(routine: &Routine) -> SqlError {
-    SqlError::new(
-        state::WRONG_OBJECT_TYPE,
-        format!("\"{}\" is an aggregate function", routine.name),
-    )
+    SqlError::wrong_object(format!("\"{}\" is an aggregate function", routine.name))
 }
 
 /// A position in a body means nothing in the statement.
@@ -116,7 +113,7 @@ impl Ddl<'_> {
                 "function {} is not an aggregate",
                 signature_text(&self.env(), &routine).replace(',', ", ")
             );
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         Ok(routine)
     }

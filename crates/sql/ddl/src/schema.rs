@@ -21,7 +21,7 @@ impl Ddl<'_> {
         } = create;
         if *if_not_exists && !elements.is_empty() {
             let what = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         let owner = self.role_named(authorization.as_ref().unwrap_or(&ast::Role::CurrentUser))?;
         let name = truncate_name(name.as_ref().map_or(&owner, |name| &name.value));

@@ -190,15 +190,14 @@ impl Ddl<'_> {
                 .column(id)
                 .is_some_and(|column| meridian_sql_pg_catalog::is_identity_of(sequence, column))
         {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "cannot change ownership of identity sequence",
-            )
-            .detail(format!(
-                "Sequence \"{}\" is linked to table \"{}\".",
-                sequence.name, table.name
-            ))
-            .hint("Use ALTER TABLE … DROP IDENTITY."));
+            return Err(
+                SqlError::no_feature("cannot change ownership of identity sequence")
+                    .detail(format!(
+                        "Sequence \"{}\" is linked to table \"{}\".",
+                        sequence.name, table.name
+                    ))
+                    .hint("Use ALTER TABLE … DROP IDENTITY."),
+            );
         }
         let Some((relation, column)) = named else {
             return Ok(None);
@@ -207,7 +206,7 @@ impl Ddl<'_> {
         let object = self.catalog.object(oid);
         if self.catalog.index(oid).is_some() || object.is_some_and(|found| found.as_sequence().is_some()) {
             let what = format!("sequence cannot be owned by relation \"{}\"", relation.name);
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         let wrong = |what| Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what));
         let roles = &self.context.roles;
@@ -235,13 +234,9 @@ fn refuse_identity_options(options: &[SequenceOption]) -> SqlResult<()> {
         )
     }) {
         let what = "SEQUENCE NAME, LOGGED and UNLOGGED are only options of a new identity column";
-        return Err(SqlError::new(state::SYNTAX_ERROR, what));
+        return Err(SqlError::syntax(what));
     }
     Ok(())
-}
-
-fn invalid(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, what)
 }
 
 fn range_of(ty: Type) -> SqlResult<(i64, i64)> {
@@ -249,7 +244,9 @@ fn range_of(ty: Type) -> SqlResult<(i64, i64)> {
         Oid::INT2 => Ok((i16::MIN.into(), i16::MAX.into())),
         Oid::INT4 => Ok((i32::MIN.into(), i32::MAX.into())),
         Oid::INT8 => Ok((i64::MIN, i64::MAX)),
-        _ => Err(invalid("sequence type must be smallint, integer, or bigint")),
+        _ => Err(SqlError::invalid_value(
+            "sequence type must be smallint, integer, or bigint",
+        )),
     }
 }
 
@@ -264,15 +261,17 @@ fn check_options(sequence: &Sequence) -> SqlResult<()> {
         ..
     } = *sequence;
     if increment == 0 {
-        return Err(invalid("INCREMENT must not be zero"));
+        return Err(SqlError::invalid_value("INCREMENT must not be zero"));
     }
     if min >= max {
-        return Err(invalid(format!(
+        return Err(SqlError::invalid_value(format!(
             "MINVALUE ({min}) must be less than MAXVALUE ({max})"
         )));
     }
     if cache < 1 {
-        return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
+        return Err(SqlError::invalid_value(format!(
+            "CACHE ({cache}) must be greater than zero"
+        )));
     }
     check_within(sequence, "START", start)
 }
@@ -283,7 +282,7 @@ fn check_within(sequence: &Sequence, option: &str, value: i64) -> SqlResult<()> 
         _ if value > sequence.max => ("greater", "MAXVALUE", sequence.max),
         _ => return Ok(()),
     };
-    Err(invalid(format!(
+    Err(SqlError::invalid_value(format!(
         "{option} value ({value}) cannot be {word} than {name} ({bound})"
     )))
 }
@@ -294,7 +293,7 @@ fn check_bounds(sequence: &Sequence) -> SqlResult<()> {
     for (name, bound) in [("MAXVALUE", max), ("MINVALUE", min)] {
         if !(lowest..=highest).contains(&bound) {
             let ty = ty.oid.built_in().map_or("", |found| found.sql_name);
-            return Err(invalid(format!(
+            return Err(SqlError::invalid_value(format!(
                 "{name} ({bound}) is out of range for sequence data type {ty}"
             )));
         }

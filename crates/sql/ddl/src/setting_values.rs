@@ -6,7 +6,6 @@ use meridian_sql_binder::Clause;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::settings::{self, List, ValueType};
 use meridian_sql_types::types::cast::CastContext;
@@ -37,10 +36,9 @@ pub fn setting_text(name: &str, values: &[ast::Value]) -> SqlResult<Option<Strin
         _ => None,
     };
     if values.len() > 1 && list.is_none() {
-        return Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("SET {name} takes only one argument"),
-        ));
+        return Err(SqlError::invalid_value(format!(
+            "SET {name} takes only one argument"
+        )));
     }
     let texts = values.iter().map(|value| match value {
         ast::Value::String(name) if list == Some(List::Identifiers) => quote_identifier(name),

@@ -76,10 +76,7 @@ fn find_column<'t>(table: &'t Table, name: &str) -> Option<&'t Column> {
 /// The column that a statement wants to `verb`.
 fn target_column<'t>(table: &'t Table, name: &str, verb: &str) -> SqlResult<&'t Column> {
     find_column(table, name).ok_or_else(|| match SYSTEM_COLUMNS.contains(&name) {
-        true => SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("cannot {verb} system column \"{name}\""),
-        ),
+        true => SqlError::no_feature(format!("cannot {verb} system column \"{name}\"")),
         false => column_error(state::UNDEFINED_COLUMN, table, name, "does not exist"),
     })
 }

@@ -114,11 +114,11 @@ impl Ddl<'_> {
         let table = object.and_then(|object| object.written_table());
         let Some(table) = table else {
             let what = format!("relation \"{}\" cannot have triggers", name.name);
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).detail("Only tables and views can."));
+            return Err(SqlError::wrong_object(what).detail("Only tables and views can."));
         };
         if self.before.is_of_other_session(table.schema, self.context) {
             let what = "cannot access temporary tables of other sessions";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         self.require(oid, Privilege::Trigger).map(|()| table)
     }

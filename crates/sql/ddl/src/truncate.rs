@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::{Event, FIRST_OID, Object, Table, Timing};
 use meridian_sql_ir::events::{Published, truncate_record};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast::{self, ObjectKind};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
@@ -86,7 +85,7 @@ impl Ddl<'_> {
                 }
                 if !cascade {
                     let what = "cannot truncate a table referenced in a foreign key constraint";
-                    return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+                    return Err(SqlError::no_feature(what)
                         .detail(format!("Table \"{}\" references \"{name}\".", other.name))
                         .hint(format!(
                             "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",

@@ -84,18 +84,17 @@ impl Ddl<'_> {
                 None if ty.0 < FIRST_OID => ("a built-in type", "Create a domain over it."),
                 None => ("a multirange type", "Alter its range type."),
             };
-            SqlError::new(state::WRONG_OBJECT_TYPE, format!("{} is {what}", name.name)).hint(hint)
+            SqlError::wrong_object(format!("{} is {what}", name.name)).hint(hint)
         })
     }
 
     /// Refuses a composite type where a statement takes any other relation.
     pub(super) fn refuse_composite(&self, relation: Oid) -> SqlResult<()> {
         match self.catalog.user_type(relation) {
-            Some(found) => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is a composite type", found.name),
-            )
-            .hint("Use ALTER TYPE or GRANT ON TYPE instead.")),
+            Some(found) => Err(
+                SqlError::wrong_object(format!("\"{}\" is a composite type", found.name))
+                    .hint("Use ALTER TYPE or GRANT ON TYPE instead."),
+            ),
             None => Ok(()),
         }
     }
@@ -154,11 +153,11 @@ impl Ddl<'_> {
                 .collect();
         }
         let what = format!("types can be nested at most {MAX_NESTING} deep");
-        Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
+        Err(SqlError::over_limit(what))
     }
 
     async fn create_range(&mut self, name: &QualifiedName, options: &[(Ident, TypeName)]) -> SqlResult<()> {
-        let syntax = |what: String| Err(SqlError::new(state::SYNTAX_ERROR, what));
+        let syntax = |what: String| Err(SqlError::syntax(what));
         let given = |wanted: &str| {
             options
                 .iter()
@@ -221,10 +220,7 @@ impl Ddl<'_> {
         };
         let new = self.new_type(name, TypeDefinition::Range(definition)).await?;
         if new.oid.0 >= MAX_RANGE_OBJECTS {
-            return Err(SqlError::new(
-                state::PROGRAM_LIMIT_EXCEEDED,
-                "too many objects were created",
-            ));
+            return Err(SqlError::over_limit("too many objects were created"));
         }
         if schema == own && multirange == new.name {
             return Err(SqlError::duplicate_object("type", multirange));
@@ -276,10 +272,7 @@ impl Ddl<'_> {
     fn range_class(&self, declared: Oid, subtype: Oid) -> SqlResult<&'static OperatorClass> {
         let name = self.binder().type_name(declared);
         if matches!(subtype.category(), Category::Pseudo | Category::Unknown) {
-            return Err(SqlError::new(
-                state::DATATYPE_MISMATCH,
-                format!("range subtype cannot be {name}"),
-            ));
+            return Err(SqlError::type_mismatch(format!("range subtype cannot be {name}")));
         }
         let element = subtype.element().unwrap_or(subtype);
         let is_of_user = declared.0 >= FIRST_OID;

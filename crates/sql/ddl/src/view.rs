@@ -46,8 +46,7 @@ impl Ddl<'_> {
             Persistence::Permanent => false,
             Persistence::Temporary => true,
             Persistence::Unlogged => {
-                return Err(SqlError::new(
-                    state::SYNTAX_ERROR,
+                return Err(SqlError::syntax(
                     "views cannot be unlogged because they do not have storage",
                 ));
             }
@@ -98,23 +97,18 @@ impl Ddl<'_> {
 
     pub(super) fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {
         if matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some()) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "views must not contain SELECT INTO",
-            ));
+            return Err(SqlError::no_feature("views must not contain SELECT INTO"));
         }
         // The privileges for what it reads are checked whenever it is used.
         let mut binder = self.binder().checking(Checks::Names);
         let (definition, bound) = binder.define_query(query)?;
         if has_modifying_cte(query) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "views must not contain data-modifying statements in WITH",
             ));
         }
         if names.len() > bound.columns.len() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
+            return Err(SqlError::syntax(
                 "CREATE VIEW specifies more column names than columns",
             ));
         }
@@ -212,7 +206,7 @@ impl Ddl<'_> {
     }
 
     fn set_view_options(&self, view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
-        let invalid = |what| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        let invalid = |what| Err(SqlError::invalid_value(what));
         for (
             index,
             Parameter {
@@ -239,7 +233,7 @@ impl Ddl<'_> {
             && let Some(reason) = inspector(&self.catalog, self.context, &[]).check_option_obstacle(view)?
         {
             let what = "WITH CHECK OPTION is supported only on automatically updatable views";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint(reason));
+            return Err(SqlError::no_feature(what).hint(reason));
         }
         Ok(())
     }
@@ -266,8 +260,9 @@ impl Ddl<'_> {
                 TableAction::Owner(role) => owner = Some(role),
                 _ => {
                     let what = format!("this ALTER action cannot be performed on view \"{}\"", view.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
-                        .hint("Alter its tables, or use CREATE OR REPLACE VIEW."));
+                    return Err(
+                        SqlError::wrong_object(what).hint("Alter its tables, or use CREATE OR REPLACE VIEW.")
+                    );
                 }
             }
         }

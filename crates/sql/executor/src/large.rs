@@ -324,6 +324,6 @@ fn needs_version(table: &Table) -> SqlError {
         "a row of table \"{}\" has more than 1 MiB, which needs cluster version 5",
         table.name
     );
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+    SqlError::over_limit(what)
         .hint("Upgrade all nodes and raise the cluster version, or store smaller values.")
 }

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_types::encoding::row::large::Cell;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
@@ -50,17 +49,13 @@ impl Written {
             if u64::try_from(context.settings.integer(name)).is_ok_and(|limit| amount > limit * unit) {
                 let limit = context.settings.show(name)?;
                 let what = format!("the transaction writes more than {name} ({limit})");
-                return Err(exceeded(what).hint(format!(
+                return Err(SqlError::over_limit(what).hint(format!(
                     "Change the rows in several transactions, or SET {name} = -1."
                 )));
             }
         }
         Ok(())
     }
-}
-
-fn exceeded(what: String) -> SqlError {
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
 }
 
 /// Refuses the values of a row if they are larger than the session allows.
@@ -78,7 +73,8 @@ pub(crate) fn check_values(table: &Table, cells: &[Cell<'_>], context: &Context)
         table.name
     );
     if context.settings.text("meridian.limits") == "dsql" {
-        let lifted = |what| exceeded(what).hint("SET meridian.limits = 'default' lifts its limits.");
+        let lifted =
+            |what| SqlError::over_limit(what).hint("SET meridian.limits = 'default' lifts its limits.");
         if longest > DSQL_VALUE_BYTES {
             return Err(lifted(format!("{value} exceeds 1 MiB, the limit of Aurora DSQL")));
         }
@@ -95,7 +91,7 @@ pub(crate) fn check_values(table: &Table, cells: &[Cell<'_>], context: &Context)
     }
     let limit = context.settings.show(SETTING)?;
     Err(
-        exceeded(format!("{value} exceeds {SETTING} ({limit})")).hint(format!(
+        SqlError::over_limit(format!("{value} exceeds {SETTING} ({limit})")).hint(format!(
             "Store it in parts, one in each row. {SETTING} can be raised up to 256MB."
         )),
     )
@@ -109,7 +105,7 @@ pub fn check_entry(table: &Table, entry: &Entry) -> SqlResult<()> {
         _ => return Ok(()),
     };
     let index = table.indexes.get(entry.index).map_or("", |index| &index.name);
-    Err(exceeded(format!(
+    Err(SqlError::over_limit(format!(
         "index row size {size} exceeds maximum {limit} for index \"{index}\""
     ))
     .hint("Index a hash of the value, such as md5(value), and leave the column itself out of the index."))

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notification;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -75,7 +74,7 @@ impl Signals {
         }
         if self.bytes + signal.bytes() > MAX_BYTES {
             let what = format!("a transaction can send {} MiB of notifications", MAX_BYTES >> 20);
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+            return Err(SqlError::over_limit(what)
                 .hint("Notify once for many rows, and let the listeners read them from their table."));
         }
         if let Signal::Notify(notification) = &signal {
@@ -107,7 +106,7 @@ impl ExecutionContext {
 
     /// NOTIFY
     pub fn notify(&self, channel: &str, payload: &str, context: &Context) -> SqlResult<()> {
-        let invalid = |what: &str| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        let invalid = |what: &str| Err(SqlError::invalid_value(what));
         match channel.len() {
             0 => return invalid("channel name cannot be empty"),
             length if length > MAX_CHANNEL_BYTES => return invalid("channel name too long"),

@@ -169,16 +169,10 @@ async fn array(mut rows: Rows<'_>, ty: Type, env: &Env, held: &mut Held) -> SqlR
     let has_vectors = matches!(ty.oid.element(), Some(Oid::INT2VECTOR | Oid::OIDVECTOR));
     let is_nested = !has_vectors && values.iter().any(|value| matches!(value, Datum::Array(_)));
     if is_nested && values.iter().any(Datum::is_null) {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "cannot accumulate null arrays",
-        ));
+        return Err(SqlError::null_value("cannot accumulate null arrays"));
     }
     if is_nested && matches!(values.first(), Some(Datum::Array(first)) if first.values.is_empty()) {
-        return Err(SqlError::new(
-            state::ARRAY_SUBSCRIPT_ERROR,
-            "cannot accumulate empty arrays",
-        ));
+        return Err(SqlError::array_subscript("cannot accumulate empty arrays"));
     }
     // A constructor nests the elements that have its own type.
     let elements = is_nested.then(|| Expr::null(ty)).into_iter().collect();

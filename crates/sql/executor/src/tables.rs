@@ -6,7 +6,6 @@ use std::hash::{BuildHasher, Hasher};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use meridian_sql_ir::expr::{Env, Expr, Row};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::types::order;
@@ -223,8 +222,7 @@ impl Index {
 }
 
 fn too_many_rows() -> SqlError {
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "a hash table has too many rows")
-        .hint("Lower work_mem, so that they are spilled.")
+    SqlError::over_limit("a hash table has too many rows").hint("Lower work_mem, so that they are spilled.")
 }
 
 /// Distinct keys, numbered in the order of their arrival.

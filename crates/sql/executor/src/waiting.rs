@@ -9,7 +9,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::{Descriptor, Implementation, interruptibly};
 use meridian_sql_ir::store::Outcome;
 use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -134,12 +133,9 @@ fn current_of(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<Da
     let [cursor, Datum::Oid(table), Datum::Int4(part)] = args else {
         return Err(SqlError::internal("CURRENT OF without a table"));
     };
-    let cursor = cursor.as_text().ok_or_else(|| {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "the cursor variable of CURRENT OF is null",
-        )
-    })?;
+    let cursor = cursor
+        .as_text()
+        .ok_or_else(|| SqlError::null_value("the cursor variable of CURRENT OF is null"))?;
     let key = run.session.routines.current_key(env, cursor, *table)?;
     Ok(key.into_iter().nth(*part as usize).unwrap_or_default())
 }

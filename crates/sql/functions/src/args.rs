@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, spend, tick};
 use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::value::{Array, Inet, Numeric};
@@ -123,10 +122,7 @@ pub fn check_bytes(bytes: usize) -> SqlResult<()> {
     if bytes < MAX_BYTES {
         Ok(())
     } else {
-        Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "requested length too large",
-        ))
+        Err(SqlError::over_limit("requested length too large"))
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::args::{any, elements, reserve};
 use super::arrays::{check_size, upper};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -25,15 +24,10 @@ fn element(args: &[Datum]) -> Oid {
     }
 }
 
-fn wrong(what: &str) -> SqlError {
-    SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, what)
-}
-
 /// The subscripts; `None` for an omitted bound.
 fn subscripts(args: &[Datum]) -> SqlResult<Vec<Option<i32>>> {
     let subscripts = args.iter().skip(3).map(|value| match value {
-        Datum::Null => Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
+        Datum::Null => Err(SqlError::null_value(
             "array subscript in assignment must not be null",
         )),
         Datum::Int4(subscript) => Ok(Some(*subscript)),
@@ -69,7 +63,7 @@ pub fn set_slice(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let values = source
         .values
         .get(..count)
-        .ok_or_else(|| wrong("source array too small"))?;
+        .ok_or_else(|| SqlError::array_subscript("source array too small"))?;
     assign(context, args, slice, values)
 }
 
@@ -79,12 +73,12 @@ fn slice_dimensions(bounds: &[Option<i32>], array: &[(i32, usize)]) -> SqlResult
         let (given, known) = (|index: usize| bounds.get(index).copied().flatten(), array.get(index).copied());
         let from = given(2 * index).or(known.map(|(lower, _)| lower));
         let (from, to) = from.zip(given(2 * index + 1).or(known.map(upper))).ok_or_else(|| {
-            wrong("array slice subscript must provide both boundaries").detail(
+            SqlError::array_subscript("array slice subscript must provide both boundaries").detail(
                 "When assigning to a slice of an empty array value, slice boundaries must be fully specified.",
             )
         })?;
         let distance = usize::try_from(i64::from(to) - i64::from(from));
-        Ok((from, distance.map_err(|_| wrong("upper bound cannot be less than lower bound"))? + 1))
+        Ok((from, distance.map_err(|_| SqlError::array_subscript("upper bound cannot be less than lower bound"))? + 1))
     });
     dimensions.collect()
 }
@@ -92,10 +86,9 @@ fn slice_dimensions(bounds: &[Option<i32>], array: &[(i32, usize)]) -> SqlResult
 /// Stores values in a slice. Only an array with one dimension can grow.
 fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &[Datum]) -> SqlResult<Datum> {
     if let Some((lower, _)) = slice.iter().find(|dimension| upper(**dimension) == i32::MAX) {
-        return Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            format!("array lower bound is too large: {lower}"),
-        ));
+        return Err(SqlError::over_limit(format!(
+            "array lower bound is too large: {lower}"
+        )));
     }
     let Some(old) = old(args)? else {
         return Ok(Datum::Array(Arc::new(Array {
@@ -105,7 +98,7 @@ fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &
         })));
     };
     if old.dimensions.len() != slice.len() {
-        return Err(wrong("wrong number of array subscripts"));
+        return Err(SqlError::array_subscript("wrong number of array subscripts"));
     }
     if let [(from, _)] = *slice {
         return replace(context, old, from, values);
@@ -115,7 +108,7 @@ fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &
         let offset = usize::try_from(i64::from(from) - i64::from(lower)).ok();
         let offset = offset
             .filter(|offset| offset + count <= length)
-            .ok_or_else(|| wrong("array subscript out of range"))?;
+            .ok_or_else(|| SqlError::array_subscript("array subscript out of range"))?;
         let starts = positions.into_iter().map(|outer| outer * length + offset);
         positions = starts.flat_map(|start| start..start + count).collect();
     }

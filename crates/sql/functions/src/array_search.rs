@@ -6,7 +6,6 @@ use super::args::{any, array, elements, grow, int4, reserve, text};
 use super::arrays::upper;
 use super::strings::size;
 use super::{Function, Operator, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::order::{compare, compare_char};
 use meridian_sql_types::value::Array;
@@ -70,10 +69,7 @@ fn positions(args: &[Datum]) -> SqlResult<Option<impl Iterator<Item = i32>>> {
     let wanted = any(args, 1)?;
     let from = match args.get(2) {
         Some(Datum::Null) => {
-            return Err(SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "initial position must not be null",
-            ));
+            return Err(SqlError::null_value("initial position must not be null"));
         }
         Some(_) => int4(args, 2)?,
         None => i32::MIN,
@@ -148,16 +144,12 @@ fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn width_bucket(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, thresholds) = (any(args, 0)?, array(args, 1)?);
     if thresholds.dimensions.len() > 1 {
-        return Err(SqlError::new(
-            state::ARRAY_SUBSCRIPT_ERROR,
+        return Err(SqlError::array_subscript(
             "thresholds must be one-dimensional array",
         ));
     }
     if thresholds.values.iter().any(Datum::is_null) {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "thresholds array must not contain NULLs",
-        ));
+        return Err(SqlError::null_value("thresholds array must not contain NULLs"));
     }
     size(
         thresholds

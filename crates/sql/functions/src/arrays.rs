@@ -12,11 +12,7 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 fn incompatible(detail: impl Into<String>) -> SqlError {
-    SqlError::new(
-        state::ARRAY_SUBSCRIPT_ERROR,
-        "cannot concatenate incompatible arrays",
-    )
-    .detail(detail)
+    SqlError::array_subscript("cannot concatenate incompatible arrays").detail(detail)
 }
 
 /// Concatenates two arrays along their first dimension. One of them may have a dimension less: then
@@ -135,18 +131,17 @@ fn array_dims(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// The elements of an array of integers that may have no NULLs.
 fn integers(array: &Datum) -> SqlResult<Vec<i32>> {
-    let null = |message| SqlError::new(state::NULL_VALUE_NOT_ALLOWED, message);
     let Datum::Array(array) = array else {
-        return Err(null("dimension array or low bound array cannot be null"));
+        return Err(SqlError::null_value(
+            "dimension array or low bound array cannot be null",
+        ));
     };
     if array.dimensions.len() > 1 {
-        return Err(
-            SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")
-                .detail("Dimension array must be one dimensional."),
-        );
+        return Err(SqlError::array_subscript("wrong number of array subscripts")
+            .detail("Dimension array must be one dimensional."));
     }
     if array.values.iter().any(Datum::is_null) {
-        return Err(null("dimension values cannot be null"));
+        return Err(SqlError::null_value("dimension values cannot be null"));
     }
     (0..array.values.len())
         .map(|index| int4(&array.values, index))
@@ -158,10 +153,9 @@ pub fn check_size(count: usize) -> SqlResult<()> {
     const MAX_ELEMENTS: usize = (1 << 27) - 1;
     match count {
         ..=MAX_ELEMENTS => Ok(()),
-        _ => Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            format!("array size exceeds the maximum allowed ({MAX_ELEMENTS})"),
-        )),
+        _ => Err(SqlError::over_limit(format!(
+            "array size exceeds the maximum allowed ({MAX_ELEMENTS})"
+        ))),
     }
 }
 
@@ -174,10 +168,8 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     };
     check_dimensions(lengths.len())?;
     if lower.len() != lengths.len() {
-        return Err(
-            SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")
-                .detail("Low bound array has different size than dimensions array."),
-        );
+        return Err(SqlError::array_subscript("wrong number of array subscripts")
+            .detail("Low bound array has different size than dimensions array."));
     }
     let count = lengths
         .iter()
@@ -215,10 +207,9 @@ fn trim_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         .ok()
         .and_then(|count| length.checked_sub(count))
         .ok_or_else(|| {
-            SqlError::new(
-                state::ARRAY_SUBSCRIPT_ERROR,
-                format!("number of elements to trim must be between 0 and {length}"),
-            )
+            SqlError::array_subscript(format!(
+                "number of elements to trim must be between 0 and {length}"
+            ))
         })?;
     // Like all slices, the result begins at 1.
     let rest = array.dimensions.iter().skip(1).map(|(_, length)| (1, *length));

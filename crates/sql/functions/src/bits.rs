@@ -81,17 +81,14 @@ fn index(args: &[Datum]) -> SqlResult<usize> {
         .filter(|index| *index < length)
         .ok_or_else(|| {
             let message = format!("bit index {wanted} out of valid range (0..{})", length as i64 - 1);
-            SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message)
+            SqlError::array_subscript(message)
         })
 }
 
 fn set_bit(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (index, value) = (index(args)?, int(args, 2)?);
     if !(0..=1).contains(&value) {
-        return Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            "new bit must be 0 or 1",
-        ));
+        return Err(SqlError::invalid_value("new bit must be 0 or 1"));
     }
     datum(
         BIT,

@@ -8,14 +8,9 @@ use sha2::{Sha224, Sha256, Sha384, Sha512};
 use super::Function;
 use super::args::{bytea, check_bytes, int, text};
 use super::strings::{overlay_range, size, substring_range};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{self, Pace, tick};
 use meridian_sql_types::types::text::bytes::{parse_escaped, parse_hexadecimal, write_hexadecimal};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
 
 fn hex(bytes: &[u8]) -> String {
     let mut digits = String::new();
@@ -60,7 +55,11 @@ fn encode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         "hex" => hex(bytes),
         "base64" => to_base64(bytes),
         "escape" => to_escape(bytes),
-        _ => return Err(invalid(format!("unrecognized encoding: \"{format}\""))),
+        _ => {
+            return Err(SqlError::invalid_value(format!(
+                "unrecognized encoding: \"{format}\""
+            )));
+        }
     }))
 }
 
@@ -77,14 +76,18 @@ fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
                 length = count - 1;
                 0
             }
-            '=' => return Err(invalid("unexpected \"=\" while decoding base64 sequence")),
+            '=' => {
+                return Err(SqlError::invalid_value(
+                    "unexpected \"=\" while decoding base64 sequence",
+                ));
+            }
             'A'..='Z' => u32::from(character) - u32::from('A'),
             'a'..='z' => u32::from(character) - u32::from('a') + 26,
             '0'..='9' => u32::from(character) - u32::from('0') + 52,
             '+' => 62,
             '/' => 63,
             other => {
-                return Err(invalid(format!(
+                return Err(SqlError::invalid_value(format!(
                     "invalid symbol \"{other}\" found while decoding base64 sequence"
                 )));
             }
@@ -98,7 +101,7 @@ fn from_base64(value: &str) -> SqlResult<Vec<u8>> {
         }
     }
     if count != 0 {
-        return Err(invalid("invalid base64 end sequence")
+        return Err(SqlError::invalid_value("invalid base64 end sequence")
             .hint("Input data is missing padding, is truncated, or is otherwise corrupted."));
     }
     Ok(bytes)
@@ -110,7 +113,11 @@ fn decode(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         "hex" => parse_hexadecimal(value)?,
         "base64" => from_base64(value)?,
         "escape" => parse_escaped(value.as_bytes())?,
-        _ => return Err(invalid(format!("unrecognized encoding: \"{format}\""))),
+        _ => {
+            return Err(SqlError::invalid_value(format!(
+                "unrecognized encoding: \"{format}\""
+            )));
+        }
     };
     Ok(Datum::Bytea(bytes.into()))
 }
@@ -123,10 +130,7 @@ fn index(args: &[Datum], limit: usize) -> SqlResult<usize> {
         .filter(|index| *index < limit)
         .ok_or_else(|| {
             let last = i64::try_from(limit).unwrap_or(i64::MAX) - 1;
-            SqlError::new(
-                state::ARRAY_SUBSCRIPT_ERROR,
-                format!("index {index} out of valid range, 0..{last}"),
-            )
+            SqlError::array_subscript(format!("index {index} out of valid range, 0..{last}"))
         })
 }
 
@@ -158,7 +162,7 @@ fn set_bit(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let index = index(args, bytes.len().saturating_mul(8))?;
     let bit = int(args, 2)?;
     if !matches!(bit, 0 | 1) {
-        return Err(invalid("new bit must be 0 or 1"));
+        return Err(SqlError::invalid_value("new bit must be 0 or 1"));
     }
     if let Some(byte) = bytes.get_mut(index / 8) {
         *byte = *byte & !(1 << (index % 8)) | (bit as u8) << (index % 8);

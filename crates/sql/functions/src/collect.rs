@@ -233,10 +233,9 @@ impl Percentile {
             return Ok(Datum::Null);
         };
         if !(0.0..=1.0).contains(fraction) {
-            return Err(SqlError::new(
-                state::NUMERIC_VALUE_OUT_OF_RANGE,
-                format!("percentile value {fraction} is not between 0 and 1"),
-            ));
+            return Err(SqlError::out_of_range(format!(
+                "percentile value {fraction} is not between 0 and 1"
+            )));
         }
         let value = |index: f64| self.values.get(index as usize).cloned().unwrap_or_default();
         let count = self.values.len() as f64;

@@ -20,7 +20,7 @@ fn charset(args: &[Datum], position: usize, role: &str) -> SqlResult<Charset> {
     let name = text(args, position)?;
     Charset::named(name).ok_or_else(|| {
         let what = format!("invalid {role}encoding name \"{name}\"");
-        SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+        SqlError::invalid_value(what)
     })
 }
 

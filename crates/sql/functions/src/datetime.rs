@@ -23,7 +23,6 @@ mod tests;
 pub(crate) use scan::strictly;
 
 use super::{Call, Function, Operator, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::{cast, names};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -51,19 +50,13 @@ fn interval_out_of_range() -> SqlError {
 /// The error for the name of a part that does not exist.
 fn not_recognized(name: &str, ty: Oid) -> SqlError {
     let ty = ty.built_in().map_or("", |found| found.sql_name);
-    SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("unit \"{name}\" not recognized for type {ty}"),
-    )
+    SqlError::invalid_value(format!("unit \"{name}\" not recognized for type {ty}"))
 }
 
 /// The error for a part that a type does not have.
 fn not_supported(name: &str, ty: Oid) -> SqlError {
     let ty = ty.built_in().map_or("", |found| found.sql_name);
-    SqlError::new(
-        state::FEATURE_NOT_SUPPORTED,
-        format!("unit \"{name}\" not supported for type {ty}"),
-    )
+    SqlError::no_feature(format!("unit \"{name}\" not supported for type {ty}"))
 }
 
 const fn immutable(name: &'static str, args: &'static [Oid], result: Oid, call: Call) -> Function {

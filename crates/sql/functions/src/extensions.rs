@@ -10,7 +10,6 @@ use uuid::{Builder, Uuid};
 use super::args::text;
 use super::{Function, Volatility, citext, distances, hstore, passwords, trigrams, unaccent};
 use crate::bytes::fed;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -74,7 +73,7 @@ macro_rules! with_digest {
             "sha512" => Ok($function::<Sha512>($($arg),*)),
             other => {
                 let what = format!("Cannot use \"{other}\": No such hash algorithm");
-                Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what))
+                Err(SqlError::invalid_value(what))
             }
         }
     };
@@ -119,7 +118,7 @@ fn random_bytes(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let count = args.first().and_then(Datum::as_int).unwrap_or_default();
     if !(1..=MAX_RANDOM_BYTES).contains(&count) {
         let what = "Length not in range";
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        return Err(SqlError::invalid_value(what));
     }
     let bytes: Vec<u8> = (0..count).flat_map(|_| context.random.bytes::<1>()).collect();
     Ok(Datum::Bytea(bytes.into()))

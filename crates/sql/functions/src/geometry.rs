@@ -5,7 +5,6 @@ mod areas;
 mod lines;
 mod subscripts;
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::geometry::{
     Circle, EPSILON, Line, Path, Point, Polygon, Rectangle, Segment, Shape, hypotenuse, is_near,
 };
@@ -226,7 +225,7 @@ fn beyond(distance: f64, radius: f64) -> f64 {
 fn line_through(a: Point, b: Point) -> SqlResult<Line> {
     if a.is_same(b) {
         let what = "invalid line specification: must be two distinct points";
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        return Err(SqlError::invalid_value(what));
     }
     Ok(Segment(a, b).line())
 }

@@ -7,7 +7,6 @@ use crate::args::{any, array, int, opaque, text, texts_of};
 use crate::compare::comparison_function;
 use crate::hashes::{extended_hash, hash};
 use crate::{Call, Function, Operator, Rows, SetFunction};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::hstore::{self, Pair, datum, key_of};
 use meridian_sql_types::types::json::{self, write_string};
@@ -117,7 +116,7 @@ fn of_arrays(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (Ok(keys), values) = (array(args, 0), array(args, 1).ok()) else {
         return Ok(Datum::Null);
     };
-    let wrong = |message| Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
+    let wrong = |message| Err(SqlError::array_subscript(message));
     if keys.dimensions.len() > 1 || values.is_some_and(|values| values.dimensions.len() > 1) {
         return wrong("wrong number of array subscripts");
     }
@@ -257,12 +256,9 @@ pub static SUBSCRIPT: Function = Function::new("hstore_subscript", &[HSTORE, TEX
 
 /// `value[key] = text`, with the key last. NULL counts as an empty value.
 pub static ASSIGN: Function = Function::new("hstore_assign", &[HSTORE, TEXT, TEXT], HSTORE, |_, args| {
-    let key = any(args, 2)?.as_text().ok_or_else(|| {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "hstore subscript in assignment must not be null",
-        )
-    })?;
+    let key = any(args, 2)?
+        .as_text()
+        .ok_or_else(|| SqlError::null_value("hstore subscript in assignment must not be null"))?;
     let others = hstore::pairs(opaque(args, 0).unwrap_or_default());
     Ok(datum([(key, any(args, 1)?.as_text())].into_iter().chain(others)))
 })

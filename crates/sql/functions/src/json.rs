@@ -21,7 +21,6 @@ mod tests;
 
 pub use self::path::check_patterns;
 use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 const BOOL: Oid = Oid::BOOL;
@@ -30,10 +29,6 @@ const JSON: Oid = Oid::JSON;
 const JSONB: Oid = Oid::JSONB;
 const TEXT: Oid = Oid::TEXT;
 const TEXTS: Oid = Oid(1009);
-
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
 
 /// The index of an element in an array. Negative numbers count from its end.
 fn array_index(index: i64, length: usize) -> Option<usize> {

@@ -464,8 +464,7 @@ pub fn power(base: &Numeric, exponent: &Numeric) -> SqlResult<Numeric> {
 /// `factorial(value)`
 pub fn factorial(value: i64) -> SqlResult<Numeric> {
     if value < 0 {
-        return Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
+        return Err(SqlError::out_of_range(
             "factorial of a negative number is undefined",
         ));
     }

@@ -24,10 +24,7 @@ pub fn check_domain(is_valid: bool) -> SqlResult<()> {
     if is_valid {
         Ok(())
     } else {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "input is out of range",
-        ))
+        Err(SqlError::out_of_range("input is out of range"))
     }
 }
 
@@ -94,7 +91,7 @@ fn set_seed(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let seed = float(args, 0)?;
     if !(-1.0..=1.0).contains(&seed) {
         let what = format!("setseed parameter {seed} is out of allowed range [-1,1]");
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        return Err(SqlError::invalid_value(what));
     }
     context.random.set_seed(seed);
     Ok(Datum::text(""))

@@ -1,6 +1,5 @@
 //! The arithmetic of `money` and of `pg_lsn`.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::numeric::{out_of_range, round};
 use meridian_sql_types::types::opaque::money;
 use meridian_sql_types::value::Numeric;
@@ -117,11 +116,10 @@ fn position(args: &[Datum], index: usize) -> SqlResult<Numeric> {
 fn to_lsn(number: &Numeric) -> SqlResult<Datum> {
     let Numeric::Finite(number) = number else {
         let what = "cannot convert NaN or infinity to pg_lsn";
-        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        return Err(SqlError::no_feature(what));
     };
     let position = round(number, 0).to_u64();
-    let position =
-        position.ok_or_else(|| SqlError::new(state::INVALID_PARAMETER_VALUE, "pg_lsn out of range"))?;
+    let position = position.ok_or_else(|| SqlError::invalid_value("pg_lsn out of range"))?;
     Ok(Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into()))
 }
 

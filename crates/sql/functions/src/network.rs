@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use super::args::{any, inet, int, int4};
 use super::{Function, Operator};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::inet::{mask, write};
 use meridian_sql_types::value::Inet;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -64,7 +63,7 @@ fn with_mask(value: Inet, bits: i32) -> SqlResult<Inet> {
     };
     let bits = wanted.ok_or_else(|| {
         let what = format!("invalid mask length: {bits}");
-        SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+        SqlError::invalid_value(what)
     })?;
     Ok(Inet { bits, ..value })
 }
@@ -72,7 +71,7 @@ fn with_mask(value: Inet, bits: i32) -> SqlResult<Inet> {
 fn same_family(a: Inet, b: Inet, what: &'static str) -> SqlResult<()> {
     match a.length() == b.length() {
         true => Ok(()),
-        false => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)),
+        false => Err(SqlError::invalid_value(what)),
     }
 }
 
@@ -83,7 +82,7 @@ fn shifted(value: Inet, by: i64) -> SqlResult<Datum> {
     let number = number.filter(|number| value.length() == 128 || *number <= u32::MAX.into());
     let number = number.ok_or_else(|| {
         let what = "result is out of range";
-        SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what)
+        SqlError::out_of_range(what)
     })?;
     Ok(Datum::Inet(value.with_number(number << unused)))
 }
@@ -232,7 +231,7 @@ pub const OPERATORS: &[Operator] = &[
         let (a, b) = (a.number() >> unused, b.number() >> unused);
         let distance = i64::try_from(a.abs_diff(b)).map_err(|_| {
             let what = "result is out of range";
-            SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what)
+            SqlError::out_of_range(what)
         })?;
         Ok(Datum::Int8(if a < b { -distance } else { distance }))
     }),

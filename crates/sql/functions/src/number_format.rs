@@ -4,7 +4,6 @@ use super::args::{check_bytes, float, float4, int, int4, numeric, text};
 use super::number_pattern::{Anchor, Pattern, Token, parse};
 use super::numeric::{Digits, MAX_SCALE, overflow};
 use super::{Function, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -223,10 +222,7 @@ fn last_kept(pattern: &Pattern, number: &[u8], spaces: usize) -> Option<usize> {
 fn ordinal(number: &[u8], is_lower: bool) -> SqlResult<String> {
     if !number.last().is_some_and(u8::is_ascii_digit) {
         let number = String::from_utf8_lossy(number);
-        return Err(SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("\"{number}\" is not a number"),
-        ));
+        return Err(SqlError::invalid_text(format!("\"{number}\" is not a number")));
     }
     let ending = ordinal_suffix(number);
     Ok(if is_lower {
@@ -416,7 +412,7 @@ fn exact(pattern: Option<Pattern>, value: &Numeric) -> SqlResult<Datum> {
         if pattern.is_roman {
             let name = if name == "NaN" { name } else { "infinity" };
             let message = format!("cannot convert {name} to integer");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message));
+            return Err(SqlError::no_feature(message));
         }
         pattern.before += pattern.shift.unwrap_or(0);
         return write(&pattern, Number::new(name));

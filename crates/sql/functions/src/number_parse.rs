@@ -7,7 +7,6 @@ use super::logarithms::power;
 use super::number_pattern::{Anchor, Pattern, Token, parse};
 use super::numeric::{Digits, from_int, multiply};
 use super::{Function, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// Reads the input along a pattern. Like PostgreSQL, it skips what does not fit instead of refusing
@@ -152,7 +151,7 @@ fn to_number(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let pattern = parse(pattern)?;
     let unsupported = |name: &str| {
         let message = format!("\"{name}\" not supported for input");
-        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
+        Err(SqlError::no_feature(message))
     };
     if pattern.is_exponential {
         return unsupported("EEEE");
@@ -176,10 +175,7 @@ fn to_number(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let sign = reader.sign.map_or(' ', char::from);
     let digits: Vec<u8> = reader.digits.into_iter().filter(|digit| *digit != b'.').collect();
     let number = BigInt::parse_bytes(&digits, 10).ok_or_else(|| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("invalid input syntax for type numeric: \"{sign}\""),
-        )
+        SqlError::invalid_text(format!("invalid input syntax for type numeric: \"{sign}\""))
     })?;
     let after = reader.after_point.unwrap_or(0);
     let before = pattern.before + pattern.shift.unwrap_or(0);
@@ -193,12 +189,10 @@ fn to_number(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         } else {
             format!("10^{before}")
         };
-        return Err(
-            SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").detail(format!(
-                "A field with precision {}, scale {after} must round to an absolute value less than {limit}.",
-                before + after
-            )),
-        );
+        return Err(SqlError::out_of_range("numeric field overflow").detail(format!(
+            "A field with precision {}, scale {after} must round to an absolute value less than {limit}.",
+            before + after
+        )));
     }
     let number = number.finish()?;
     let Some(shift) = pattern.shift else {

@@ -1,6 +1,5 @@
 //! The patterns of `to_char` and `to_number` for numbers, such as `FM999,990.00`.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::limits;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -89,10 +88,6 @@ const NAMES: &[&str] = &[
     "V",
 ];
 
-fn invalid(message: &str) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, message)
-}
-
 /// Reads a pattern.
 pub fn parse(text: &str) -> SqlResult<Pattern> {
     let mut pattern = Pattern::default();
@@ -140,7 +135,7 @@ impl Pattern {
     fn digit(&mut self, is_zero: bool) -> SqlResult<Token> {
         if self.has_brackets {
             let digit = if is_zero { "0" } else { "9" };
-            return Err(invalid(&format!("\"{digit}\" must be ahead of \"PR\"")));
+            return Err(SqlError::syntax(format!("\"{digit}\" must be ahead of \"PR\"")));
         }
         if is_zero {
             if !self.has_point {
@@ -164,7 +159,7 @@ impl Pattern {
 
     fn element(&mut self, name: &str, is_lower: bool) -> SqlResult<Token> {
         if self.is_exponential && name != "EEEE" {
-            return Err(invalid("\"EEEE\" must be the last pattern used"));
+            return Err(SqlError::syntax("\"EEEE\" must be the last pattern used"));
         }
         let has_sign = self.anchor != Anchor::None;
         match name {
@@ -174,17 +169,17 @@ impl Pattern {
             "L" => return Ok(Token::Currency),
             "." | "D" => {
                 if self.has_point {
-                    return Err(invalid("multiple decimal points"));
+                    return Err(SqlError::syntax("multiple decimal points"));
                 }
                 if self.shift.is_some() {
-                    return Err(invalid("cannot use \"V\" and decimal point together"));
+                    return Err(SqlError::syntax("cannot use \"V\" and decimal point together"));
                 }
                 self.has_point = true;
                 return Ok(Token::Point);
             }
             "V" => {
                 if self.has_point {
-                    return Err(invalid("cannot use \"V\" and decimal point together"));
+                    return Err(SqlError::syntax("cannot use \"V\" and decimal point together"));
                 }
                 self.shift.get_or_insert(0);
             }
@@ -193,7 +188,9 @@ impl Pattern {
             "S" => self.anchored_sign()?,
             "MI" | "PL" | "SG" => {
                 if has_sign {
-                    return Err(invalid(&format!("cannot use \"S\" and \"{name}\" together")));
+                    return Err(SqlError::syntax(format!(
+                        "cannot use \"S\" and \"{name}\" together"
+                    )));
                 }
                 self.has_minus |= name != "PL";
                 self.has_plus |= name != "MI";
@@ -205,7 +202,7 @@ impl Pattern {
             }
             "PR" => {
                 if has_sign || self.has_plus || self.has_minus {
-                    return Err(invalid(
+                    return Err(SqlError::syntax(
                         "cannot use \"PR\" and \"S\"/\"PL\"/\"MI\"/\"SG\" together",
                     ));
                 }
@@ -224,10 +221,10 @@ impl Pattern {
 
     fn anchored_sign(&mut self) -> SqlResult<()> {
         if self.anchor != Anchor::None {
-            return Err(invalid("cannot use \"S\" twice"));
+            return Err(SqlError::syntax("cannot use \"S\" twice"));
         }
         if self.has_plus || self.has_minus || self.has_brackets {
-            return Err(invalid(
+            return Err(SqlError::syntax(
                 "cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together",
             ));
         }
@@ -242,7 +239,7 @@ impl Pattern {
 
     fn exponent(&mut self) -> SqlResult<()> {
         if self.is_exponential {
-            return Err(invalid("cannot use \"EEEE\" twice"));
+            return Err(SqlError::syntax("cannot use \"EEEE\" twice"));
         }
         let has_others = self.is_blank
             || self.is_compact
@@ -253,7 +250,7 @@ impl Pattern {
             || self.is_roman
             || self.shift.is_some();
         if has_others {
-            return Err(invalid("\"EEEE\" is incompatible with other formats")
+            return Err(SqlError::syntax("\"EEEE\" is incompatible with other formats")
                 .detail("\"EEEE\" may only be used together with digit and decimal point patterns."));
         }
         self.is_exponential = true;

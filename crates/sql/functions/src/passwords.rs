@@ -10,7 +10,6 @@ use md5::{Digest, Md5};
 
 use crate::args::text;
 use crate::bytes::fed;
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
@@ -27,10 +26,6 @@ const BCRYPT_BASE64: GeneralPurpose = GeneralPurpose::new(
 /// The cost factors of bcrypt: the logarithms of its rounds.
 const COSTS: std::ops::RangeInclusive<i64> = 4..=31;
 const MD5_ROUNDS: u32 = 1_000;
-
-fn invalid(message: &str) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
 
 fn no_des() -> SqlError {
     SqlError::unsupported("password hashing with DES").hint("Use a salt of gen_salt('bf').")
@@ -51,13 +46,13 @@ pub(crate) fn salt(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                     BCRYPT_BASE64.encode(context.random.bytes::<16>())
                 )
             }
-            ("bf", _) => return Err(invalid("gen_salt: Incorrect number of rounds")),
+            ("bf", _) => return Err(SqlError::invalid_value("gen_salt: Incorrect number of rounds")),
             ("md5", _) => "$1$"
                 .chars()
                 .chain(context.random.bytes::<8>().map(|byte| digit(byte.into())))
                 .collect(),
             ("des" | "xdes", _) => return Err(no_des()),
-            _ => return Err(invalid("gen_salt: Unknown salt algorithm")),
+            _ => return Err(SqlError::invalid_value("gen_salt: Unknown salt algorithm")),
         },
     ))
 }
@@ -82,11 +77,10 @@ impl Hashing {
     pub fn new(password: &str, setting: &str) -> SqlResult<Self> {
         match setting.as_bytes() {
             [b'$', b'1', b'$', ..] => Ok(Self::md5(password.as_bytes(), &setting[3..])),
-            [b'$', b'2', b'a' | b'b' | b'y', b'$', ..] => {
-                Self::bcrypt(password.as_bytes(), setting).ok_or_else(|| invalid("invalid salt"))
-            }
+            [b'$', b'2', b'a' | b'b' | b'y', b'$', ..] => Self::bcrypt(password.as_bytes(), setting)
+                .ok_or_else(|| SqlError::invalid_value("invalid salt")),
             [b'$', b'2', b'x', b'$', ..] => Err(SqlError::unsupported("the faulty variant $2x$ of bcrypt")),
-            [] | [_] => Err(invalid("invalid salt")),
+            [] | [_] => Err(SqlError::invalid_value("invalid salt")),
             _ => Err(no_des()),
         }
     }

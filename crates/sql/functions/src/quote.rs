@@ -3,7 +3,6 @@
 use super::args::{any, boolean, grow, text};
 use super::strings::write;
 use super::{Function, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::Scratch;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -37,10 +36,6 @@ fn quote_nullable(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }))
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
-
 /// The identifier at the start of a text, and the rest.
 fn first_identifier(text: &str) -> Option<(String, &str)> {
     let Some(mut rest) = text.strip_prefix('"') else {
@@ -65,7 +60,7 @@ fn first_identifier(text: &str) -> Option<(String, &str)> {
 
 fn parse_ident(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let whole = text(args, 0)?;
-    let malformed = || invalid(format!("string is not a valid identifier: \"{whole}\""));
+    let malformed = || SqlError::invalid_value(format!("string is not a valid identifier: \"{whole}\""));
     let (mut names, mut rest, mut scratch) = (Vec::new(), whole, context.memory.scratch());
     loop {
         let (name, after) = first_identifier(rest.trim_ascii()).ok_or_else(malformed)?;
@@ -111,7 +106,8 @@ impl Reader<'_> {
     fn peek(&self) -> SqlResult<char> {
         tick(4);
         self.rest.chars().next().ok_or_else(|| {
-            invalid("unterminated format() type specifier").hint("For a single \"%\" use \"%%\".")
+            SqlError::invalid_value("unterminated format() type specifier")
+                .hint("For a single \"%\" use \"%%\".")
         })
     }
 
@@ -139,14 +135,14 @@ impl Reader<'_> {
         self.rest = rest;
         let number = digits
             .parse()
-            .map_err(|_| SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, "number is out of range"))?;
+            .map_err(|_| SqlError::out_of_range("number is out of range"))?;
         self.peek()?;
         Ok(Some(number))
     }
 
     fn specifier(&mut self) -> SqlResult<Specifier> {
         let position = |number: i32| match usize::try_from(number) {
-            Ok(0) | Err(_) => Err(invalid(
+            Ok(0) | Err(_) => Err(SqlError::invalid_value(
                 "format specifies argument 0, but arguments are numbered from 1",
             )),
             Ok(position) => Ok(Some(position)),
@@ -166,7 +162,9 @@ impl Reader<'_> {
             specifier.width = Width::Argument(None);
             if let Some(number) = self.number()? {
                 if !self.take_if('$')? {
-                    return Err(invalid("width argument position must be ended by \"$\""));
+                    return Err(SqlError::invalid_value(
+                        "width argument position must be ended by \"$\"",
+                    ));
                 }
                 specifier.width = Width::Argument(position(number)?);
             }
@@ -191,7 +189,7 @@ impl<'a> Arguments<'a> {
         self.next = position + 1;
         self.values
             .get(position)
-            .ok_or_else(|| invalid("too few arguments for format()"))
+            .ok_or_else(|| SqlError::invalid_value("too few arguments for format()"))
     }
 }
 
@@ -251,7 +249,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         let kind = reader.peek()?;
         if !matches!(kind, 's' | 'I' | 'L') {
             return Err(
-                invalid(format!("unrecognized format() type specifier \"{kind}\""))
+                SqlError::invalid_value(format!("unrecognized format() type specifier \"{kind}\""))
                     .hint("For a single \"%\" use \"%%\"."),
             );
         }
@@ -264,8 +262,7 @@ fn format(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             (Datum::Null, 's') => String::new(),
             (Datum::Null, 'L') => "NULL".to_owned(),
             (Datum::Null, _) => {
-                return Err(SqlError::new(
-                    state::NULL_VALUE_NOT_ALLOWED,
+                return Err(SqlError::null_value(
                     "null values cannot be formatted as an SQL identifier",
                 ));
             }

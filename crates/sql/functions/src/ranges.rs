@@ -32,8 +32,9 @@ pub fn construct(ty: Oid, args: &[Datum]) -> SqlResult<Datum> {
             return Err(SqlError::new(state::DATA_EXCEPTION, what));
         }
         Some(_) => {
-            return Err(SqlError::new(state::SYNTAX_ERROR, "invalid range bound flags")
-                .hint("Use \"[]\", \"[)\", \"(]\" or \"()\"."));
+            return Err(
+                SqlError::syntax("invalid range bound flags").hint("Use \"[]\", \"[)\", \"(]\" or \"()\".")
+            );
         }
     };
     let lower = Span::bound(any(args, 0)?.clone(), brackets.starts_with('['));
@@ -50,7 +51,7 @@ pub fn construct_multirange(ty: Oid, args: &[Datum]) -> SqlResult<Datum> {
             _ if args.len() == 1 => return Ok(Datum::Null),
             _ => {
                 let what = "multirange values cannot contain null members";
-                return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+                return Err(SqlError::null_value(what));
             }
         }
     }

@@ -11,7 +11,6 @@ use super::regex_search::{Found, Purpose, cached, whole};
 use super::regex_syntax::Options;
 use super::strings::{offset_of, size};
 use super::{Function, Operator, Rows, SetFunction, similar};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::limits;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -22,7 +21,7 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     if args.len() > index {
         for letter in limits::OPTIONS.check(text(args, index)?)?.chars() {
             if !options.set(letter) {
-                return Err(invalid(format!(
+                return Err(SqlError::invalid_value(format!(
                     "invalid regular expression option: \"{letter}\""
                 )));
             }
@@ -30,7 +29,8 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     }
     match function {
         Some(function) if options.is_global => {
-            let error = invalid(format!("{function}() does not support the \"global\" option"));
+            let error =
+                SqlError::invalid_value(format!("{function}() does not support the \"global\" option"));
             Err(if function == "regexp_match" {
                 error.hint("Use the regexp_matches function instead.")
             } else {
@@ -47,10 +47,6 @@ fn pattern<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> S
     cached(text(args, 1)?, options, Purpose::Find)
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
-
 /// An optional number that must not be below `least`.
 fn number(args: &[Datum], index: usize, name: &str, default: i32, least: i32) -> SqlResult<usize> {
     let value = if args.len() > index {
@@ -61,7 +57,7 @@ fn number(args: &[Datum], index: usize, name: &str, default: i32, least: i32) ->
     usize::try_from(value)
         .ok()
         .filter(|_| value >= least)
-        .ok_or_else(|| invalid(format!("invalid value for parameter \"{name}\": {value}")))
+        .ok_or_else(|| SqlError::invalid_value(format!("invalid value for parameter \"{name}\": {value}")))
 }
 
 /// The offset of the character that the search begins at.
@@ -203,7 +199,7 @@ fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
         let flags = args.get(3).and_then(Datum::as_text).unwrap_or_default();
         if let Some(digit) = flags.chars().next().filter(char::is_ascii_digit) {
             return Err(
-                invalid(format!("invalid regular expression option: \"{digit}\"")).hint(
+                SqlError::invalid_value(format!("invalid regular expression option: \"{digit}\"")).hint(
                     "If you meant to use regexp_replace() with a start parameter, cast the fourth \
                      argument to integer explicitly.",
                 ),
@@ -280,7 +276,7 @@ fn regexp_substr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRes
 fn regexp_instr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let end = number(args, 4, "endoption", 0, 0)?;
     if end > 1 {
-        return Err(invalid(format!(
+        return Err(SqlError::invalid_value(format!(
             "invalid value for parameter \"endoption\": {end}"
         )));
     }

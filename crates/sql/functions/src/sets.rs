@@ -8,17 +8,12 @@ use super::arrays::{dimension, upper};
 use super::datetime::arithmetic;
 use super::numeric::{add, sign};
 use super::{Rows, SetFunction, array_search};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::{Interval, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
-
 fn no_step() -> SqlError {
-    invalid("step size cannot equal zero")
+    SqlError::invalid_value("step size cannot equal zero")
 }
 
 /// Rows with one column.
@@ -45,8 +40,8 @@ fn numerics(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     for (value, name) in [(start, "start value"), (stop, "stop value"), (step, "step size")] {
         match value {
             Numeric::Finite(_) => {}
-            Numeric::NaN => return Err(invalid(format!("{name} cannot be NaN"))),
-            _ => return Err(invalid(format!("{name} cannot be infinity"))),
+            Numeric::NaN => return Err(SqlError::invalid_value(format!("{name} cannot be NaN"))),
+            _ => return Err(SqlError::invalid_value(format!("{name} cannot be infinity"))),
         }
     }
     if sign(step) == 0 {
@@ -76,7 +71,7 @@ fn timestamps(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
         return Err(no_step());
     }
     if matches!(step, Datum::Interval(step) if !step.is_finite()) {
-        return Err(invalid("step size cannot be infinite"));
+        return Err(SqlError::invalid_value("step size cannot be infinite"));
     }
     let context = context.clone();
     let series = successors(Some(Ok(start)), move |value| {

@@ -7,7 +7,6 @@ use super::args::{any, float, int};
 use super::logarithms::root;
 use super::numeric::{Digits, from_int};
 use super::{Accumulator, Aggregate};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -79,10 +78,7 @@ fn checked(sum: f64, product: f64, was_infinite: bool) -> SqlResult<f64> {
     if was_infinite {
         return Ok(f64::NAN);
     }
-    Err(SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        "value out of range: overflow",
-    ))
+    Err(SqlError::out_of_range("value out of range: overflow"))
 }
 
 /// Variance of floating-point numbers.

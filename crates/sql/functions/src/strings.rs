@@ -118,7 +118,7 @@ pub fn overlay_range(args: &[Datum], new_length: usize) -> SqlResult<(usize, usi
     }
     let to = from
         .checked_add(length)
-        .ok_or_else(|| SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
+        .ok_or_else(|| SqlError::out_of_range("integer out of range"))?;
     let index = |position: i32| usize::try_from(position.max(1) - 1).unwrap_or_default();
     Ok((index(from), index(to)))
 }
@@ -259,10 +259,7 @@ fn replace(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn split_part(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, separator, wanted) = (text(args, 0)?, text(args, 1)?, int4(args, 2)?);
     if wanted == 0 {
-        return Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            "field position must not be zero",
-        ));
+        return Err(SqlError::invalid_value("field position must not be zero"));
     }
     let index = wanted.unsigned_abs() as usize - 1;
     let part = if separator.is_empty() {
@@ -299,17 +296,11 @@ fn chr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let code = int4(args, 0)?;
     let error = |message: &str| {
         let message = format!("requested character {message} for encoding: {code}");
-        Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message))
+        Err(SqlError::over_limit(message))
     };
     match u32::try_from(code) {
-        Err(_) => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            "character number must be positive",
-        )),
-        Ok(0) => Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "null character not permitted",
-        )),
+        Err(_) => Err(SqlError::invalid_value("character number must be positive")),
+        Ok(0) => Err(SqlError::over_limit("null character not permitted")),
         Ok(code) if code > 0x10_FFFF => error("too large"),
         Ok(code) => match char::from_u32(code) {
             Some(character) => Ok(Datum::text(character.to_string())),

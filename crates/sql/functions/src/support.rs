@@ -96,7 +96,7 @@ fn state<const N: usize>(args: &[Datum], index: usize) -> SqlResult<&[Datum; N]>
         .filter(|_| !values.iter().any(Datum::is_null));
     found.ok_or_else(|| {
         let what = format!("the state must be an array of {N} numbers");
-        SqlError::new(meridian_sql_types::error::state::INVALID_PARAMETER_VALUE, what)
+        SqlError::invalid_value(what)
     })
 }
 

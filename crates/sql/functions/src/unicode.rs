@@ -1,7 +1,6 @@
 //! Unicode's normal forms and escapes.
 
 use icu_normalizer::{ComposingNormalizer, DecomposingNormalizer};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -30,10 +29,9 @@ fn normalized(context: &Context, args: &[Datum]) -> SqlResult<String> {
         "NFKD" => Ok(DecomposingNormalizer::new_nfkd()
             .normalize_iter(value.chars().paced())
             .collect()),
-        _ => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid normalization form: {form}"),
-        )),
+        _ => Err(SqlError::invalid_value(format!(
+            "invalid normalization form: {form}"
+        ))),
     }
 }
 
@@ -58,18 +56,16 @@ fn unistr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     while let Some((before, after)) = rest.split_once('\\') {
         let code;
         (code, rest) = escape(after).ok_or_else(|| {
-            SqlError::new(state::SYNTAX_ERROR, "invalid Unicode escape")
-                .hint(r"Write \XXXX, \+XXXXXX, \uXXXX or \UXXXXXXXX.")
+            SqlError::syntax("invalid Unicode escape").hint(r"Write \XXXX, \+XXXXXX, \uXXXX or \UXXXXXXXX.")
         })?;
         units.extend(before.encode_utf16().paced());
         match (u16::try_from(code), char::from_u32(code)) {
             (Ok(unit @ 1..), _) => units.push(unit),
             (Err(_), Some(character)) => units.extend_from_slice(character.encode_utf16(&mut [0; 2])),
             _ => {
-                return Err(SqlError::new(
-                    state::INVALID_PARAMETER_VALUE,
-                    format!("invalid Unicode code point: {code:04X}"),
-                ));
+                return Err(SqlError::invalid_value(format!(
+                    "invalid Unicode code point: {code:04X}"
+                )));
             }
         }
     }
@@ -77,7 +73,7 @@ fn unistr(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let text = char::decode_utf16(units)
         .paced()
         .collect::<Result<String, _>>()
-        .map_err(|_| SqlError::new(state::SYNTAX_ERROR, "invalid Unicode surrogate pair"))?;
+        .map_err(|_| SqlError::syntax("invalid Unicode surrogate pair"))?;
     Ok(Datum::text(text))
 }
 

@@ -21,8 +21,7 @@ pub(crate) const QUERY_LEVELS: usize = 4;
 const MAX_OPERANDS: usize = 10_000;
 
 fn too_long(message: String) -> SqlError {
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message)
-        .hint("Use COPY for large amounts of data, or parameters with arrays.")
+    SqlError::over_limit(message).hint("Use COPY for large amounts of data, or parameters with arrays.")
 }
 
 pub(crate) fn check_text(text: &str) -> SqlResult<()> {

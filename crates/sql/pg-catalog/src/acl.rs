@@ -10,7 +10,6 @@ use meridian_sql_ir::privileges::inquiry::unrecognized;
 use meridian_sql_ir::privileges::inquiry::{role_name, role_oid};
 use meridian_sql_ir::privileges::{Acl, Class, Granted, PUBLIC, Privilege, Protected};
 use meridian_sql_ir::system::Relation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{is_true_at, oid_at, rows_of, text_at};
@@ -147,10 +146,9 @@ fn default_list(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         "t" => only(&[Privilege::Create]),
         "F" | "S" => only(&[Privilege::Usage]),
         other => {
-            return Err(SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("unrecognized object type \"{other}\""),
-            ));
+            return Err(SqlError::invalid_value(format!(
+                "unrecognized object type \"{other}\""
+            )));
         }
     };
     Ok(Datum::array(
@@ -184,10 +182,7 @@ fn explode(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
     for item in &list.values {
         let entry = item.as_text().and_then(Granted::parse);
         let entry = entry.ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_TEXT_REPRESENTATION,
-                "an aclitem must have the form grantee=privileges/grantor",
-            )
+            SqlError::invalid_text("an aclitem must have the form grantee=privileges/grantor")
         })?;
         for privilege in entry.privileges.iter() {
             rows.push(vec![

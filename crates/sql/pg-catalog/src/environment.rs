@@ -6,7 +6,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::error::state;
 use meridian_sql_types::keywords;
 use meridian_sql_types::types::datetime::zone;
 use meridian_sql_types::types::text;
@@ -149,10 +148,7 @@ fn current_setting(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 
 fn set_config(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     let [Datum::Text(name), value, _] = args else {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "SET requires parameter name",
-        ));
+        return Err(SqlError::null_value("SET requires parameter name"));
     };
     env.context
         .set_config(name, value.as_text(), is_true_at(args, 2))

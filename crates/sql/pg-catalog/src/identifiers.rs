@@ -184,12 +184,7 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
 
 /// The name and the argument types in a text like `round(numeric(5, 2), int)`.
 fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a str, Vec<Oid>)> {
-    let expected = |side| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("expected a {side} parenthesis"),
-        )
-    };
+    let expected = |side| SqlError::invalid_text(format!("expected a {side} parenthesis"));
     let (name, list) = text.split_once('(').ok_or_else(|| expected("left"))?;
     let list = list
         .trim_end()

@@ -105,7 +105,7 @@ pub fn require_current_database(name: &QualifiedName, context: &Context) -> SqlR
         .is_some_and(|database| *database != context.database)
     {
         let what = format!("cross-database references are not implemented: {}", name.dotted());
-        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        return Err(SqlError::no_feature(what));
     }
     Ok(())
 }

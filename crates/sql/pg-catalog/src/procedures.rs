@@ -9,7 +9,6 @@ use meridian_sql_ir::function::{Descriptor, Volatility};
 use meridian_sql_ir::privileges::inquiry::BOOTSTRAP;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::listed::{INTERNAL, PLPGSQL, SQL};
@@ -347,10 +346,9 @@ fn result(env: &Env, function: &Listed<'_>) -> Option<String> {
 fn definition(env: &Env, function: &Listed<'_>) -> SqlResult<String> {
     let (name, parameters) = (function.name, parameter_list(env, function, true));
     if function.kind == "a" {
-        return Err(SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            format!("\"{name}\" is an aggregate function"),
-        ));
+        return Err(SqlError::wrong_object(format!(
+            "\"{name}\" is an aggregate function"
+        )));
     }
     if let Some(routine) = function.routine {
         return Ok(routines::definition(env, routine, &parameters));

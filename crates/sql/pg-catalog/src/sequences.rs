@@ -5,7 +5,6 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::system::{Needs, Relation, Scope};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::arguments::{oid_at, text_at, text_or_null};
@@ -108,12 +107,8 @@ fn parameters(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
         .catalog
         .object(oid)
         .and_then(|object| Some((Protected::object(object), object.as_sequence()?)));
-    let (protected, found) = found.ok_or_else(|| {
-        SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            format!("{oid} is not the OID of a sequence"),
-        )
-    })?;
+    let (protected, found) =
+        found.ok_or_else(|| SqlError::wrong_object(format!("{oid} is not the OID of a sequence")))?;
     if protected.held(&env.context.roles, &env.context.user).0.is_empty() {
         return Err(protected.denied(&env.context, Privilege::Usage));
     }

@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::encoding::row;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::numeric;
 use meridian_sql_types::value::Numeric;
@@ -161,12 +160,7 @@ fn size_bytes(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
     let text = args.first().and_then(Datum::as_text).unwrap_or_default();
-    let invalid = || {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid size: \"{text}\""),
-        )
-    };
+    let invalid = || SqlError::invalid_value(format!("invalid size: \"{text}\""));
     let (number, unit) = split_size(text.trim_ascii()).ok_or_else(invalid)?;
     let is_meant = |known: &&str| unit.is_empty() || known.eq_ignore_ascii_case(unit);
     let power = UNITS.iter().position(is_meant).ok_or_else(|| {

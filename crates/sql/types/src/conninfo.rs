@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use self::parameters::PARAMETERS;
-use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 const DEFAULT_PORT: u16 = 5432;
@@ -180,11 +179,8 @@ impl fmt::Debug for Conninfo {
 }
 
 fn malformed(what: &str) -> SqlError {
-    SqlError::new(
-        state::SYNTAX_ERROR,
-        format!("invalid connection string syntax: {what}"),
-    )
-    .hint("Write host=… port=… dbname=… user=… password=…, or postgres://user:password@host:port/dbname.")
+    SqlError::syntax(format!("invalid connection string syntax: {what}"))
+        .hint("Write host=… port=… dbname=… user=… password=…, or postgres://user:password@host:port/dbname.")
 }
 
 fn pairs(text: &str) -> SqlResult<Vec<(String, String)>> {

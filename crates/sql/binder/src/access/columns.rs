@@ -75,11 +75,10 @@ impl Binder<'_> {
             self.require_columns(user, relation, &[column.id], Privilege::Insert)?;
         }
         match self.applies_policies(table, user)? {
-            true => Err(SqlError::new(
-                meridian_sql_types::error::state::FEATURE_NOT_SUPPORTED,
-                "COPY FROM not supported with row-level security",
-            )
-            .hint("Use INSERT statements instead.")),
+            true => Err(
+                SqlError::no_feature("COPY FROM not supported with row-level security")
+                    .hint("Use INSERT statements instead."),
+            ),
             false => Ok(()),
         }
     }

@@ -6,7 +6,7 @@ use meridian_sql_parser::ast::{self, Location};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::{Arguments, Clauses, Resolved, wrong_kind};
+use super::{Arguments, Clauses, Resolved};
 use crate::Binder;
 use crate::collation::{unpadded, with_sort_key, without_sort_key};
 use crate::expr::let_in;
@@ -38,7 +38,7 @@ impl Binder<'_> {
         if !self.is_lenient() {
             check_clauses(name, call.function.is_ordered_set, &clauses)?;
             if call.args.is_empty() && !clauses.star {
-                return Err(wrong_kind(format!(
+                return Err(SqlError::wrong_object(format!(
                     "{name}(*) must be used to call a parameterless aggregate function"
                 )));
             }
@@ -185,16 +185,15 @@ fn before_implicit_cast(expr: &Expr) -> &Expr {
 
 pub(super) fn check_clauses(name: &str, is_ordered_set: bool, clauses: &Clauses<'_>) -> SqlResult<()> {
     match (is_ordered_set, clauses.within_group) {
-        (true, false) => Err(wrong_kind(format!(
+        (true, false) => Err(SqlError::wrong_object(format!(
             "WITHIN GROUP is required for ordered-set aggregate {name}"
         ))),
-        (false, true) => Err(wrong_kind(format!(
+        (false, true) => Err(SqlError::wrong_object(format!(
             "{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"
         ))),
-        (true, true) if clauses.over.is_some() => Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("OVER is not supported for ordered-set aggregate {name}"),
-        )),
+        (true, true) if clauses.over.is_some() => Err(SqlError::no_feature(format!(
+            "OVER is not supported for ordered-set aggregate {name}"
+        ))),
         _ => Ok(()),
     }
 }

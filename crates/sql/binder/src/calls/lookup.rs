@@ -199,10 +199,7 @@ impl Binder<'_> {
     fn variadic_array(&self, function: &Descriptor, array: Expr) -> SqlResult<Expr> {
         let ty = array.ty;
         if self.element_of(ty.oid).is_none() {
-            return Err(SqlError::new(
-                state::DATATYPE_MISMATCH,
-                "VARIADIC argument must be an array",
-            ));
+            return Err(SqlError::type_mismatch("VARIADIC argument must be an array"));
         }
         // A NULL array makes the result NULL, except that `format` takes it for an empty one.
         Ok(match function.name {

@@ -15,7 +15,7 @@ use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use super::lookup::{Arguments, is_relocatable};
-use super::{Clauses, built_in_routines, wrong_kind};
+use super::{Clauses, built_in_routines};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{Binder, Clause, is_polymorphic};
 
@@ -98,7 +98,7 @@ impl Binder<'_> {
         };
         if found.routine.is_procedure {
             let what = format!("{} is a procedure", self.shown_call(name, args));
-            return Err(wrong_kind(what).hint("To call a procedure, use CALL."));
+            return Err(SqlError::wrong_object(what).hint("To call a procedure, use CALL."));
         }
         self.mention_object(name.location, found.routine.oid);
         self.arranged(&found, std::mem::take(&mut args.values)).map(Some)
@@ -172,7 +172,7 @@ impl Binder<'_> {
                 };
                 return clauses.require_none(&name.name).map(|()| (found, args.values));
             }
-            Ok(_) => wrong_kind(format!("{} is not a procedure", self.shown_call(name, &args)))
+            Ok(_) => SqlError::wrong_object(format!("{} is not a procedure", self.shown_call(name, &args)))
                 .hint("To call a function, use SELECT."),
             Err(why) => {
                 let (code, fault) = match why {
@@ -339,12 +339,9 @@ impl Binder<'_> {
         let pairs = declared.iter().zip(&given).filter(|(ty, _)| is_polymorphic(**ty));
         let (polymorphic, actual): (Vec<Oid>, Vec<Oid>) =
             pairs.map(|(ty, (_, value))| (*ty, value.ty.oid)).unzip();
-        let instance = self.instance(&polymorphic, &actual).ok_or_else(|| {
-            SqlError::new(
-                state::DATATYPE_MISMATCH,
-                "arguments declared \"anyelement\" are not all alike",
-            )
-        })?;
+        let instance = self
+            .instance(&polymorphic, &actual)
+            .ok_or_else(|| SqlError::type_mismatch("arguments declared \"anyelement\" are not all alike"))?;
         let types = routine
             .parameters
             .iter()

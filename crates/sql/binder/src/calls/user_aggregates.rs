@@ -9,10 +9,9 @@ use meridian_sql_ir::catalog::routine::{Aggregate, Support};
 use meridian_sql_ir::expr::{Expr, Fold, Kind};
 use meridian_sql_parser::ast::{Location, QualifiedName};
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::{Arguments, Clauses, wrong_kind};
+use super::{Arguments, Clauses};
 use crate::expr::row;
 use crate::{Binder, Clause, is_polymorphic};
 
@@ -36,7 +35,7 @@ impl Binder<'_> {
                 "{}(*) must be used to call a parameterless aggregate function",
                 routine.name
             );
-            return Err(wrong_kind(what));
+            return Err(SqlError::wrong_object(what));
         }
         let given: Vec<Oid> = args.iter().map(|arg| arg.ty.oid).collect();
         let instance = self.instance(&routine.input_types(), &given).unwrap_or_default();
@@ -146,10 +145,10 @@ impl Binder<'_> {
                 call.ty.oid,
                 function.is_strict,
             )),
-            _ => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("{} is not a plain function", name.dotted()),
-            )),
+            _ => Err(SqlError::wrong_object(format!(
+                "{} is not a plain function",
+                name.dotted()
+            ))),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::hstore::pairs;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -31,10 +30,7 @@ impl Binder<'_> {
                 .hint("Cast the first argument to a composite type."));
         }
         if !ty.is_composite() {
-            return Err(SqlError::new(
-                state::DATATYPE_MISMATCH,
-                "first argument must be a rowtype",
-            ));
+            return Err(SqlError::type_mismatch("first argument must be a rowtype"));
         }
         let args = vec![
             base.take(),

@@ -3,7 +3,6 @@
 use meridian_sql_functions::json;
 use meridian_sql_ir::expr::{Env, Expr, check_dimensions};
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_types::error::state;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::json::{parse, write_jsonb};
 use meridian_sql_types::value::{Array, Json, Record};
@@ -53,7 +52,7 @@ impl Binder<'_> {
             *base = self.settled(base.take())?;
             let fields = self.fields_of(base).ok_or_else(|| {
                 let what = format!("could not determine row type for result of {name}");
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+                SqlError::no_feature(what)
                     .hint("Cast the first argument to a composite type, or call the function in FROM with a column definition list.")
             })?;
             for field in fields.iter() {
@@ -63,7 +62,7 @@ impl Binder<'_> {
         }
         if !ty.is_row() {
             let what = format!("first argument of {name} must be a row type");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         }
         let json = self.implicitly(json.take(), json_type)?;
         if !name.ends_with("set") {
@@ -94,7 +93,7 @@ fn populate(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
             "json_populate_record has unexpected arguments",
         ));
     };
-    let invalid = |what: String| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+    let invalid = |what: String| Err(SqlError::invalid_value(what));
     match (ty.element(), opening(json)) {
         (None, _) if json.is_null() => Ok(base.clone()),
         _ if name.is_empty() || json.is_null() => value_of(env, json, (*ty).into(), base),
@@ -181,7 +180,7 @@ fn record_of(env: &Env, json: &Datum, ty: Oid, anonymous: &[Datum], base: &Datum
             "a scalar"
         };
         let what = format!("cannot make a composite value from {given} of JSON");
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        return Err(SqlError::invalid_value(what));
     }
     let (empty, fields) = shape_of(env, ty, anonymous);
     let (members, mut values) = (parts(env, json, ["json_each", "jsonb_each"])?, Vec::new());
@@ -227,17 +226,17 @@ fn value_of(env: &Env, json: &Datum, ty: Type, base: &Datum) -> SqlResult<Datum>
 
 /// The first element tells how many dimensions there are.
 fn array_of(env: &Env, json: &Datum, element: Type) -> SqlResult<Datum> {
-    let malformed = |what: &str| SqlError::new(state::INVALID_TEXT_REPRESENTATION, what);
     let (mut level, mut dimensions) = (vec![json.clone()], Vec::new());
     while dimensions.is_empty() || level.first().is_some_and(|first| opening(first) == '[') {
         let (mut next, mut length) = (Vec::new(), None);
         for array in &level {
             if opening(array) != '[' {
-                return Err(malformed("expected JSON array"));
+                return Err(SqlError::invalid_text("expected JSON array"));
             }
             let items = elements(env, array)?;
             if *length.get_or_insert(items.len()) != items.len() {
-                return Err(malformed("malformed JSON array").detail("Its inner arrays differ in length."));
+                return Err(SqlError::invalid_text("malformed JSON array")
+                    .detail("Its inner arrays differ in length."));
             }
             next.extend(items);
         }

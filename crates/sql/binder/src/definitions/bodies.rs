@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine, definition_text};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{Dml, QueryBody, Statement};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Definition, Tree};
@@ -26,7 +25,7 @@ impl<'a> Binder<'a> {
         let Some(Statement::Dml(statement)) = parsed else {
             let word = text.split_whitespace().next().unwrap_or_default().to_uppercase();
             let what = format!("{word} is not yet supported in unquoted SQL function body");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         };
         let tree = match &statement {
             Dml::Query(query) => match &query.body {

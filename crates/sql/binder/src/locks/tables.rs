@@ -4,7 +4,6 @@ use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::privileges::{Privilege, may, refusal, require};
 use meridian_sql_parser::ast::{self, LockMode as Mode};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::{Binder, Found};
@@ -68,7 +67,7 @@ impl Binder<'_> {
                 }
                 Found::Object(object) if object.is_materialized() => {
                     let what = format!("cannot lock relation \"{name}\"");
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                    return Err(SqlError::wrong_object(what)
                         .detail("This operation is not supported for materialized views."));
                 }
                 Found::Object(object) if matches!(*object, Object::Table(_) | Object::View(_)) => {
@@ -76,8 +75,9 @@ impl Binder<'_> {
                 }
                 Found::Object(_) => {
                     let what = format!("cannot lock relation \"{name}\"");
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
-                        .detail("This operation is not supported for sequences."));
+                    return Err(
+                        SqlError::wrong_object(what).detail("This operation is not supported for sequences.")
+                    );
                 }
             }
         }

@@ -230,13 +230,10 @@ impl Binder<'_> {
         let (name, position) = (&destination.named.name, destination.position);
         let earlier = new.set.iter().position(|(known, _)| *known == position);
         if earlier.is_some() && (destination.path.is_empty() || !new.in_parts.contains(&position)) {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                format!(
-                    "multiple assignments to same column \"{}\"",
-                    destination.stored.name
-                ),
-            ));
+            return Err(SqlError::syntax(format!(
+                "multiple assignments to same column \"{}\"",
+                destination.stored.name
+            )));
         }
         let value = if destination.path.is_empty() {
             let from = value.ty.oid;
@@ -265,6 +262,6 @@ impl Binder<'_> {
     fn wrong_type(&self, column: &str, to: Oid, from: Oid) -> SqlError {
         let (to, from) = (self.type_name(to), self.type_name(from));
         let what = format!("column \"{column}\" is of type {to} but expression is of type {from}");
-        SqlError::new(state::DATATYPE_MISMATCH, what).hint("You will need to rewrite or cast the expression.")
+        SqlError::type_mismatch(what).hint("You will need to rewrite or cast the expression.")
     }
 }

@@ -99,7 +99,7 @@ impl Binder<'_> {
         let mut all = target.table.indexes.iter().enumerate();
         if update.is_some() && all.any(|(position, index)| index.is_exclusion() && is_arbiter(position)) {
             let what = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         Ok(OnConflict { indexes, update })
     }
@@ -266,10 +266,7 @@ fn constraint_index(table: &Table, name: &str) -> SqlResult<usize> {
         .iter()
         .position(|index| index.is_constraint && !index.is_building && index.name == name);
     found.ok_or_else(|| match table.constraint_named(name) {
-        Some(_) => SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            "constraint in ON CONFLICT clause has no associated index",
-        ),
+        Some(_) => SqlError::wrong_object("constraint in ON CONFLICT clause has no associated index"),
         None => SqlError::new(
             state::UNDEFINED_OBJECT,
             format!(

@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::logical::{ColumnId, JoinKind, MergeAction, MergeClause, Operation, Query};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::target::{Command, Target};
@@ -18,7 +17,7 @@ fn require_reachable(clauses: &[ast::MergeClause]) -> SqlResult<()> {
         let own = clauses.iter().filter(|clause| clause.matched == is_matched);
         if own.skip_while(|clause| clause.condition.is_some()).count() > 1 {
             let what = "unreachable WHEN clause specified after unconditional WHEN clause";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
     }
     Ok(())
@@ -37,7 +36,7 @@ impl Binder<'_> {
         } = merge;
         if with.as_ref().is_some_and(|with| with.recursive) {
             let what = "WITH RECURSIVE is not supported for MERGE statement";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         self.in_level(|binder| {
             let ctes = binder.with_clause(with.as_ref())?;
@@ -74,7 +73,7 @@ impl Binder<'_> {
             && (!matches!(*object, Object::Table(_)) || object.is_materialized())
         {
             let what = format!("cannot execute MERGE on relation \"{}\"", name.name);
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+            return Err(SqlError::no_feature(what)
                 .detail(format!("This operation is not supported for {}s.", object.kind())));
         }
         // Otherwise each clause asks for the privilege that it needs.

@@ -85,10 +85,9 @@ impl Target {
             .position(|column| !column.is_hidden && column.name == name);
         found.ok_or_else(|| match self.views.first() {
             Some(layer) => SqlError::undefined_column(name, &layer.view.name),
-            None if self.command == Command::Update && SYSTEM_COLUMNS.contains(&name) => SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("cannot assign to system column \"{name}\""),
-            ),
+            None if self.command == Command::Update && SYSTEM_COLUMNS.contains(&name) => {
+                SqlError::no_feature(format!("cannot assign to system column \"{name}\""))
+            }
             None => SqlError::undefined_column(name, &self.table.name),
         })
     }
@@ -99,7 +98,7 @@ impl Target {
             position = columns[position].map_err(|why| {
                 let (verb, column) = (self.command.verb(), &view.columns[position].name);
                 let what = format!("cannot {verb} column \"{column}\" of view \"{}\"", view.name);
-                SqlError::new(state::FEATURE_NOT_SUPPORTED, what).detail(why)
+                SqlError::no_feature(what).detail(why)
             })?;
         }
         Ok(position)
@@ -150,7 +149,7 @@ impl Binder<'_> {
                 "relation \"{}\" cannot be the target of a modifying statement",
                 name.name
             );
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         let (mut found, mut user) = (self.existing_relation(name)?, self.acting_user().to_owned());
         let (mut views, mut accesses) = (Vec::<Layer>::new(), Vec::new());
@@ -185,7 +184,7 @@ impl Binder<'_> {
                 }
                 other => {
                     let what = format!("cannot change {} \"{}\"", other.kind(), other.name());
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                    return Err(SqlError::wrong_object(what));
                 }
             };
             if views.len() > MAX_DEPTH || views.iter().any(|layer| layer.view.oid == view.oid) {
@@ -218,7 +217,7 @@ impl Binder<'_> {
             let what = format!("cannot copy to view \"{}\"", view.name);
             return match view.has_instead_of(Event::Insert) {
                 true => Ok(Arc::new(view.as_table())),
-                false => Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                false => Err(SqlError::wrong_object(what)
                     .hint("Copy to its table, or give it an INSTEAD OF INSERT trigger.")),
             };
         }

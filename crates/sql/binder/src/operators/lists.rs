@@ -3,7 +3,6 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Operand;
@@ -137,12 +136,7 @@ impl Binder<'_> {
 
     /// `left op ANY (array)`, or ALL.
     pub(crate) fn any(&mut self, left: Expr, symbol: &str, array: Expr, is_all: bool) -> SqlResult<Expr> {
-        let requires = |what: &str| {
-            SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("op ANY/ALL (array) requires {what}"),
-            )
-        };
+        let requires = |what: &str| SqlError::wrong_object(format!("op ANY/ALL (array) requires {what}"));
         let element = match array.ty.oid {
             Oid::UNKNOWN => Oid::UNKNOWN,
             ty => self

@@ -3,7 +3,6 @@
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Descriptor;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -70,6 +69,6 @@ fn are_comparable(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut similar = left.iter().zip(right.iter()).zip(0..*count);
     match similar.any(|((a, b), _)| order::compare(a, b).is_ne()) {
         true => Ok(Datum::Bool(true)),
-        false => Err(SqlError::new(state::DATATYPE_MISMATCH, &**message)),
+        false => Err(SqlError::type_mismatch(&**message)),
     }
 }

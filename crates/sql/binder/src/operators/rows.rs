@@ -3,7 +3,6 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_parser::ast::{self, ExprKind};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::expr::{not, row};
@@ -66,17 +65,14 @@ impl Binder<'_> {
                     "row comparison operator must yield type boolean, not type {}",
                     self.type_name(test.ty.oid)
                 );
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+                return Err(SqlError::type_mismatch(message));
             }
             tests.push(test);
         }
         // `~<~` and the other pattern operators order strings by their bytes.
         let comparison = Comparison::of_symbol(symbol.trim_matches('~'));
         match (tests.len(), comparison) {
-            (0, _) if !self.is_lenient() => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "cannot compare rows of zero length",
-            )),
+            (0, _) if !self.is_lenient() => Err(SqlError::no_feature("cannot compare rows of zero length")),
             (1, _) | (_, Some(Comparison::Equal)) => Ok(Expr::and(tests)),
             (_, Some(Comparison::NotEqual)) => Ok(Expr::or(tests)),
             (_, Some(_)) => {
@@ -88,8 +84,7 @@ impl Binder<'_> {
             (_, None) => {
                 let message =
                     format!("could not determine interpretation of row comparison operator {symbol}");
-                Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
-                    .hint("Compare rows with =, <>, <, <=, > or >=."))
+                Err(SqlError::no_feature(message).hint("Compare rows with =, <>, <, <=, > or >=."))
             }
         }
     }
@@ -126,10 +121,7 @@ fn operands(mut test: Expr) -> Vec<Expr> {
 
 pub(super) fn pairs(left: Vec<Expr>, right: Vec<Expr>) -> SqlResult<Vec<(Expr, Expr)>> {
     if left.len() != right.len() {
-        return Err(SqlError::new(
-            state::SYNTAX_ERROR,
-            "unequal number of entries in row expressions",
-        ));
+        return Err(SqlError::syntax("unequal number of entries in row expressions"));
     }
     Ok(left.into_iter().zip(right).collect())
 }

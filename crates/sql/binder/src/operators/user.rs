@@ -10,7 +10,6 @@ use meridian_sql_ir::catalog::{FIRST_OID, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast::{self, QualifiedName};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use crate::expr::{each, is_null, not};
@@ -201,7 +200,7 @@ impl Binder<'_> {
         })?;
         if test.ty.oid != Oid::BOOL {
             let what = "op ANY/ALL (array) requires operator to yield boolean";
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         let results = each(array, test, self.array_type(Oid::BOOL)?.into());
         self.any(Expr::boolean(true), "=", results, is_all)

@@ -25,10 +25,7 @@ static CHECKED: Descriptor =
     Descriptor::pure("checked record", &[Oid::RECORD, Oid::OID], Oid::RECORD, checked).variadic();
 
 pub(super) fn definitions_required() -> SqlError {
-    SqlError::new(
-        state::SYNTAX_ERROR,
-        "a column definition list is required for functions returning \"record\"",
-    )
+    SqlError::syntax("a column definition list is required for functions returning \"record\"")
 }
 
 /// Whether it is `NULL::record`.
@@ -234,10 +231,9 @@ fn object(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             } else {
                 "an object"
             };
-            Err(SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("argument of {name} must be {expected}"),
-            ))
+            Err(SqlError::invalid_value(format!(
+                "argument of {name} must be {expected}"
+            )))
         }
         _ => Err(wrong_arguments()),
     }
@@ -276,10 +272,7 @@ fn array_text(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 fn write_array(value: &Json, dimensions: usize, holds_json: bool, out: &mut String) -> SqlResult<()> {
     let Json::Array(elements) = value else {
-        return Err(SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            "expected JSON array",
-        ));
+        return Err(SqlError::invalid_text("expected JSON array"));
     };
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     out.push('{');
@@ -312,7 +305,7 @@ fn checked(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     };
     if fields.len() != types.len() || !fields.iter().zip(types).all(fits) {
         let what = "function return row and query-specified return row do not match";
-        return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+        return Err(SqlError::type_mismatch(what));
     }
     Ok(record.clone())
 }

@@ -28,10 +28,7 @@ impl<'a> Options<'a> {
         );
         match options.0.len() == list.len() {
             true => Ok(options),
-            false => Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "conflicting or redundant options",
-            )),
+            false => Err(SqlError::syntax("conflicting or redundant options")),
         }
     }
 
@@ -50,10 +47,9 @@ impl<'a> Options<'a> {
                 "connection_limit" => {
                     let limit = if is_default { -1 } else { option.integer()? };
                     if !(-1..=i32::MAX.into()).contains(&limit) {
-                        return Err(SqlError::new(
-                            state::INVALID_PARAMETER_VALUE,
-                            format!("invalid connection limit: {limit}"),
-                        ));
+                        return Err(SqlError::invalid_value(format!(
+                            "invalid connection limit: {limit}"
+                        )));
                     }
                     database.connection_limit = u32::try_from(limit).ok();
                 }
@@ -62,10 +58,7 @@ impl<'a> Options<'a> {
                     return Err(SqlError::undefined_object("tablespace", option.text()?));
                 }
                 _ => {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
-                        format!("option \"{name}\" not recognized"),
-                    ));
+                    return Err(SqlError::syntax(format!("option \"{name}\" not recognized")));
                 }
             }
         }
@@ -88,10 +81,7 @@ impl<'a> Options<'a> {
             ("libc", None) => libc,
             ("libc", Some(_)) => return invalid("ICU_LOCALE needs LOCALE_PROVIDER icu".to_owned()),
             ("icu", None) => {
-                return Err(SqlError::new(
-                    state::INVALID_PARAMETER_VALUE,
-                    "ICU locale must be specified",
-                ));
+                return Err(SqlError::invalid_value("ICU locale must be specified"));
             }
             ("icu", Some(tag)) => {
                 let bare = tag
@@ -123,11 +113,8 @@ fn libc_collation(name: &str) -> SqlResult<Collation> {
     let found = Collation::named(if name.is_empty() { "C" } else { locale });
     let found = found.filter(|found| !found.is_icu() && encodings::named(encoding) == Some(encodings::UTF8));
     found.ok_or_else(|| {
-        SqlError::new(
-            state::WRONG_OBJECT_TYPE,
-            format!("invalid locale name: \"{name}\""),
-        )
-        .hint("Use C, or a name like en_US.UTF-8.")
+        SqlError::wrong_object(format!("invalid locale name: \"{name}\""))
+            .hint("Use C, or a name like en_US.UTF-8.")
     })
 }
 
@@ -169,10 +156,9 @@ pub fn new_database(
     if let Some(strategy) = options.take("strategy")
         && !["wal_log", "file_copy"].contains(&strategy.to_lowercase().as_str())
     {
-        return Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid create database strategy \"{strategy}\""),
-        ));
+        return Err(SqlError::invalid_value(format!(
+            "invalid create database strategy \"{strategy}\""
+        )));
     }
     if let Some(name) = ["oid", "collation_version", "location"]
         .into_iter()

@@ -6,7 +6,6 @@ use meridian_sql_ir::catalog::routine::{Aggregate, Language};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::invalid;
@@ -95,7 +94,7 @@ impl Ddl<'_> {
                 transition.dotted(),
                 binder.type_name(state_type)
             );
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         }
         match initial {
             Some(text) if !is_polymorphic(state_type) => drop(binder.literal(text, state.into())?),

@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Parallel};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{self, RoutineOption};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::invalid;
@@ -50,12 +49,7 @@ fn positive(value: &ast::Value, option: &str) -> SqlResult<f32> {
         .parse()
         .ok()
         .filter(|number: &f32| *number > 0.0 && number.is_finite());
-    number.ok_or_else(|| {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("{option} must be positive"),
-        )
-    })
+    number.ok_or_else(|| SqlError::invalid_value(format!("{option} must be positive")))
 }
 
 impl Ddl<'_> {
@@ -87,7 +81,7 @@ impl Ddl<'_> {
                         "safe" => Parallel::Safe,
                         _ => {
                             let what = "parameter \"parallel\" must be SAFE, RESTRICTED, or UNSAFE";
-                            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                            return Err(SqlError::syntax(what));
                         }
                     }
                 }
@@ -95,7 +89,7 @@ impl Ddl<'_> {
                 RoutineOption::Rows(rows) if routine.returns_set => routine.rows = positive(rows, "ROWS")?,
                 RoutineOption::Rows(_) => {
                     let what = "ROWS is not applicable when function does not return a set";
-                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                    return Err(SqlError::invalid_value(what));
                 }
             }
         }

@@ -57,7 +57,7 @@ fn check_order(routine: &Routine, new: &Parameter) -> SqlResult<()> {
         }
         () if new.mode == Mode::Table && routine.outputs().any(|other| other.mode != Mode::Table) => {
             let what = "OUT and INOUT arguments aren't allowed in TABLE functions";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         () if is_input && routine.inputs().count() >= MAX_INPUTS => {
             let what = format!("functions cannot have more than {MAX_INPUTS} arguments");
@@ -207,7 +207,7 @@ impl Ddl<'_> {
     pub(super) fn check_replacement(&self, old: &Routine, new: &Routine) -> SqlResult<()> {
         if (old.is_procedure, old.aggregate.is_some()) != (new.is_procedure, new.aggregate.is_some()) {
             return Err(
-                SqlError::new(state::WRONG_OBJECT_TYPE, "cannot change routine kind").detail(format!(
+                SqlError::wrong_object("cannot change routine kind").detail(format!(
                     "\"{}\" is a {}.",
                     old.name,
                     old.kind()

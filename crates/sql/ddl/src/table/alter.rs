@@ -105,8 +105,7 @@ impl Ddl<'_> {
 
     pub(super) async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {
         if self.before.is_of_other_session(old.schema, self.context) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "cannot alter temporary tables of other sessions",
             ));
         }
@@ -126,8 +125,7 @@ impl Ddl<'_> {
             .count()
             > 1
         {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
+            return Err(SqlError::syntax(
                 "cannot have multiple SET TABLESPACE subcommands",
             ));
         }
@@ -235,7 +233,7 @@ impl Ddl<'_> {
             }
             A::SetStatisticsByNumber { .. } => {
                 let what = "cannot refer to non-index column by number";
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+                return Err(SqlError::no_feature(what));
             }
             A::Unsupported(feature) => return Err(SqlError::unsupported(format!("ALTER TABLE … {feature}"))),
         }

@@ -34,9 +34,7 @@ impl Ddl<'_> {
             TableAction::Owner(role) => {
                 if self.role_named(role)? != table.owner {
                     let what = format!("cannot change owner of index \"{}\"", index.name);
-                    self.warn(
-                        SqlError::new(state::WRONG_OBJECT_TYPE, what).hint("Change the owner of its table."),
-                    );
+                    self.warn(SqlError::wrong_object(what).hint("Change the owner of its table."));
                 }
             }
             TableAction::RenameColumn { .. } => {
@@ -74,8 +72,7 @@ impl Ddl<'_> {
         else {
             let what =
                 format!("cannot alter statistics on non-expression column {column} of index \"{name}\"");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-                .hint("Alter the column of the table instead."));
+            return Err(SqlError::no_feature(what).hint("Alter the column of the table instead."));
         };
         key.statistics_target = target;
         Ok(())
@@ -115,9 +112,6 @@ fn wrong_kind(action: &TableAction, name: &str, kinds: &str) -> SqlError {
         TableAction::DropConstraint { .. } => "ALTER action DROP CONSTRAINT",
         _ => "this ALTER action",
     };
-    SqlError::new(
-        state::WRONG_OBJECT_TYPE,
-        format!("{action} cannot be performed on relation \"{name}\""),
-    )
-    .detail(format!("This operation is not supported for {kinds}."))
+    SqlError::wrong_object(format!("{action} cannot be performed on relation \"{name}\""))
+        .detail(format!("This operation is not supported for {kinds}."))
 }

@@ -8,7 +8,6 @@ use meridian_sql_executor::{Acting, Writer, pause};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Ident, TableSource};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::columns::stored_collation;
@@ -70,10 +69,7 @@ impl Ddl<'_> {
         names: &[Ident],
     ) -> SqlResult<()> {
         if names.len() > results.len() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "too many column names were specified",
-            ));
+            return Err(SqlError::syntax("too many column names were specified"));
         }
         for (position, result) in results.iter().enumerate() {
             let name = names.get(position).map_or(&result.name, |name| &name.value);

@@ -7,7 +7,6 @@ use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::family_name;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::constraints::Attributes;
@@ -80,7 +79,7 @@ impl Ddl<'_> {
         let shown = self.binder().type_name(ty);
         let refuse = |predicate: &str, detail: &str| {
             let what = format!("operator {operator}({shown},{shown}) {predicate}");
-            Err(SqlError::new(state::WRONG_OBJECT_TYPE, what).detail(detail))
+            Err(SqlError::wrong_object(what).detail(detail))
         };
         let is_member = match (operator, column.items) {
             ("=", None) => true,

@@ -87,7 +87,7 @@ impl Ddl<'_> {
             .is_some_and(|object| object.is_materialized())
         {
             let what = format!("referenced relation \"{}\" is not a table", name.name);
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         self.require_references(parent, None)?;
         // A table that refers to itself may have keys that are not in the catalog yet.
@@ -110,8 +110,7 @@ impl Ddl<'_> {
         };
         if fits && parent.deletes_rows_on_commit && !child.deletes_rows_on_commit {
             let what = "unsupported ON COMMIT and foreign key combination";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-                .hint("Create both tables with ON COMMIT DELETE ROWS."));
+            return Err(SqlError::no_feature(what).hint("Create both tables with ON COMMIT DELETE ROWS."));
         }
         if fits {
             return Ok(());
@@ -129,7 +128,7 @@ impl Ddl<'_> {
         };
         let binder = self.binder();
         let what = format!("foreign key constraint \"{}\" cannot be implemented", key.name);
-        Err(SqlError::new(state::DATATYPE_MISMATCH, what).detail(format!(
+        Err(SqlError::type_mismatch(what).detail(format!(
             "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
             from.name,
             to.name,
@@ -162,8 +161,7 @@ fn column_ids(table: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
     }
     let id = |name: &str| match find_column(table, name) {
         Some(column) => Ok(column.id),
-        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
+        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::no_feature(
             "system columns cannot be used in foreign keys",
         )),
         None => {
@@ -246,5 +244,5 @@ fn check_generated(table: &Table, key: &ForeignKey) -> SqlResult<()> {
         _ => return Ok(()),
     };
     let what = format!("invalid ON {event} action for foreign key constraint containing generated column");
-    Err(SqlError::new(state::SYNTAX_ERROR, what))
+    Err(SqlError::syntax(what))
 }

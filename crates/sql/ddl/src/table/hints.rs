@@ -6,7 +6,6 @@ use meridian_sql_parser::ast::{Ident, ReplicaIdentity};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::parameters::invalid;
 use crate::Ddl;
 
 /// PostgreSQL's access methods for indexes.
@@ -17,7 +16,7 @@ const MAX_STATISTICS_TARGET: i32 = 10_000;
 pub(super) fn check_tablespace(name: Option<&Ident>) -> SqlResult<()> {
     match name.map(|name| name.value.as_str()) {
         None | Some("pg_default") => Ok(()),
-        Some("pg_global") => Err(invalid(
+        Some("pg_global") => Err(SqlError::invalid_value(
             "only shared relations can be placed in pg_global tablespace",
         )),
         Some(name) => Err(SqlError::undefined_object("tablespace", name)),
@@ -38,10 +37,12 @@ pub(super) fn check_table_method(name: Option<&Ident>) -> SqlResult<()> {
 impl Ddl<'_> {
     pub(super) fn statistics_target(&mut self, target: i32) -> SqlResult<Option<i32>> {
         if target < -1 {
-            return Err(invalid(format!("statistics target {target} is too low")));
+            return Err(SqlError::invalid_value(format!(
+                "statistics target {target} is too low"
+            )));
         }
         if target > MAX_STATISTICS_TARGET {
-            self.warn(invalid(format!(
+            self.warn(SqlError::invalid_value(format!(
                 "lowering statistics target to {MAX_STATISTICS_TARGET}"
             )));
         }
@@ -54,7 +55,11 @@ impl Ddl<'_> {
             "external" => 'e',
             "extended" => 'x',
             "main" => 'm',
-            other => return Err(invalid(format!("invalid storage type \"{other}\""))),
+            other => {
+                return Err(SqlError::invalid_value(format!(
+                    "invalid storage type \"{other}\""
+                )));
+            }
         };
         self.require_variable_length(ty, "can only have storage PLAIN")?;
         Ok(letter)
@@ -68,7 +73,9 @@ impl Ddl<'_> {
         match method.value.as_str() {
             "pglz" => Ok(Some('p')),
             "lz4" => Ok(Some('l')),
-            other => Err(invalid(format!("invalid compression method \"{other}\""))),
+            other => Err(SqlError::invalid_value(format!(
+                "invalid compression method \"{other}\""
+            ))),
         }
     }
 
@@ -77,7 +84,7 @@ impl Ddl<'_> {
             return Ok(());
         }
         let what = format!("column data type {} {otherwise}", self.binder().type_name(ty));
-        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+        Err(SqlError::no_feature(what))
     }
 
     /// SET LOGGED and SET UNLOGGED.
@@ -150,10 +157,7 @@ impl Ddl<'_> {
                 (_, true) => format!("invalid index \"{name}\""),
                 _ => format!("partial index \"{name}\""),
             };
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("cannot cluster on {what}"),
-            ));
+            return Err(SqlError::no_feature(format!("cannot cluster on {what}")));
         }
         let chosen = chosen.map(|index| index.oid);
         for index in &mut table.indexes {
@@ -195,7 +199,7 @@ impl Ddl<'_> {
             .find(|index| index.oid == oid)
             .ok_or_else(|| {
                 let what = format!("\"{name}\" is not an index for table \"{}\"", table.name);
-                SqlError::new(state::WRONG_OBJECT_TYPE, what)
+                SqlError::wrong_object(what)
             })
     }
 }
@@ -235,5 +239,5 @@ fn check_replica_identity(table: &Table, index: &Index) -> SqlResult<()> {
         "index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable",
         column.name
     );
-    Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+    Err(SqlError::wrong_object(what))
 }

@@ -6,7 +6,6 @@ use meridian_sql_pg_catalog::expressions::dependencies;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::parameters::invalid;
 use super::{column_error, names, replace_column};
 use crate::Ddl;
 use crate::drop::Target;
@@ -42,10 +41,7 @@ impl Ddl<'_> {
                 }
                 SequenceOption::Logged(is_logged) => is_unlogged = !is_logged,
                 SequenceOption::As(_) => {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
-                        "conflicting or redundant options",
-                    ));
+                    return Err(SqlError::syntax("conflicting or redundant options"));
                 }
                 other => ordinary.push(other.clone()),
             }
@@ -153,7 +149,7 @@ fn kind(always: bool) -> Identity {
 pub(super) fn require_integer(ty: Oid) -> SqlResult<()> {
     match ty {
         Oid::INT2 | Oid::INT4 | Oid::INT8 => Ok(()),
-        _ => Err(invalid(
+        _ => Err(SqlError::invalid_value(
             "identity column type must be smallint, integer, or bigint",
         )),
     }

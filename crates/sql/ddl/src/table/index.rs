@@ -10,7 +10,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::columns::stored_collation;
 use super::hints::check_tablespace;
-use super::parameters::{self, Subject, invalid};
+use super::parameters::{self, Subject};
 use super::{SYSTEM_COLUMNS, find_column};
 use crate::Ddl;
 
@@ -125,7 +125,7 @@ impl Ddl<'_> {
                 operator_class_parameters,
             )?;
         } else if !operator_class_parameters.is_empty() {
-            return Err(invalid(format!(
+            return Err(SqlError::invalid_value(format!(
                 "operator class {} has no options",
                 name.unwrap_or_default()
             )));
@@ -219,7 +219,7 @@ impl Ddl<'_> {
         };
         if !class.accepts(&self.catalog, ty) || !is_indexable(ty) {
             let what = format!("operator class \"{name}\" does not accept data type {}", shown());
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         }
         Ok((Some(class) != default).then(|| name.to_owned()))
     }
@@ -253,8 +253,7 @@ fn included_column(table: &Table, element: &IndexElement) -> SqlResult<u32> {
         nulls_first,
     } = element;
     let IndexKey::Column(name) = key else {
-        return Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
+        return Err(SqlError::no_feature(
             "expressions are not supported in included columns",
         ));
     };
@@ -311,10 +310,9 @@ pub(super) fn set_method(
 /// Refuses a feature, unless the index is a B-tree.
 pub(super) fn refuse_for_method(index: &Index, is_used: bool, feature: &str) -> SqlResult<()> {
     match index.method() {
-        method if is_used && method != "btree" => Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("access method \"{method}\" does not support {feature}"),
-        )),
+        method if is_used && method != "btree" => Err(SqlError::no_feature(format!(
+            "access method \"{method}\" does not support {feature}"
+        ))),
         _ => Ok(()),
     }
 }

@@ -228,7 +228,7 @@ impl Ddl<'_> {
         } else {
             return Ok(index.clone());
         };
-        Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
+        Err(SqlError::wrong_object(what)
             .detail("Cannot create a primary key or unique constraint using such an index."))
     }
 }

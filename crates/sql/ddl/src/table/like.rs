@@ -129,10 +129,7 @@ impl Ddl<'_> {
                 .0
                 .uses_whole_row()
             {
-                return Err(SqlError::new(
-                    state::FEATURE_NOT_SUPPORTED,
-                    "cannot convert whole-row table reference",
-                ));
+                return Err(SqlError::no_feature("cannot convert whole-row table reference"));
             }
         }
         Ok(())
@@ -177,10 +174,7 @@ impl Ddl<'_> {
         let default = self.binder().checking(Checks::Names).default(source, column)?;
         default.walk(&mut |part| has_subquery |= matches!(part.kind, Kind::Subquery(_)));
         match has_subquery {
-            true => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "cannot use subquery in DEFAULT expression",
-            )),
+            true => Err(SqlError::no_feature("cannot use subquery in DEFAULT expression")),
             false => Ok(()),
         }
     }

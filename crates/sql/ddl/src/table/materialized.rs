@@ -19,10 +19,6 @@ use crate::view::Resolved;
 
 const CREATE: &str = "CREATE MATERIALIZED VIEW";
 
-fn refused(what: &str) -> SqlError {
-    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-}
-
 impl Ddl<'_> {
     pub(crate) async fn create_materialized_view(
         &mut self,
@@ -42,18 +38,18 @@ impl Ddl<'_> {
             return Err(SqlError::internal("a materialized view has no query"));
         };
         if has_modifying_cte(query) {
-            return Err(refused(
+            return Err(SqlError::no_feature(
                 "materialized views must not use data-modifying statements in WITH",
             ));
         }
         if *persistence == Persistence::Unlogged {
-            return Err(refused("materialized views cannot be unlogged"));
+            return Err(SqlError::no_feature("materialized views cannot be unlogged"));
         }
         let Resolved {
             text, bound, uses, ..
         } = self.resolve_view(query, &[])?;
         if uses.iter().any(|oid| self.is_temporary(*oid)) {
-            return Err(refused(
+            return Err(SqlError::no_feature(
                 "materialized views must not use temporary tables or views",
             ));
         }
@@ -89,7 +85,7 @@ impl Ddl<'_> {
         let Some(mut table) = found.filter(|table| table.materialized.is_some()).cloned() else {
             let what = format!("\"{}\" is not a materialized view", name.name);
             return Err(match found {
-                Some(_) => refused(&what),
+                Some(_) => SqlError::no_feature(&what),
                 None => SqlError::wrong_kind(&name.name, "a table or materialized view"),
             });
         };
@@ -112,13 +108,13 @@ impl Ddl<'_> {
 
     fn check_concurrent_refresh(&self, table: &Table, with_data: bool) -> SqlResult<()> {
         if !table.is_populated() {
-            return Err(refused(
+            return Err(SqlError::no_feature(
                 "CONCURRENTLY cannot be used when the materialized view is not populated",
             ));
         }
         if !with_data {
             let what = "CONCURRENTLY and WITH NO DATA options cannot be used together";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         let identifies_rows =
             |index: &Index| index.is_unique && !index.is_building && index.expressions().next().is_none();
@@ -198,6 +194,5 @@ pub(super) fn check_action(table: &Table, action: &TableAction) -> SqlResult<()>
         "ALTER action {name} cannot be performed on relation \"{}\"",
         table.name
     );
-    Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
-        .detail("This operation is not supported for materialized views."))
+    Err(SqlError::wrong_object(what).detail("This operation is not supported for materialized views."))
 }

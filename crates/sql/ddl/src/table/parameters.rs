@@ -3,7 +3,6 @@
 
 use meridian_sql_ir::catalog::{Index, InvertedMethod, StorageParameters};
 use meridian_sql_parser::ast::{Parameter, Value};
-use meridian_sql_types::error::state;
 use meridian_sql_types::settings::boolean;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -78,7 +77,9 @@ impl Subject {
 
 impl Domain {
     fn check(&self, name: &str, value: &str) -> SqlResult<()> {
-        let malformed = |kind: &str| invalid(format!("invalid value for {kind} option \"{name}\": {value}"));
+        let malformed = |kind: &str| {
+            SqlError::invalid_value(format!("invalid value for {kind} option \"{name}\": {value}"))
+        };
         let number = |kind: &str| value.trim().parse::<f64>().map_err(|_| malformed(kind));
         let (number, min, max) = match *self {
             Self::BooleanOrAuto if value.eq_ignore_ascii_case("auto") => return Ok(()),
@@ -91,7 +92,7 @@ impl Domain {
             return Ok(());
         }
         Err(
-            invalid(format!("value {value} out of bounds for option \"{name}\""))
+            SqlError::invalid_value(format!("value {value} out of bounds for option \"{name}\""))
                 .detail(format!("Valid values are between \"{min}\" and \"{max}\".")),
         )
     }
@@ -110,16 +111,22 @@ pub(super) fn set(stored: &mut StorageParameters, subject: Subject, given: &[Par
         let subject = match namespace.as_deref() {
             None => subject,
             Some("toast") if subject == Subject::Table => Subject::Toast,
-            Some(other) => return Err(invalid(format!("unrecognized parameter namespace \"{other}\""))),
+            Some(other) => {
+                return Err(SqlError::invalid_value(format!(
+                    "unrecognized parameter namespace \"{other}\""
+                )));
+            }
         };
         let domain = subject
             .domain(name)
-            .ok_or_else(|| invalid(format!("unrecognized parameter \"{name}\"")))?;
+            .ok_or_else(|| SqlError::invalid_value(format!("unrecognized parameter \"{name}\"")))?;
         let value = value.as_ref().map_or_else(|| "true".to_owned(), Value::text);
         domain.check(name, &value)?;
         let key = qualified(namespace.as_deref(), name);
         if new.iter().any(|(known, _)| *known == key) {
-            return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            return Err(SqlError::invalid_value(format!(
+                "parameter \"{name}\" specified more than once"
+            )));
         }
         stored.retain(|(known, _)| *known != key);
         new.push((key, value));
@@ -137,10 +144,7 @@ pub(crate) fn reset(stored: &mut StorageParameters, given: &[Parameter]) -> SqlR
     } in given
     {
         if value.is_some() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "RESET must not include values for parameters",
-            ));
+            return Err(SqlError::syntax("RESET must not include values for parameters"));
         }
         let key = qualified(namespace.as_deref(), &name.value);
         stored.retain(|(known, _)| *known != key);
@@ -150,8 +154,4 @@ pub(crate) fn reset(stored: &mut StorageParameters, given: &[Parameter]) -> SqlR
 
 fn qualified(namespace: Option<&str>, name: &str) -> String {
     namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}.{name}"))
-}
-
-pub(super) fn invalid(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, what)
 }

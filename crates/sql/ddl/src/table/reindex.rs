@@ -38,8 +38,7 @@ impl Ddl<'_> {
         let is_system_table = *target == ReindexTarget::Table
             && matches!(self.binder().existing_relation(name), Ok(Found::System(_)));
         if is_concurrent && (is_system_table || *target == ReindexTarget::System) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "cannot reindex system catalogs concurrently",
             ));
         }
@@ -104,8 +103,7 @@ impl Ddl<'_> {
             }
             ReindexTarget::Database | ReindexTarget::System => {
                 if name.name != self.context.database {
-                    return Err(SqlError::new(
-                        state::FEATURE_NOT_SUPPORTED,
+                    return Err(SqlError::no_feature(
                         "can only reindex the currently open database",
                     ));
                 }

@@ -25,10 +25,9 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let (old, name) = (&alteration.old, &column.name);
         if old.column(column.id).is_some_and(|before| before.ty != column.ty) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("cannot alter type of column \"{name}\" twice"),
-            ));
+            return Err(SqlError::no_feature(format!(
+                "cannot alter type of column \"{name}\" twice"
+            )));
         }
         if column.generated.is_some() && using.is_some() {
             let what = "cannot specify USING when altering type of generated column";
@@ -91,7 +90,7 @@ impl Ddl<'_> {
                     ),
                 };
                 let what = format!("{subject} \"{name}\" cannot be cast automatically to type {shown}");
-                SqlError::new(state::DATATYPE_MISMATCH, what).hint(format!("You might need to {hint}."))
+                SqlError::type_mismatch(what).hint(format!("You might need to {hint}."))
             })
     }
 

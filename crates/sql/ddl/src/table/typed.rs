@@ -21,7 +21,7 @@ impl Ddl<'_> {
         let found = self.catalog.type_object(ty).and_then(|object| object.as_type());
         if !ty.is_composite() || found.is_none() {
             let what = format!("type {} is not a composite type", self.binder().type_name(ty));
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         self.require_type(ty).map(|()| ty)
     }
@@ -88,11 +88,11 @@ impl Ddl<'_> {
         let Some(name) = name else {
             let what = format!("\"{}\" is not a typed table", table.name);
             let old = table.of_type.take().map(drop);
-            return old.ok_or_else(|| SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return old.ok_or_else(|| SqlError::wrong_object(what));
         };
         table.of_type = Some(self.table_type(name)?);
         let (attributes, mut columns) = (self.attributes_of(table.of_type), table.visible());
-        let mismatch = |what: String| Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+        let mismatch = |what: String| Err(SqlError::type_mismatch(what));
         for attribute in &attributes {
             let (wanted, Some(column)) = (&attribute.name, columns.next()) else {
                 return mismatch(format!("table is missing column \"{}\"", attribute.name));
@@ -184,8 +184,7 @@ pub(super) fn check_actions(table: &Table, actions: &[TableAction]) -> SqlResult
             _ => continue,
         };
         return Err(
-            SqlError::new(state::WRONG_OBJECT_TYPE, format!("cannot {what} typed table"))
-                .hint("Use ALTER TYPE ... CASCADE."),
+            SqlError::wrong_object(format!("cannot {what} typed table")).hint("Use ALTER TYPE ... CASCADE.")
         );
     }
     Ok(())

@@ -175,7 +175,7 @@ impl Ddl<'_> {
         dependents.into_iter().find(casts).map_or(Ok(()), |found| {
             let (kind, name, user) = (new.kind(), new.name(), found.dependent.describe(&env));
             let what = format!("cannot alter {kind} \"{name}\" because {user} uses its row type");
-            Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint("Drop that first."))
+            Err(SqlError::no_feature(what).hint("Drop that first."))
         })
     }
 
@@ -208,7 +208,7 @@ impl Ddl<'_> {
                     table.name,
                     column.name
                 );
-                Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+                Err(SqlError::no_feature(what))
             }
             None => Ok(()),
         }

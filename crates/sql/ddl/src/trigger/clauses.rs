@@ -19,11 +19,7 @@ fn is_view(table: &Table) -> bool {
 
 fn wrong_relation(table: &Table, detail: &str) -> SqlError {
     let kind = if is_view(table) { "view" } else { "table" };
-    SqlError::new(
-        state::WRONG_OBJECT_TYPE,
-        format!("\"{}\" is a {kind}", table.name),
-    )
-    .detail(detail)
+    SqlError::wrong_object(format!("\"{}\" is a {kind}", table.name)).detail(detail)
 }
 
 /// Checks the timing, the events and the level.
@@ -142,7 +138,7 @@ pub(super) fn name_transition(
 
 pub(super) fn system_column_of_new() -> SqlError {
     let what = "BEFORE trigger's WHEN condition cannot reference NEW system columns";
-    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+    SqlError::no_feature(what)
 }
 
 /// Checks what WHEN reads: positions in the old row followed by the new one.

@@ -85,11 +85,8 @@ impl ExportedSnapshot {
             .nth(1)
             .and_then(|at| u64::from_str_radix(at, 16).ok());
         let (start, invalid) = (keys::exported_snapshot(identifier), || {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("invalid snapshot identifier: \"{identifier}\""),
-            )
-            .hint("A snapshot can be imported only until the transaction that has exported it ends.")
+            SqlError::invalid_value(format!("invalid snapshot identifier: \"{identifier}\""))
+                .hint("A snapshot can be imported only until the transaction that has exported it ends.")
         });
         let at = at
             .filter(|_| identifier.len() == "00000000-0000000000000000-1".len())

@@ -82,7 +82,7 @@ impl ExecutionContext {
         if !(*min..=*max).contains(&value) {
             let what =
                 format!("setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})");
-            return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
+            return Err(SqlError::out_of_range(what));
         }
         let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
         self.setval(sequence, Position { value, is_called }).await?;
@@ -158,7 +158,7 @@ impl ExecutionContext {
     fn require_writable(&self, function: &str, sequence: &Sequence, env: &Env) -> SqlResult<()> {
         if env.catalog.is_of_other_session(sequence.schema, &env.context) {
             let what = "cannot access temporary tables of other sessions";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         if self.is_read_only && !env.catalog.is_temporary_schema(sequence.schema) {
             let what = format!("cannot execute {function}() in a read-only transaction");

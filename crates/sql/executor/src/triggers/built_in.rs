@@ -80,7 +80,7 @@ fn argument_column<'a>(
         Some((position, (column, value))) if types.contains(&column.ty.oid) => Ok((position, value)),
         Some(_) => {
             let what = format!("column \"{name}\" is not of {kind} type");
-            Err(SqlError::new(state::DATATYPE_MISMATCH, what))
+            Err(SqlError::type_mismatch(what))
         }
         None => {
             let what = format!("{role} \"{name}\" does not exist");
@@ -95,7 +95,7 @@ fn configuration(function: &str, call: &TriggerCall<'_>, name: &str) -> SqlResul
         let what = format!("text search configuration name \"{name}\" must be schema-qualified");
         return match name.contains('.') {
             true => configurations::find(name, Oid::REGCONFIG),
-            false => Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)),
+            false => Err(SqlError::invalid_value(what)),
         };
     }
     match argument_column(
@@ -107,7 +107,7 @@ fn configuration(function: &str, call: &TriggerCall<'_>, name: &str) -> SqlResul
         (_, Datum::Oid(oid)) => Ok(*oid),
         _ => {
             let what = format!("configuration column \"{name}\" must not be null");
-            Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what))
+            Err(SqlError::null_value(what))
         }
     }
 }

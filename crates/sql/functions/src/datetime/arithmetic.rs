@@ -2,7 +2,6 @@
 
 use super::{interval_out_of_range, unexpected};
 use crate::numeric::division_by_zero;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND};
 use meridian_sql_types::types::datetime::convert::{
     checked_timestamp, date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range,
@@ -33,12 +32,9 @@ fn sum(left: &Datum, right: &Datum, context: &Context) -> Option<SqlResult<Datum
         (&Datum::Date(date), &Datum::Interval(interval)) => timestamp_of_date(date)
             .and_then(|start| add_interval(start, interval))
             .map(Datum::Timestamp),
-        (Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)) if !interval.is_finite() => {
-            Err(SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                "cannot add infinite interval to time",
-            ))
-        }
+        (Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)) if !interval.is_finite() => Err(
+            SqlError::datetime_overflow("cannot add infinite interval to time"),
+        ),
         (&Datum::Time(time), &Datum::Interval(interval)) => Ok(Datum::Time(add_clock(time, interval.micros))),
         (&Datum::TimeTz(time, west), &Datum::Interval(interval)) => {
             Ok(Datum::TimeTz(add_clock(time, interval.micros), west))
@@ -65,7 +61,7 @@ pub fn subtract(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 .any(|&&date| date == i32::MIN || date == i32::MAX)
             {
                 let message = "cannot subtract infinite dates";
-                return Err(SqlError::new(state::DATETIME_FIELD_OVERFLOW, message));
+                return Err(SqlError::datetime_overflow(message));
             }
             Ok(Datum::Int4(left.wrapping_sub(*right)))
         }
@@ -78,12 +74,9 @@ pub fn subtract(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         | [Datum::TimestampTz(left), Datum::TimestampTz(right)] => {
             difference(*left, *right).map(Datum::Interval)
         }
-        [Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)] if !interval.is_finite() => {
-            Err(SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                "cannot subtract infinite interval from time",
-            ))
-        }
+        [Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)] if !interval.is_finite() => Err(
+            SqlError::datetime_overflow("cannot subtract infinite interval from time"),
+        ),
         [left, Datum::Interval(interval)] => {
             let negative = match (left, interval) {
                 (Datum::Time(_) | Datum::TimeTz(..), _) => Interval {
@@ -173,7 +166,7 @@ fn add_days(date: i32, days: i64) -> SqlResult<Datum> {
     }
     calendar::date(i64::from(date) + days)
         .map(Datum::Date)
-        .ok_or_else(|| SqlError::new(state::DATETIME_FIELD_OVERFLOW, "date out of range"))
+        .ok_or_else(|| SqlError::datetime_overflow("date out of range"))
 }
 
 fn add_time(date: i32, time: i64) -> SqlResult<i64> {

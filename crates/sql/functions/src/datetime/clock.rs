@@ -5,7 +5,6 @@ use std::cmp::Ordering;
 use super::arithmetic::{add, difference};
 use super::names::{DAYS, MONTHS, at, short};
 use super::{interval_out_of_range, unexpected};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{Civil, DAY, SECOND, days_in_month, weekday};
 use meridian_sql_types::types::datetime::convert::{checked_timestamp, is_finite};
 use meridian_sql_types::types::datetime::zone::{Zone, abbreviation_at};
@@ -78,7 +77,7 @@ pub fn timezone(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 "be finite"
             };
             let message = format!("interval time zone \"{text}\" must {rule}");
-            return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message));
+            return Err(SqlError::invalid_value(message));
         }
         Datum::Interval(offset) => {
             Zone::Fixed(i32::try_from(offset.micros / SECOND).map_err(|_| interval_out_of_range())?)

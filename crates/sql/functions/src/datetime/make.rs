@@ -2,7 +2,6 @@
 
 use super::{interval_out_of_range, unexpected};
 use crate::args::{float, int, text};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     self, DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH_DAYS, days_from_date, days_in_month, is_timestamp,
 };
@@ -14,10 +13,6 @@ use meridian_sql_types::types::float::write_f64;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
-fn overflow(message: String) -> SqlError {
-    SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
-}
-
 /// The astronomical year and the days since 2000 of the date in the first three arguments.
 fn date(args: &[Datum]) -> SqlResult<(i64, i64)> {
     let (year, month, day) = (int(args, 0)?, int(args, 1)?, int(args, 2)?);
@@ -27,7 +22,7 @@ fn date(args: &[Datum]) -> SqlResult<(i64, i64)> {
         year != 0 && (1..=12).contains(&month) && (1..=days_in_month(astronomical, month)).contains(&day);
     if !is_valid {
         let message = format!("date field value out of range: {year}-{month:02}-{day:02}");
-        return Err(overflow(message));
+        return Err(SqlError::datetime_overflow(message));
     }
     Ok((astronomical, days_from_date(astronomical, month, day)))
 }
@@ -44,7 +39,7 @@ fn time(args: &[Datum], first: usize) -> SqlResult<i64> {
     if !is_valid || total > DAY {
         let second = general(second, 2);
         let message = format!("time field value out of range: {hour}:{minute:02}:{second}");
-        return Err(overflow(message));
+        return Err(SqlError::datetime_overflow(message));
     }
     Ok(total)
 }
@@ -62,7 +57,7 @@ pub fn make_date(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (year, days) = date(args)?;
     calendar::date(days).map(Datum::Date).ok_or_else(|| {
         let (month, day) = (int(args, 1).unwrap_or_default(), int(args, 2).unwrap_or_default());
-        overflow(format!("date out of range: {year}-{month:02}-{day:02}"))
+        SqlError::datetime_overflow(format!("date out of range: {year}-{month:02}-{day:02}"))
     })
 }
 
@@ -79,11 +74,11 @@ fn timestamp(args: &[Datum]) -> SqlResult<i64> {
     let month = (year, number(1));
     let has_julian_day = ((-4713, 11)..(5_874_898, 6)).contains(&month);
     if !has_julian_day {
-        return Err(overflow(format!("date out of range: {date}")));
+        return Err(SqlError::datetime_overflow(format!("date out of range: {date}")));
     }
     calendar::timestamp(days, time).ok_or_else(|| {
         let second = general(float(args, 5).unwrap_or_default(), 2);
-        overflow(format!(
+        SqlError::datetime_overflow(format!(
             "timestamp out of range: {date} {}:{:02}:{second}",
             number(3),
             number(4),
@@ -111,15 +106,14 @@ pub fn make_timestamptz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn zone(name: &str) -> SqlResult<Zone> {
     if name.starts_with(|c: char| c.is_ascii_digit()) {
         let message = format!("invalid input syntax for type numeric time zone: \"{name}\"");
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+        return Err(SqlError::invalid_value(message)
             .hint("Numeric time zones must have \"-\" or \"+\" as first character."));
     }
     match read::offset(name) {
         Ok(seconds) => Ok(Zone::Fixed(seconds)),
-        Err(Fault::Offset) => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("numeric time zone \"{name}\" out of range"),
-        )),
+        Err(Fault::Offset) => Err(SqlError::invalid_value(format!(
+            "numeric time zone \"{name}\" out of range"
+        ))),
         Err(_) => Zone::find(name),
     }
 }
@@ -154,7 +148,7 @@ pub fn make_interval(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 pub fn from_epoch(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let seconds = float(args, 0)?;
     if seconds.is_nan() {
-        return Err(overflow("timestamp cannot be NaN".to_owned()));
+        return Err(SqlError::datetime_overflow("timestamp cannot be NaN"));
     }
     if seconds.is_infinite() {
         let timestamp = if seconds > 0.0 { i64::MAX } else { i64::MIN };
@@ -166,7 +160,7 @@ pub fn from_epoch(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         Ok(Datum::TimestampTz(micros as i64))
     } else {
         let message = format!("timestamp out of range: \"{}\"", general(seconds, 1));
-        Err(overflow(message))
+        Err(SqlError::datetime_overflow(message))
     }
 }
 

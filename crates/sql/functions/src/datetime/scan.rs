@@ -293,13 +293,10 @@ impl Found {
                 skip_ordinal(pattern, input);
                 Ok(())
             }
-            _ => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!(
-                    "formatting field \"{}\" is only supported in to_char",
-                    pattern.name()
-                ),
-            )),
+            _ => Err(SqlError::no_feature(format!(
+                "formatting field \"{}\" is only supported in to_char",
+                pattern.name()
+            ))),
         }
     }
 
@@ -421,7 +418,7 @@ fn check(found: Found, source: &str) -> SqlResult<(Found, i64, i64)> {
     let (time, days) = (found.time()?, found.days()?);
     let field = || {
         let message = format!("date/time field value out of range: \"{source}\"");
-        SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
+        SqlError::datetime_overflow(message)
     };
     let (days, time) = (days.ok_or_else(field)?, time.ok_or_else(field)?);
     let (hour, minute) = (found.zone_hour.0, found.zone_minute.0);
@@ -441,7 +438,7 @@ pub fn to_date(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (_, days, _) = read(source, text(args, 1)?)?;
     calendar::date(days).map(Datum::Date).ok_or_else(|| {
         let message = format!("date out of range: \"{source}\"");
-        SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
+        SqlError::datetime_overflow(message)
     })
 }
 

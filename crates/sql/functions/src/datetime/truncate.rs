@@ -3,7 +3,6 @@
 use super::parts::{Part, era};
 use super::{not_recognized, not_supported, unexpected};
 use crate::args::text;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{Civil, DAY, HOUR, MINUTE, SECOND, date_from_days};
 use meridian_sql_types::types::datetime::calendar::{days_from_date, weekday};
 use meridian_sql_types::types::datetime::convert::{checked_timestamp, is_finite};
@@ -134,26 +133,27 @@ pub fn date_bin(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         ] => (stride, *source, *origin, Datum::TimestampTz),
         _ => return Err(unexpected(args)),
     };
-    let overflow = |message| SqlError::new(state::DATETIME_FIELD_OVERFLOW, message);
     if !is_finite(source) {
         return Ok(wrap(source));
     }
     if !is_finite(origin) {
-        return Err(overflow("origin out of range"));
+        return Err(SqlError::datetime_overflow("origin out of range"));
     }
     if !stride.is_finite() {
-        return Err(overflow("timestamps cannot be binned into infinite intervals"));
+        return Err(SqlError::datetime_overflow(
+            "timestamps cannot be binned into infinite intervals",
+        ));
     }
     if stride.months != 0 {
         let message = "timestamps cannot be binned into intervals containing months or years";
-        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message));
+        return Err(SqlError::no_feature(message));
     }
     let stride = i64::from(stride.days)
         .checked_mul(DAY)
         .and_then(|days| days.checked_add(stride.micros))
         .ok_or_else(super::interval_out_of_range)?;
     if stride <= 0 {
-        return Err(overflow("stride must be greater than zero"));
+        return Err(SqlError::datetime_overflow("stride must be greater than zero"));
     }
     let distance = source
         .checked_sub(origin)

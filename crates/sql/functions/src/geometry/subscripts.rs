@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::geometry::{Rectangle, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -49,7 +48,7 @@ pub const ASSIGN: Function = Function::new(
     |_, args| {
         if any(args, 2)?.is_null() {
             let what = "array subscript in assignment must not be null";
-            return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+            return Err(SqlError::null_value(what));
         }
         let (shape, element) = match (any(args, 0)?, any(args, 1)?) {
             (shape @ Datum::Opaque(..), Datum::Float8(number)) => (shape, number.to_be_bytes().to_vec()),
@@ -61,7 +60,7 @@ pub const ASSIGN: Function = Function::new(
             .get_mut(place(args)?)
             .filter(|place| place.len() == element.len());
         place
-            .ok_or_else(|| SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, "array subscript out of range"))?
+            .ok_or_else(|| SqlError::array_subscript("array subscript out of range"))?
             .copy_from_slice(&element);
         match Datum::Opaque(shape.type_of(), bytes.into()) {
             // Its corners may have changed sides.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::args::{any, array};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Json;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -35,10 +34,7 @@ pub fn texts(args: &[Datum], index: usize) -> SqlResult<Vec<Option<&str>>> {
 /// The texts of an array, which may have one dimension only.
 pub fn list(args: &[Datum], index: usize) -> SqlResult<Vec<Option<&str>>> {
     if array(args, index)?.dimensions.len() > 1 {
-        return Err(SqlError::new(
-            state::ARRAY_SUBSCRIPT_ERROR,
-            "wrong number of array subscripts",
-        ));
+        return Err(SqlError::array_subscript("wrong number of array subscripts"));
     }
     texts(args, index)
 }

@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::args::texts;
-use super::invalid;
 use crate::args::{any, array, boolean};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::array::pairs;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
@@ -178,9 +176,9 @@ fn json_of_record(values: &Record, context: &Context) -> SqlResult<Json> {
 /// Refuses values that cannot be keys.
 pub fn check_key(value: &Datum) -> SqlResult<()> {
     match value {
-        Datum::Json(_) | Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => {
-            Err(invalid("key value must be scalar, not array, composite, or json"))
-        }
+        Datum::Json(_) | Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => Err(
+            SqlError::invalid_value("key value must be scalar, not array, composite, or json"),
+        ),
         _ => Ok(()),
     }
 }
@@ -248,7 +246,7 @@ fn check_even(args: &[Datum], name: &str) -> SqlResult<()> {
         return Ok(());
     }
     Err(
-        invalid("argument list must have even number of elements").hint(format!(
+        SqlError::invalid_value("argument list must have even number of elements").hint(format!(
             "The arguments of {name}() must consist of alternating keys and values."
         )),
     )
@@ -264,8 +262,10 @@ pub fn build_object(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             out.push_str(", ");
         }
         if key.is_null() {
-            return Err(invalid(format!("argument {} cannot be null", 2 * at + 1))
-                .hint("Object keys should be text."));
+            return Err(
+                SqlError::invalid_value(format!("argument {} cannot be null", 2 * at + 1))
+                    .hint("Object keys should be text."),
+            );
         }
         write_string(&key_of(key, key.type_of(), context)?, &mut out);
         out.push_str(" : ");
@@ -282,7 +282,10 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
     for (at, pair) in args.chunks(2).enumerate() {
         let [key, value] = pair else { continue };
         if key.is_null() {
-            return Err(invalid(format!("argument {}: key must not be null", 2 * at + 1)));
+            return Err(SqlError::invalid_value(format!(
+                "argument {}: key must not be null",
+                2 * at + 1
+            )));
         }
         let key = key_of(key, key.type_of(), context)?;
         pairs.push((key.into(), json_of(value, value.type_of(), context)?));
@@ -293,7 +296,7 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
 /// The keys and values that arrays of texts describe: one with both in turn, one with pairs, or one
 /// of each.
 fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
-    let wrong = |message| Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
+    let wrong = |message| Err(SqlError::array_subscript(message));
     let lengths = |index| {
         let dimensions = &array(args, index)?.dimensions;
         Ok(dimensions.iter().map(|(_, length)| *length).collect::<Vec<_>>())
@@ -311,12 +314,7 @@ fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
             .map(|[key, value]| (key.as_text(), value.as_text()))
             .collect()
     };
-    let no_key = || {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "null value not allowed for object key",
-        )
-    };
+    let no_key = || SqlError::null_value("null value not allowed for object key");
     let pairs = pairs.into_iter();
     pairs
         .map(|(key, value)| Ok((key.ok_or_else(no_key)?, value)))

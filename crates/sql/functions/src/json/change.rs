@@ -4,9 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::args::{jsonb, list};
-use super::{array_index, invalid, step_index};
+use super::{array_index, step_index};
 use crate::args::{any, boolean, int, reserve, text};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::{datum, key_order, object};
 use meridian_sql_types::value::Json;
@@ -39,25 +38,18 @@ impl<'a> Change<'a> {
 /// The number that a step into an array must be. `at` is its index in the path, from 0.
 fn index_of(step: &str, at: usize) -> SqlResult<i64> {
     step_index(step).ok_or_else(|| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!(
-                "path element at position {} is not an integer: \"{step}\"",
-                at + 1
-            ),
-        )
+        SqlError::invalid_text(format!(
+            "path element at position {} is not an integer: \"{step}\"",
+            at + 1
+        ))
     })
 }
 
 /// Changes what the steps lead to, if they lead anywhere.
 fn change(mut value: &mut Json, steps: &[Option<&str>], how: Change) -> SqlResult<()> {
     for (at, step) in steps.iter().enumerate() {
-        let step = step.ok_or_else(|| {
-            SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                format!("path element at position {} is null", at + 1),
-            )
-        })?;
+        let step =
+            step.ok_or_else(|| SqlError::null_value(format!("path element at position {} is null", at + 1)))?;
         let is_last = at + 1 == steps.len();
         let next = match value {
             Json::Object(pairs) if is_last => return change_field(pairs, step, how),
@@ -94,7 +86,7 @@ fn change_field(pairs: &mut Vec<(Arc<str>, Json)>, key: &str, how: Change) -> Sq
             pairs.remove(at);
         }
         (Ok(_), Change::Before(_) | Change::After(_)) => {
-            return Err(invalid("cannot replace existing key")
+            return Err(SqlError::invalid_value("cannot replace existing key")
                 .hint("Try using the function jsonb_set to replace key value."));
         }
         (Err(at), _) => {
@@ -133,8 +125,8 @@ fn changed(args: &[Datum], how: Change) -> SqlResult<Datum> {
     let is_empty = match value.as_ref() {
         Json::Array(values) => values.is_empty(),
         Json::Object(pairs) => pairs.is_empty(),
-        _ if how == Change::Delete => return Err(invalid("cannot delete path in scalar")),
-        _ => return Err(invalid("cannot set path in scalar")),
+        _ if how == Change::Delete => return Err(SqlError::invalid_value("cannot delete path in scalar")),
+        _ => return Err(SqlError::invalid_value("cannot set path in scalar")),
     };
     // Such paths are not looked at any further, even if they are wrong.
     if steps.is_empty() || is_empty && how.added().is_none() {
@@ -179,14 +171,12 @@ pub fn set_lax(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         return set(context, &with(any(args, 2)?.clone()));
     }
     match treatment {
-        "raise_exception" => Err(
-            SqlError::new(state::NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")
-                .detail("Exception was raised because null_value_treatment is \"raise_exception\".")
-                .hint(
-                    "To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is \
+        "raise_exception" => Err(SqlError::null_value("JSON value must not be null")
+            .detail("Exception was raised because null_value_treatment is \"raise_exception\".")
+            .hint(
+                "To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is \
              not passed.",
-                ),
-        ),
+            )),
         "use_json_null" => set(context, &with(datum(Json::Null)?)),
         "delete_key" => changed(args, Change::Delete),
         "return_target" => Ok(any(args, 0)?.clone()),
@@ -195,7 +185,7 @@ pub fn set_lax(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 }
 
 fn unknown_treatment() -> SqlError {
-    invalid(
+    SqlError::invalid_value(
         "null_value_treatment must be \"delete_key\", \"return_target\", \"use_json_null\", or \
          \"raise_exception\"",
     )
@@ -221,7 +211,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     const MAX_SUBSCRIPTS: usize = 100;
     if subscripts.len() > MAX_SUBSCRIPTS {
         let what = format!("an assignment can have at most {MAX_SUBSCRIPTS} subscripts");
-        return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+        return Err(SqlError::over_limit(what));
     }
     let empty = |is_array| {
         if is_array {
@@ -238,7 +228,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     for (at, subscript) in subscripts.iter().enumerate() {
         if subscript.is_null() {
             let what = "jsonb subscript in assignment must not be null";
-            return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+            return Err(SqlError::null_value(what));
         }
         let step = crate::strings::write(subscript, context);
         if is_new {
@@ -261,7 +251,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                     .or(array_index(given, values.len()))
                     .or(is_new.then_some(0));
                 let index = index.ok_or_else(|| {
-                    invalid(format!(
+                    SqlError::invalid_value(format!(
                         "path element at position {} is out of range: {given}",
                         at + 1
                     ))
@@ -274,7 +264,7 @@ pub fn assign(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 &mut values[index]
             }
             _ => {
-                return Err(invalid("cannot replace existing key")
+                return Err(SqlError::invalid_value("cannot replace existing key")
                     .detail("The path assumes key is a composite object, but it is a scalar value."));
             }
         };
@@ -301,7 +291,7 @@ fn without(value: &Json, is_deleted: impl Fn(&str) -> bool) -> SqlResult<Datum> 
             let is_kept = |value: &&Json| !matches!(value, Json::String(text) if is_deleted(text));
             datum(Json::Array(values.iter().filter(is_kept).cloned().collect()))
         }
-        _ => Err(invalid("cannot delete from scalar")),
+        _ => Err(SqlError::invalid_value("cannot delete from scalar")),
     }
 }
 
@@ -333,8 +323,10 @@ pub fn delete_element(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
             }
             None => Ok(Datum::Jsonb(value.clone())),
         },
-        Json::Object(_) => Err(invalid("cannot delete from object using integer index")),
-        _ => Err(invalid("cannot delete from scalar")),
+        Json::Object(_) => Err(SqlError::invalid_value(
+            "cannot delete from object using integer index",
+        )),
+        _ => Err(SqlError::invalid_value("cannot delete from scalar")),
     }
 }
 

@@ -2,13 +2,12 @@
 //! the session's settings decide how some are written, and are known at the end only.
 
 use super::build::{check_key, json_of, key_of, write_json};
-use super::invalid;
 use crate::Accumulator;
 use crate::args::any;
 use meridian_sql_types::memory::size::{slot, work};
 use meridian_sql_types::types::json::{datum, object, write_string};
 use meridian_sql_types::value::Json;
-use meridian_sql_types::{Context, Datum, Oid, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The memory of a value in a list, and of the JSON that is made of it.
 fn size(value: &Datum) -> usize {
@@ -71,7 +70,7 @@ impl Accumulator for Pairs {
     fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
         let (key, value) = (any(args, 0)?, any(args, 1)?);
         if key.is_null() {
-            return Err(invalid("field name must not be null"));
+            return Err(SqlError::invalid_value("field name must not be null"));
         }
         check_key(key)?;
         self.bytes += size(key) + size(value);

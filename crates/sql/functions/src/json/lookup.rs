@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::args::{jsonb, steps, texts};
-use super::{array_index, invalid};
+use super::array_index;
 use crate::Rows;
 use crate::args::{int, text};
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::{self, is_scalar, write_jsonb, write_string};
 use meridian_sql_types::value::Json;
-use meridian_sql_types::{Context, Datum, SqlResult};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// The value as a text: a string without its quotes, null as NULL.
 pub fn unquoted(value: &Json) -> Datum {
@@ -171,8 +171,8 @@ pub fn type_name(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match jsonb(args, 0)?.as_ref() {
         Json::Array(values) => super::length(values.len()),
-        Json::Object(_) => Err(invalid("cannot get array length of a non-array")),
-        _ => Err(invalid("cannot get array length of a scalar")),
+        Json::Object(_) => Err(SqlError::invalid_value("cannot get array length of a non-array")),
+        _ => Err(SqlError::invalid_value("cannot get array length of a scalar")),
     }
 }
 
@@ -238,8 +238,12 @@ pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
             Json::Object(pairs) => pairs.get(at).map(|(key, _)| vec![Datum::Text(key.clone())]),
             _ => None,
         })),
-        Json::Array(_) => Err(invalid("cannot call jsonb_object_keys on an array")),
-        _ => Err(invalid("cannot call jsonb_object_keys on a scalar")),
+        Json::Array(_) => Err(SqlError::invalid_value(
+            "cannot call jsonb_object_keys on an array",
+        )),
+        _ => Err(SqlError::invalid_value(
+            "cannot call jsonb_object_keys on a scalar",
+        )),
     }
 }
 
@@ -254,7 +258,9 @@ pub fn each<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows>
                 .map(|(key, value)| vec![Datum::Text(key.clone()), convert::<AS_TEXT>(value)]),
             _ => None,
         })),
-        _ => Err(invalid(format!("cannot call jsonb_each{suffix} on a non-object"))),
+        _ => Err(SqlError::invalid_value(format!(
+            "cannot call jsonb_each{suffix} on a non-object"
+        ))),
     }
 }
 
@@ -266,7 +272,7 @@ pub fn elements<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<R
             Json::Array(values) => values.get(at).map(|value| vec![convert::<AS_TEXT>(value)]),
             _ => None,
         })),
-        Json::Object(_) => Err(invalid("cannot extract elements from an object")),
-        _ => Err(invalid("cannot extract elements from a scalar")),
+        Json::Object(_) => Err(SqlError::invalid_value("cannot extract elements from an object")),
+        _ => Err(SqlError::invalid_value("cannot extract elements from a scalar")),
     }
 }

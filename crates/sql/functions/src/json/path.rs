@@ -18,7 +18,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::args::jsonb;
-use super::invalid;
 use crate::Rows;
 use crate::args::{boolean, opaque};
 use crate::regex::{Compiled, compile};
@@ -97,7 +96,7 @@ fn with_items<const TZ: bool, T>(
         None => &Json::Object(Vec::new()),
     };
     if args.len() > 2 && !matches!(variables, Json::Object(_)) {
-        return Err(invalid("\"vars\" argument is not an object")
+        return Err(SqlError::invalid_value("\"vars\" argument is not an object")
             .detail("Jsonpath parameters should be encoded as key-value pairs of \"vars\" object."));
     }
     let is_silent = is_silent || args.len() > 3 && boolean(args, 3)?;

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use super::args::{json, steps};
-use super::{array_index, invalid};
+use super::array_index;
 use crate::Rows;
 use crate::args::{int, text};
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::json::reader::{Event, Reader};
 use meridian_sql_types::types::json::write_string;
-use meridian_sql_types::{Context, Datum, SqlResult};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// The parts of a value, each as it was written.
 enum Parts<'a> {
@@ -162,8 +162,8 @@ pub fn type_name(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match parts(json(args, 0)?)? {
         Parts::Array(values) => super::length(values.len()),
-        Parts::Object(_) => Err(invalid("cannot get array length of a non-array")),
-        Parts::Scalar => Err(invalid("cannot get array length of a scalar")),
+        Parts::Object(_) => Err(SqlError::invalid_value("cannot get array length of a non-array")),
+        Parts::Scalar => Err(SqlError::invalid_value("cannot get array length of a scalar")),
     }
 }
 
@@ -225,8 +225,12 @@ pub fn keys(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
                 .map(|(key, _)| vec![Datum::text(key)])
                 .collect(),
         ),
-        Parts::Array(_) => Err(invalid("cannot call json_object_keys on an array")),
-        Parts::Scalar => Err(invalid("cannot call json_object_keys on a scalar")),
+        Parts::Array(_) => Err(SqlError::invalid_value(
+            "cannot call json_object_keys on an array",
+        )),
+        Parts::Scalar => Err(SqlError::invalid_value(
+            "cannot call json_object_keys on a scalar",
+        )),
     }
 }
 
@@ -240,8 +244,10 @@ pub fn each<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<Rows>
                 .map(|(key, value)| Ok(vec![Datum::text(key), convert::<AS_TEXT>(value)?]))
                 .collect::<SqlResult<_>>()?,
         ),
-        Parts::Array(_) => Err(invalid("cannot deconstruct an array as an object")),
-        Parts::Scalar => Err(invalid("cannot deconstruct a scalar")),
+        Parts::Array(_) => Err(SqlError::invalid_value(
+            "cannot deconstruct an array as an object",
+        )),
+        Parts::Scalar => Err(SqlError::invalid_value("cannot deconstruct a scalar")),
     }
 }
 
@@ -255,10 +261,10 @@ pub fn elements<const AS_TEXT: bool>(_: &Context, args: &[Datum]) -> SqlResult<R
                 .map(|value| Ok(vec![convert::<AS_TEXT>(value)?]))
                 .collect::<SqlResult<_>>()?,
         ),
-        Parts::Object(_) => Err(invalid(format!(
+        Parts::Object(_) => Err(SqlError::invalid_value(format!(
             "cannot call json_array_elements{suffix} on a non-array"
         ))),
-        Parts::Scalar => Err(invalid(format!(
+        Parts::Scalar => Err(SqlError::invalid_value(format!(
             "cannot call json_array_elements{suffix} on a scalar"
         ))),
     }

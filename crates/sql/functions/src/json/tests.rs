@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use meridian_sql_types::Context;
+use meridian_sql_types::error::state;
 use meridian_sql_types::types::json::write_jsonb;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::{Array, Record};

@@ -126,10 +126,9 @@ pub fn words<'a>(
     let tokens = tokens.filter(move |token| {
         let is_too_long = matches!(token, Ok((_, text)) if text.len() > MAX_LEXEME_BYTES);
         if is_too_long {
-            let error = SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "word is too long to be indexed")
-                .detail(format!(
-                    "Words longer than {MAX_LEXEME_BYTES} characters are ignored."
-                ));
+            let error = SqlError::over_limit("word is too long to be indexed").detail(format!(
+                "Words longer than {MAX_LEXEME_BYTES} characters are ignored."
+            ));
             context.objects.notify(Notice {
                 severity: "NOTICE",
                 error,

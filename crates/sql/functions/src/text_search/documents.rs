@@ -7,7 +7,6 @@ use super::headline::headline;
 use super::headline_options::Options;
 use super::{configured, query_at};
 use crate::args::any;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::json::reader::{Event, Reader};
 use meridian_sql_types::types::json::{self, write_jsonb, write_string};
 use meridian_sql_types::types::text_search::configurations::Language;
@@ -103,19 +102,24 @@ pub fn vector(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
 
 /// The kinds of values that a filter names.
 fn flags(filter: &Json) -> SqlResult<Vec<&'static str>> {
-    let invalid = |message: &str| SqlError::new(state::INVALID_PARAMETER_VALUE, message);
     let hint = "Possible values are: \"string\", \"numeric\", \"boolean\", \"key\", and \"all\".";
     let listed = match filter {
         Json::Array(listed) => listed,
-        Json::Object(_) => return Err(invalid("wrong flag type, only arrays and scalars are allowed")),
+        Json::Object(_) => {
+            return Err(SqlError::invalid_value(
+                "wrong flag type, only arrays and scalars are allowed",
+            ));
+        }
         single => std::slice::from_ref(single),
     };
     let flag = |value: &Json| match value {
         Json::String(name) => ["string", "numeric", "boolean", "key", "all"]
             .into_iter()
             .find(|known| known.eq_ignore_ascii_case(name))
-            .ok_or_else(|| invalid(&format!("wrong flag in flag array: \"{name}\"")).hint(hint)),
-        _ => Err(invalid("flag array element is not a string").hint(hint)),
+            .ok_or_else(|| {
+                SqlError::invalid_value(format!("wrong flag in flag array: \"{name}\"")).hint(hint)
+            }),
+        _ => Err(SqlError::invalid_value("flag array element is not a string").hint(hint)),
     };
     listed.iter().map(flag).collect()
 }

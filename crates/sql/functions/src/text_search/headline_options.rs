@@ -1,6 +1,5 @@
 //! The options of `ts_headline`.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::limits;
 use meridian_sql_types::types::text;
@@ -20,10 +19,6 @@ pub struct Options {
     pub delimiter: String,
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
-
 impl Options {
     /// Reads a list such as `MaxWords=7, StartSel="<em>"`.
     pub fn parse(context: &Context, list: &str) -> SqlResult<Self> {
@@ -31,12 +26,7 @@ impl Options {
         let [mut min_words, mut max_words, mut short_word, mut max_fragments] = [15, 35, 3, 0];
         let [mut start, mut stop, mut delimiter] = ["<b>", "</b>", " ... "].map(str::to_owned);
         let mut highlights_all = false;
-        let malformed = || {
-            SqlError::new(
-                state::SYNTAX_ERROR,
-                format!("invalid parameter list format: \"{list}\""),
-            )
-        };
+        let malformed = || SqlError::syntax(format!("invalid parameter list format: \"{list}\""));
         for (name, value) in pairs(list).ok_or_else(malformed)? {
             let number = || text::parse(&value, Oid::INT4.into(), context).map(|n| n.as_int().unwrap_or(0));
             match name.to_ascii_lowercase().as_str() {
@@ -51,7 +41,11 @@ impl Options {
                     highlights_all =
                         ["1", "on", "true", "t", "y", "yes"].contains(&value.to_ascii_lowercase().as_str());
                 }
-                _ => return Err(invalid(format!("unrecognized headline parameter: \"{name}\""))),
+                _ => {
+                    return Err(SqlError::invalid_value(format!(
+                        "unrecognized headline parameter: \"{name}\""
+                    )));
+                }
             }
         }
         let rules = [
@@ -61,7 +55,7 @@ impl Options {
             (max_fragments >= 0, "MaxFragments should be >= 0"),
         ];
         if let Some((_, broken)) = rules.into_iter().find(|(holds, _)| !holds && !highlights_all) {
-            return Err(invalid(broken));
+            return Err(SqlError::invalid_value(broken));
         }
         let marks = [
             ("StartSel", &start),
@@ -69,7 +63,9 @@ impl Options {
             ("FragmentDelimiter", &delimiter),
         ];
         if let Some((name, _)) = marks.iter().find(|(_, mark)| mark.len() > MAX_MARK_BYTES) {
-            return Err(invalid(format!("value for \"{name}\" is too long")));
+            return Err(SqlError::invalid_value(format!(
+                "value for \"{name}\" is too long"
+            )));
         }
         let count = |number: i64| usize::try_from(number).unwrap_or(0);
         Ok(Self {

@@ -2,7 +2,6 @@
 
 use super::matching::{Document, matches, named};
 use super::{query_at, vector_at};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{spend, tick};
 use meridian_sql_types::types::text_search::query::{Connective, Lexeme, Node, Query, Tree};
 use meridian_sql_types::types::text_search::vector::{Entry, MAX_POSITION, Position};
@@ -37,7 +36,7 @@ impl<'a> Ranking<'a> {
             }
             [Datum::Array(_), ..] => {
                 let message = "array of weight must be one-dimensional";
-                return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
+                return Err(SqlError::array_subscript(message));
             }
             _ => (DEFAULT_WEIGHTS, args),
         };
@@ -130,25 +129,16 @@ impl<'a> Ranking<'a> {
 
 fn weights(values: &[Datum]) -> SqlResult<[f32; 4]> {
     if values.len() < 4 {
-        return Err(SqlError::new(
-            state::ARRAY_SUBSCRIPT_ERROR,
-            "array of weight is too short",
-        ));
+        return Err(SqlError::array_subscript("array of weight is too short"));
     }
     if values.iter().any(Datum::is_null) {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "array of weight must not contain nulls",
-        ));
+        return Err(SqlError::null_value("array of weight must not contain nulls"));
     }
     let mut weights = DEFAULT_WEIGHTS;
     for (weight, value) in weights.iter_mut().zip(values) {
         match value {
             Datum::Float4(value) if *value > 1.0 => {
-                return Err(SqlError::new(
-                    state::INVALID_PARAMETER_VALUE,
-                    "weight out of range",
-                ));
+                return Err(SqlError::invalid_value("weight out of range"));
             }
             Datum::Float4(value) if *value >= 0.0 => *weight = *value,
             _ => {}

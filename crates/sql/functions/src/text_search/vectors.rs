@@ -89,19 +89,13 @@ pub fn delete(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// `ts_filter`
 pub fn filter(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let weight = |value: &Datum| {
-        let null = || {
-            SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "weight array may not contain nulls",
-            )
-        };
+        let null = || SqlError::null_value("weight array may not contain nulls");
         let letter = value.as_text().ok_or_else(null)?;
-        letter.chars().next().and_then(weight_of).ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("unrecognized weight: \"{letter}\""),
-            )
-        })
+        letter
+            .chars()
+            .next()
+            .and_then(weight_of)
+            .ok_or_else(|| SqlError::invalid_value(format!("unrecognized weight: \"{letter}\"")))
     };
     let weights = array(args, 1)?
         .values
@@ -124,10 +118,7 @@ pub fn from_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     for value in &array(args, 0)?.values {
         match value.as_text() {
             None => {
-                return Err(SqlError::new(
-                    state::NULL_VALUE_NOT_ALLOWED,
-                    "lexeme array may not contain nulls",
-                ));
+                return Err(SqlError::null_value("lexeme array may not contain nulls"));
             }
             Some("") => {
                 let message = "lexeme array may not contain empty strings";

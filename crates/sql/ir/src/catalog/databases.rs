@@ -266,7 +266,7 @@ impl Database {
         };
         let next = number
             .checked_add(1)
-            .ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many databases were created"))?;
+            .ok_or_else(|| SqlError::over_limit("too many databases were created"))?;
         self.number = number;
         txn.put(keys::next_database(), next.to_be_bytes().to_vec().into())
             .await?;

@@ -25,7 +25,7 @@ impl Catalog {
         })?;
         let Some((ordinal, _)) = found.labels.iter().find(|(_, known)| known == label) else {
             let what = format!("invalid input value for enum {}: \"{label}\"", found.name);
-            return Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, what));
+            return Err(SqlError::invalid_text(what));
         };
         if found.uncommitted.contains(ordinal) {
             let what = format!("unsafe use of new value \"{label}\" of enum type {}", found.name);
@@ -58,11 +58,8 @@ impl Catalog {
         if ty.oid == Oid::ACLITEM {
             let entry = Granted::parse(text).or_else(|| Granted::parse(&format!("{text}/{}", context.user)));
             return entry.map(|entry| Datum::text(entry.to_string())).ok_or_else(|| {
-                SqlError::new(
-                    state::INVALID_TEXT_REPRESENTATION,
-                    format!("invalid input syntax for type aclitem: \"{text}\""),
-                )
-                .hint("The form is grantee=privileges/grantor.")
+                SqlError::invalid_text(format!("invalid input syntax for type aclitem: \"{text}\""))
+                    .hint("The form is grantee=privileges/grantor.")
             });
         }
         let value = text::parse(text, ty, context)?;

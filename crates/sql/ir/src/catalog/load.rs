@@ -172,7 +172,7 @@ pub async fn take_numbers(txn: &dyn Transaction, count: u32, least: u32) -> SqlR
         .ok()
         .and_then(|first| Some(first..first.checked_add(count)?))
         .filter(|numbers| numbers.end <= meridian_sql_types::types::MAX_OBJECTS)
-        .ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "too many objects were created"))?;
+        .ok_or_else(|| SqlError::over_limit("too many objects were created"))?;
     let record = u64::from(numbers.end).to_be_bytes().to_vec();
     txn.put(keys::next_oid(), record.into()).await?;
     Ok((numbers, version.is_some()))

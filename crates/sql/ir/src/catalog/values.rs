@@ -81,7 +81,7 @@ impl Catalog {
                         ty.oid,
                         values.len() + 1
                     );
-                    return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                    return Err(SqlError::type_mismatch(what));
                 }
                 values.push(bytes.map_or(Ok(Datum::Null), |bytes| read(bytes, ty))?);
             }

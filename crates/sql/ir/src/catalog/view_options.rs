@@ -1,7 +1,6 @@
 //! The options of views.
 
 use super::View;
-use meridian_sql_types::error::state;
 use meridian_sql_types::settings::boolean;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -31,7 +30,7 @@ impl View {
             }
             _ => format!("unrecognized parameter \"{name}\""),
         };
-        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, wrong))
+        Err(SqlError::invalid_value(wrong))
     }
 
     fn option(&self, name: &str) -> Option<&str> {

@@ -67,7 +67,7 @@ fn put_name(name: &str, out: &mut Vec<u8>) {
 fn length(bytes: usize) -> SqlResult<u32> {
     u32::try_from(bytes).map_err(|_| {
         let what = "a row of a published table has more than 4 GiB as text";
-        SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Divide its values among several rows.")
+        SqlError::over_limit(what).hint("Divide its values among several rows.")
     })
 }
 

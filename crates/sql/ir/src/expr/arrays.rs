@@ -1,6 +1,5 @@
 //! Builds arrays, and takes elements and slices of them.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::array::check_dimensions;
 use meridian_sql_types::value::Array;
@@ -29,7 +28,7 @@ pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, en
             result.dimensions.clone_from(&array.dimensions);
         } else if result.dimensions != array.dimensions {
             let message = "multidimensional arrays must have array expressions with matching dimensions";
-            return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
+            return Err(SqlError::array_subscript(message));
         }
         scratch.add(2 * size::buffer(&array.values))?;
         result.values.extend_from_slice(&array.values);
@@ -45,10 +44,7 @@ pub(super) fn construct(values: Vec<Datum>, value_type: Option<Oid>, ty: Oid, en
 fn vector(values: Vec<Datum>, element: Oid, ty: Oid) -> SqlResult<Datum> {
     if values.is_empty() || values.iter().any(|value| value.as_int().is_none()) {
         let name = ty.built_in().map_or("vector", |found| found.name);
-        return Err(SqlError::new(
-            state::DATATYPE_MISMATCH,
-            format!("array is not a valid {name}"),
-        ));
+        return Err(SqlError::type_mismatch(format!("array is not a valid {name}")));
     }
     let dimensions = vec![(0, values.len())];
     Ok(Datum::Array(

@@ -1,6 +1,5 @@
 //! The OIDs of roles, and the arguments of functions like `has_table_privilege`.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::roles::PREDEFINED;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -139,8 +138,5 @@ impl<'a> Inquiry<'a> {
 
 /// The error for a privilege that an object cannot have.
 pub fn unrecognized(privilege: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("unrecognized privilege type: \"{privilege}\""),
-    )
+    SqlError::invalid_value(format!("unrecognized privilege type: \"{privilege}\""))
 }

@@ -1,6 +1,5 @@
 //! Locations, names and type names.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Expr;
@@ -75,7 +74,7 @@ impl QualifiedName {
                 "improper qualified name (too many dotted names): {}",
                 parts.join(".")
             );
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         Ok(Self {
             name: parts.pop().unwrap_or_default(),

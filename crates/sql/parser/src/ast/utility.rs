@@ -1,6 +1,5 @@
 //! Utility statements, and the lists of options that many statements have.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::*;
@@ -46,10 +45,7 @@ impl Parameter {
     }
 
     fn requires(&self, what: &str) -> SqlError {
-        SqlError::new(
-            state::SYNTAX_ERROR,
-            format!("{} requires {what}", self.name.value),
-        )
+        SqlError::syntax(format!("{} requires {what}", self.name.value))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Definitions of columns and constraints.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
@@ -35,10 +34,9 @@ impl Attributes {
             .iter()
             .find(|(clause, is_given)| *is_given && !allowed.contains(clause))
         {
-            Some((clause, _)) => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                format!("{kind} constraints cannot be marked {clause}"),
-            )),
+            Some((clause, _)) => Err(SqlError::no_feature(format!(
+                "{kind} constraints cannot be marked {clause}"
+            ))),
             None => Ok(()),
         }
     }
@@ -337,7 +335,7 @@ impl Parser<'_> {
                 "DEFAULT"
             };
             let message = format!("a column list with SET {value} is only supported for ON DELETE actions");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message));
+            return Err(SqlError::no_feature(message));
         }
         Ok(ConstraintKind::ForeignKey(ForeignKey {
             columns,

@@ -1,6 +1,5 @@
 //! Lists of options: storage parameters, and options of statements, databases and sequences.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
@@ -178,10 +177,10 @@ impl Parser<'_> {
         digits.parse().map_err(|_| {
             if digits.contains(['.', 'e', 'E']) {
                 let message = format!("invalid input syntax for type bigint: \"{digits}\"");
-                return SqlError::new(state::INVALID_TEXT_REPRESENTATION, message);
+                return SqlError::invalid_text(message);
             }
             let message = format!("value \"{digits}\" is out of range for type bigint");
-            SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, message)
+            SqlError::out_of_range(message)
         })
     }
 }

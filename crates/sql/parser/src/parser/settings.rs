@@ -1,6 +1,5 @@
 //! `SET`, `SHOW`, `RESET` and transaction control.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
@@ -71,10 +70,7 @@ impl Parser<'_> {
         } else if self.eat_phrase("time zone") {
             return self.time_zone().map(Some);
         } else if self.after("catalog", Self::string)?.is_some() {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "current database cannot be changed",
-            ));
+            return Err(SqlError::no_feature("current database cannot be changed"));
         } else if self.eat("schema") {
             ("search_path", Some(self.string()?))
         } else if self.eat("names") {

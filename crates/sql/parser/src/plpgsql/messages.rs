@@ -1,6 +1,5 @@
 //! RAISE, ASSERT, GET DIAGNOSTICS, and the conditions of handlers.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Compiler, Diagnostic, ErrorField, Op, Raise, condition_code, is_sqlstate};
@@ -75,7 +74,7 @@ impl Compiler<'_> {
                     "many"
                 };
                 let what = format!("too {amount} parameters specified for RAISE");
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
         } else if self.eat("sqlstate") {
             raise.condition = Some(self.sqlstate()?);

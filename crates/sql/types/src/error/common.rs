@@ -5,6 +5,61 @@ use std::fmt::Display;
 use super::{SqlError, state};
 
 impl SqlError {
+    /// The error for an argument or option with a value that is not allowed.
+    pub fn invalid_value(message: impl Into<String>) -> Self {
+        Self::new(state::INVALID_PARAMETER_VALUE, message)
+    }
+
+    /// The error for a malformed statement or pattern.
+    pub fn syntax(message: impl Into<String>) -> Self {
+        Self::new(state::SYNTAX_ERROR, message)
+    }
+
+    /// The error for an object that does not suit the operation.
+    pub fn wrong_object(message: impl Into<String>) -> Self {
+        Self::new(state::WRONG_OBJECT_TYPE, message)
+    }
+
+    /// The error for a missing feature, in other words than those of [`Self::unsupported`].
+    pub fn no_feature(message: impl Into<String>) -> Self {
+        Self::new(state::FEATURE_NOT_SUPPORTED, message)
+    }
+
+    /// The error for something that exceeds a fixed limit.
+    pub fn over_limit(message: impl Into<String>) -> Self {
+        Self::new(state::PROGRAM_LIMIT_EXCEEDED, message)
+    }
+
+    /// The error for subscripts or dimensions that do not fit.
+    pub fn array_subscript(message: impl Into<String>) -> Self {
+        Self::new(state::ARRAY_SUBSCRIPT_ERROR, message)
+    }
+
+    /// The error for a date, time or interval that is out of range.
+    pub fn datetime_overflow(message: impl Into<String>) -> Self {
+        Self::new(state::DATETIME_FIELD_OVERFLOW, message)
+    }
+
+    /// The error for a number that is out of range.
+    pub fn out_of_range(message: impl Into<String>) -> Self {
+        Self::new(state::NUMERIC_VALUE_OUT_OF_RANGE, message)
+    }
+
+    /// The error for a text that is no value of its type.
+    pub fn invalid_text(message: impl Into<String>) -> Self {
+        Self::new(state::INVALID_TEXT_REPRESENTATION, message)
+    }
+
+    /// The error for NULL where a value is needed.
+    pub fn null_value(message: impl Into<String>) -> Self {
+        Self::new(state::NULL_VALUE_NOT_ALLOWED, message)
+    }
+
+    /// The error for a value of the wrong type.
+    pub fn type_mismatch(message: impl Into<String>) -> Self {
+        Self::new(state::DATATYPE_MISMATCH, message)
+    }
+
     /// The error for a name that no relation has.
     pub fn undefined_table(name: impl Display) -> Self {
         let message = format!("relation \"{name}\" does not exist");

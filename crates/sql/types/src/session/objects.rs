@@ -110,9 +110,7 @@ impl SessionObjects {
         }
         if !named.is_from_sql && statements.len() >= MAX_STATEMENTS {
             let what = "the session has too many prepared statements";
-            return Err(
-                SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Close some, or use DEALLOCATE.")
-            );
+            return Err(SqlError::over_limit(what).hint("Close some, or use DEALLOCATE."));
         }
         statements.insert(name, named);
         Ok(())

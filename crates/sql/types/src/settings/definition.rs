@@ -1,7 +1,6 @@
 //! What a setting is, and which values its type allows.
 
 use super::units::{self, Unit};
-use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// The definition of a setting.
@@ -118,7 +117,7 @@ impl Setting {
         match self.ty {
             ValueType::Bool => switch().map(str::to_owned).ok_or_else(|| {
                 let what = format!("parameter \"{}\" requires a Boolean value", self.name);
-                SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+                SqlError::invalid_value(what)
             }),
             ValueType::Integer(min, max) => {
                 // Adding zero turns -0 into 0.
@@ -174,12 +173,12 @@ impl Setting {
         let name = self.name;
         let what =
             format!("{number}{unit} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
-        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what))
+        Err(SqlError::invalid_value(what))
     }
 
     pub(super) fn invalid(&self, value: &str) -> SqlError {
         let what = format!("invalid value for parameter \"{}\": \"{value}\"", self.name);
-        SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+        SqlError::invalid_value(what)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The text form of arrays and records.
 
-use crate::error::state;
 use crate::interrupt::Pace;
 use crate::types::text::{self, is_space};
 use crate::value::Array;
@@ -65,7 +64,7 @@ pub fn parse_with(
 
 fn malformed(text: &str, detail: String) -> SqlError {
     let message = format!("malformed array literal: \"{text}\"");
-    SqlError::new(state::INVALID_TEXT_REPRESENTATION, message).detail(detail)
+    SqlError::invalid_text(message).detail(detail)
 }
 
 /// Reads the bounds before an array, `[0:1][5]=`. Returns what follows them.
@@ -104,8 +103,7 @@ fn parse_bounds<'a>(
         let upper: i32 = upper.parse().unwrap_or(0);
         let length = i64::from(upper) - i64::from(lower) + 1;
         if length < 1 {
-            return Err(SqlError::new(
-                state::ARRAY_SUBSCRIPT_ERROR,
+            return Err(SqlError::array_subscript(
                 "upper bound cannot be less than lower bound",
             ));
         }
@@ -135,10 +133,9 @@ pub fn check_dimensions(count: usize) -> SqlResult<()> {
     if count <= MAX_DIMENSIONS {
         return Ok(());
     }
-    Err(SqlError::new(
-        state::PROGRAM_LIMIT_EXCEEDED,
-        format!("number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})"),
-    ))
+    Err(SqlError::over_limit(format!(
+        "number of array dimensions ({count}) exceeds the maximum allowed ({MAX_DIMENSIONS})"
+    )))
 }
 
 /// The keys and values of an array that has them in turns, or in two columns.
@@ -149,7 +146,7 @@ pub fn pairs(array: &Array) -> SqlResult<&[[Datum; 2]]> {
         [_, _] => "array must have two columns",
         _ => "wrong number of array subscripts",
     };
-    Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, wrong))
+    Err(SqlError::array_subscript(wrong))
 }
 
 /// What came last within the braces.

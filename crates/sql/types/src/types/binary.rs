@@ -58,7 +58,7 @@ fn take_text<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a str> {
 }
 
 fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
-    let range = |what| SqlError::new(state::DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
+    let range = |what| SqlError::datetime_overflow(format!("{what} out of range"));
     Ok(match ty.oid {
         Oid::BOOL => Datum::Bool(take::<1>(bytes)? != [0]),
         Oid::INT2 => Datum::Int2(i16::from_be_bytes(take(bytes)?)),
@@ -157,7 +157,7 @@ fn take_time(bytes: &mut &[u8]) -> SqlResult<i64> {
     if (0..=calendar::DAY).contains(&micros) {
         Ok(micros)
     } else {
-        Err(SqlError::new(state::DATETIME_FIELD_OVERFLOW, "time out of range"))
+        Err(SqlError::datetime_overflow("time out of range"))
     }
 }
 
@@ -214,14 +214,11 @@ fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> S
             Some(found) => format!("{oid} ({})", found.sql_name),
             None => oid.to_string(),
         };
-        return Err(SqlError::new(
-            state::DATATYPE_MISMATCH,
-            format!(
-                "binary data has array element type {} instead of expected {}",
-                name(sent),
-                name(element)
-            ),
-        ));
+        return Err(SqlError::type_mismatch(format!(
+            "binary data has array element type {} instead of expected {}",
+            name(sent),
+            name(element)
+        )));
     }
     let mut dimensions = Vec::new();
     // Every element has at least the four bytes of its length.
@@ -329,12 +326,8 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
 }
 
 pub(super) fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
-    let count = i32::try_from(count).map_err(|_| {
-        SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "a value is too large for the protocol",
-        )
-    })?;
+    let count =
+        i32::try_from(count).map_err(|_| SqlError::over_limit("a value is too large for the protocol"))?;
     out.extend(count.to_be_bytes());
     Ok(())
 }

@@ -69,7 +69,7 @@ pub fn datum(ty: Oid, bits: impl IntoIterator<Item = bool>) -> SqlResult<Datum> 
 
 fn too_long() -> SqlError {
     let message = format!("bit string length exceeds the maximum allowed ({MAX_LENGTH})");
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message)
+    SqlError::over_limit(message)
 }
 
 fn input(text: &str) -> SqlResult<Vec<u8>> {
@@ -79,7 +79,7 @@ fn input(text: &str) -> SqlResult<Vec<u8>> {
     };
     if let Some(wrong) = digits.chars().paced().find(|c| !c.is_digit(1 << width)) {
         let message = format!("\"{wrong}\" is not a valid {kind} digit");
-        return Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, message));
+        return Err(SqlError::invalid_text(message));
     }
     if digits.len() > MAX_LENGTH / width {
         return Err(too_long());
@@ -113,10 +113,7 @@ pub(super) fn fit(value: Datum, ty: Type, is_explicit: bool) -> SqlResult<Datum>
 /// The casts between the two types, and from and to integers. `None`: it is another cast.
 pub(super) fn cast(value: &Datum, to: Type) -> Option<SqlResult<Datum>> {
     let number = |bytes: &[u8], limit: usize, name: &str| match decode(bytes).nth(limit) {
-        Some(_) => Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("{name} out of range"),
-        )),
+        Some(_) => Err(SqlError::out_of_range(format!("{name} out of range"))),
         None => Ok(decode(bytes).fold(0, |number: i64, bit| (number << 1) | i64::from(bit))),
     };
     Some(match (value, to.oid) {

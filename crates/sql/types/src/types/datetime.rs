@@ -33,7 +33,6 @@ use calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
 use interval::Range;
 use read::Moment;
 
-use crate::error::state;
 use crate::limits;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -61,7 +60,7 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
     let value = value.ok_or_else(|| {
         let name = if ty.oid == Oid::DATE { "date" } else { "timestamp" };
         let message = format!("{name} out of range: \"{text}\"");
-        SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
+        SqlError::datetime_overflow(message)
     })?;
     Ok(round_to(value, ty.modifier))
 }

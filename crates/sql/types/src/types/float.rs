@@ -4,7 +4,6 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use super::text::{invalid, is_space};
-use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// Reads a number of double precision.
@@ -24,15 +23,9 @@ pub fn parse_f32(text: &str) -> SqlResult<f32> {
 #[inline]
 pub fn check_float(result: f64, may_be_infinite: bool, may_be_zero: bool) -> SqlResult<f64> {
     if result.is_infinite() && !may_be_infinite {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "value out of range: overflow",
-        ))
+        Err(SqlError::out_of_range("value out of range: overflow"))
     } else if result == 0.0 && !may_be_zero {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "value out of range: underflow",
-        ))
+        Err(SqlError::out_of_range("value out of range: underflow"))
     } else {
         Ok(result)
     }
@@ -61,10 +54,9 @@ fn parse<F: FromStr + Copy>(text: &str, name: &str, is_edge: fn(F) -> bool) -> S
     if is_number && is_edge(value) && mantissa.contains(|c: char| matches!(c, '1'..='9')) {
         // For real, PostgreSQL shows the whole text.
         let shown = if name == "real" { text } else { number };
-        return Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("\"{shown}\" is out of range for type {name}"),
-        ));
+        return Err(SqlError::out_of_range(format!(
+            "\"{shown}\" is out of range for type {name}"
+        )));
     }
     if rest.trim_start_matches(is_space).is_empty() {
         Ok(value)

@@ -6,7 +6,6 @@ mod text;
 
 use super::opaque::Codec;
 use super::order::compare_float;
-use crate::error::state;
 use crate::interrupt::Pace;
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -210,13 +209,10 @@ impl Circle {
     pub fn polygon(self, corners: u32) -> SqlResult<Polygon> {
         if is_near(self.radius, 0.0) {
             let what = "cannot convert circle with radius zero to polygon";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         if corners < 2 {
-            return Err(SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                "must request at least 2 points",
-            ));
+            return Err(SqlError::invalid_value("must request at least 2 points"));
         }
         let (Point { x, y }, step) = (self.center, std::f64::consts::TAU / f64::from(corners));
         let corner = |angle: f64| Point::new(x - self.radius * angle.cos(), y + self.radius * angle.sin());
@@ -365,7 +361,7 @@ pub(super) fn cast(value: &Datum, to: Oid) -> SqlResult<Datum> {
             path if path.is_closed => Polygon(path.points).datum(),
             _ => {
                 let what = "open path cannot be converted to polygon";
-                return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                return Err(SqlError::invalid_value(what));
             }
         },
         (Oid::BOX, Oid::POINT) => Rectangle::of(value)?.diagonal().center().datum(),

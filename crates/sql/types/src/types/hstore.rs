@@ -8,7 +8,6 @@ use std::borrow::Cow;
 use super::json::{self, key_order};
 use super::opaque::Codec;
 use super::text::is_space;
-use crate::error::state;
 use crate::interrupt::{Pace, tick};
 use crate::value::Json;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -93,12 +92,7 @@ pub fn from_array(array: &crate::value::Array) -> SqlResult<Datum> {
 
 /// The text of a key, which must not be NULL.
 pub fn key_of(key: &Datum) -> SqlResult<&str> {
-    let refused = || {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "null value not allowed for hstore key",
-        )
-    };
+    let refused = || SqlError::null_value("null value not allowed for hstore key");
     key.as_text().ok_or_else(refused)
 }
 

@@ -97,8 +97,7 @@ pub fn parse(text: &str, ty: Oid) -> SqlResult<Inet> {
     }
     if is_cidr && found.network() != found {
         let what = format!("invalid cidr value: \"{text}\"");
-        return Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, what)
-            .detail("Value has bits set to right of mask."));
+        return Err(SqlError::invalid_text(what).detail("Value has bits set to right of mask."));
     }
     Ok(found)
 }

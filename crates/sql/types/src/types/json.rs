@@ -78,10 +78,7 @@ pub fn parse(text: &str) -> SqlResult<Json> {
                     expanded_bytes += (bits / 8).saturating_sub(64);
                 }
                 if expanded_bytes > MAX_EXPANDED_BYTES {
-                    return Err(SqlError::new(
-                        state::PROGRAM_LIMIT_EXCEEDED,
-                        "numbers in jsonb have too many digits",
-                    ));
+                    return Err(SqlError::over_limit("numbers in jsonb have too many digits"));
                 }
                 Json::Number(number)
             }

@@ -16,7 +16,6 @@ use num_traits::{ToPrimitive, Zero};
 pub use self::small::Small;
 use super::float;
 use super::text::{invalid, is_space};
-use crate::error::state;
 use crate::interrupt::tick;
 use crate::value::Numeric;
 use crate::{SqlError, SqlResult};
@@ -170,10 +169,7 @@ pub fn checked(value: BigDecimal) -> SqlResult<Numeric> {
 
 /// The error for a value with too many digits.
 pub fn overflow() -> SqlError {
-    SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        "value overflows numeric format",
-    )
+    SqlError::out_of_range("value overflows numeric format")
 }
 
 /// 10^`exponent`.
@@ -200,7 +196,7 @@ pub fn apply_modifier(value: Numeric, modifier: i32) -> SqlResult<Numeric> {
         return Ok(value);
     };
     let error = |detail: String| {
-        SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").detail(format!(
+        SqlError::out_of_range("numeric field overflow").detail(format!(
             "A field with precision {precision}, scale {scale} {detail}."
         ))
     };
@@ -376,12 +372,7 @@ pub fn hash(value: &Numeric, state: &mut impl Hasher) {
 
 /// The nearest integer, halves away from zero. `name` is the name of its type, for the errors.
 pub fn to_integer(value: &Numeric, name: &str) -> SqlResult<i64> {
-    let cannot = |what| {
-        SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("cannot convert {what} to {name}"),
-        )
-    };
+    let cannot = |what| SqlError::no_feature(format!("cannot convert {what} to {name}"));
     match value {
         Numeric::NaN => Err(cannot("NaN")),
         Numeric::Infinity | Numeric::NegativeInfinity => Err(cannot("infinity")),
@@ -395,7 +386,7 @@ pub fn to_integer(value: &Numeric, name: &str) -> SqlResult<i64> {
 
 /// The error for a value that does not fit into a type of numbers.
 pub fn out_of_range(name: &str) -> SqlError {
-    SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, format!("{name} out of range"))
+    SqlError::out_of_range(format!("{name} out of range"))
 }
 
 /// The nearest double precision number.

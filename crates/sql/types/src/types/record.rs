@@ -30,7 +30,7 @@ pub(super) fn take_item(rest: &mut &str, ends: &[char]) -> Option<Option<String>
 pub fn parse(text: &str, count: usize) -> SqlResult<Vec<Option<String>>> {
     let malformed = |detail: &str| {
         let message = format!("malformed record literal: \"{text}\"");
-        SqlError::new(state::INVALID_TEXT_REPRESENTATION, message).detail(detail)
+        SqlError::invalid_text(message).detail(detail)
     };
     let opened = text.trim_start_matches(is_space).strip_prefix('(');
     let mut rest = opened.ok_or_else(|| malformed("Missing left parenthesis."))?;
@@ -58,7 +58,7 @@ pub fn receive(mut bytes: &[u8], count: usize) -> SqlResult<Vec<Received<'_>>> {
     let sent = take_i32(&mut bytes)?;
     if usize::try_from(sent) != Ok(count) {
         let message = format!("wrong number of columns: {sent}, expected {count}");
-        return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+        return Err(SqlError::type_mismatch(message));
     }
     let mut fields = Vec::with_capacity(count);
     for _ in 0..count {

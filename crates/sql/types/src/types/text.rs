@@ -47,8 +47,7 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         Oid::INT2VECTOR | Oid::OIDVECTOR => parse_vector(text, ty.oid, context)?,
         Oid::VOID => Datum::text(""),
         Oid::RECORD => {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "input of anonymous composite types is not implemented",
             ));
         }
@@ -97,23 +96,17 @@ pub(super) fn parse_string(text: &str, ty: Type) -> SqlResult<Datum> {
 /// The error for a type whose values only the catalogue can read or write.
 pub(super) fn unknown_type(oid: Oid) -> SqlError {
     match oid.built_in() {
-        Some(known) => SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!(
-                "cannot accept a value of type {}",
-                known.sql_name.trim_matches('"')
-            ),
-        ),
+        Some(known) => SqlError::no_feature(format!(
+            "cannot accept a value of type {}",
+            known.sql_name.trim_matches('"')
+        )),
         None => SqlError::internal(format!("values of type {oid} are read by the catalogue")),
     }
 }
 
 /// The error for a text that is no value of a type.
 pub fn invalid(type_name: &str, text: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_TEXT_REPRESENTATION,
-        format!("invalid input syntax for type {type_name}: \"{text}\""),
-    )
+    SqlError::invalid_text(format!("invalid input syntax for type {type_name}: \"{text}\""))
 }
 
 /// Whether C's `isspace` counts a character as a space.

@@ -11,7 +11,6 @@ pub mod query;
 pub mod syntax;
 pub mod vector;
 
-use crate::error::state;
 use crate::interrupt::tick;
 use crate::{SqlError, SqlResult};
 
@@ -100,7 +99,7 @@ impl<'a> Cursor<'a> {
 
     fn error(&self, what: &str) -> SqlError {
         let message = format!("{what} in {}: \"{}\"", self.type_name, self.whole);
-        SqlError::new(state::SYNTAX_ERROR, message)
+        SqlError::syntax(message)
     }
 
     fn syntax_error(&self) -> SqlError {
@@ -120,7 +119,7 @@ impl<'a> Cursor<'a> {
             match self.take().ok_or_else(|| self.syntax_error())? {
                 '\\' => lexeme.push(self.take().ok_or_else(|| {
                     let message = format!("there is no escaped character: \"{}\"", self.whole);
-                    SqlError::new(state::SYNTAX_ERROR, message)
+                    SqlError::syntax(message)
                 })?),
                 '\'' if is_quoted && !self.eat('\'') => break,
                 c => lexeme.push(c),

@@ -44,7 +44,7 @@ pub fn in_range(value: Option<i64>, pattern: &Pattern) -> SqlResult<i64> {
                 "value for \"{}\" in source string is out of range",
                 pattern.name()
             );
-            SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
+            SqlError::datetime_overflow(message)
                 .detail("Value must be in the range -2147483648 to 2147483647.")
         })
 }

@@ -203,8 +203,7 @@ impl<'a> Scope<'a> {
     fn visit(self, values: usize) -> Outcome {
         tick(16 * values);
         let Some(left) = self.evaluation.visits.get().checked_sub(values) else {
-            return Err(Failure::Query(SqlError::new(
-                state::PROGRAM_LIMIT_EXCEEDED,
+            return Err(Failure::Query(SqlError::over_limit(
                 "jsonpath leads to too many values",
             )));
         };

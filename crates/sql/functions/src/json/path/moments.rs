@@ -146,7 +146,7 @@ impl Moment {
         if zone.is_none() && other.ty != Oid::TIMESTAMP {
             let [from, to] = [self, other].map(|side| side.ty.built_in().map_or("", |ty| ty.name));
             let message = format!("cannot convert value from {from} to {to} without time zone usage");
-            let error = SqlError::new(state::FEATURE_NOT_SUPPORTED, message);
+            let error = SqlError::no_feature(message);
             return Err(Failure::Query(
                 error.hint("Use *_tz() function for time zone support."),
             ));

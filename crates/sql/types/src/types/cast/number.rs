@@ -2,7 +2,6 @@
 
 use num_traits::ToPrimitive;
 
-use crate::error::state;
 use crate::types::float::check_float;
 use crate::types::numeric::{self, out_of_range};
 use crate::types::text::char_of;
@@ -123,8 +122,7 @@ pub(super) fn from_json(value: &Json, to: Oid) -> SqlResult<Datum> {
         Json::Object(_) => "object",
     };
     let name = to.built_in().map_or("", |found| found.sql_name);
-    Err(SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("cannot cast jsonb {kind} to type {name}"),
-    ))
+    Err(SqlError::invalid_value(format!(
+        "cannot cast jsonb {kind} to type {name}"
+    )))
 }

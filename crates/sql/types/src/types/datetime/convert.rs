@@ -3,13 +3,12 @@
 use super::calendar::{DAY, TIMESTAMP_END_DAY, is_timestamp};
 use super::interval::Range;
 use super::{date_of, to_local, to_utc, zone};
-use crate::error::state;
 use crate::value::Interval;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The error for a timestamp that cannot be stored.
 pub fn timestamp_out_of_range() -> SqlError {
-    SqlError::new(state::DATETIME_FIELD_OVERFLOW, "timestamp out of range")
+    SqlError::datetime_overflow("timestamp out of range")
 }
 
 /// Refuses a finite timestamp that is out of range. `None`: computing it has overflowed.
@@ -21,7 +20,7 @@ pub fn checked_timestamp(timestamp: Option<i64>) -> SqlResult<i64> {
 
 /// The error for a date that no timestamp can have.
 pub fn date_out_of_range_for_timestamp() -> SqlError {
-    SqlError::new(state::DATETIME_FIELD_OVERFLOW, "date out of range for timestamp")
+    SqlError::datetime_overflow("date out of range for timestamp")
 }
 
 /// The timestamp at the start of a date, with its infinities.
@@ -84,8 +83,7 @@ pub fn cast(value: &Datum, to: Oid, context: &Context) -> Option<SqlResult<Datum
             micros,
         })),
         (&Datum::TimeTz(time, _), Oid::TIME) => Ok(Datum::Time(time)),
-        (Datum::Interval(value), Oid::TIME) if !value.is_finite() => Err(SqlError::new(
-            state::DATETIME_FIELD_OVERFLOW,
+        (Datum::Interval(value), Oid::TIME) if !value.is_finite() => Err(SqlError::datetime_overflow(
             "cannot convert infinite interval to time",
         )),
         (Datum::Interval(value), Oid::TIME) => Ok(Datum::Time(value.micros.rem_euclid(DAY))),

@@ -4,7 +4,6 @@ use super::calendar::{DAY, HOUR, MINUTE, SECOND};
 use super::read::clock;
 use super::style::IntervalStyle;
 use super::tokens::{Fault, Kind, fraction, integer, small_integer, split};
-use crate::error::state;
 use crate::value::Interval;
 use crate::{SqlError, SqlResult};
 
@@ -233,7 +232,7 @@ impl Sum {
 
 /// The error for an interval that cannot be stored.
 pub fn out_of_range() -> SqlError {
-    SqlError::new(state::DATETIME_FIELD_OVERFLOW, "interval out of range")
+    SqlError::datetime_overflow("interval out of range")
 }
 
 /// Reads an interval. The range gives the unit of a number without one.

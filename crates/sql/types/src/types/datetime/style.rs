@@ -3,7 +3,6 @@
 use std::fmt;
 
 use super::field_order::FieldOrder;
-use crate::error::state;
 use crate::{SqlError, SqlResult};
 
 /// How dates and timestamps are written.
@@ -42,7 +41,7 @@ impl DateStyle {
     pub fn changed(mut self, value: &str) -> SqlResult<Self> {
         let invalid = |detail: String| {
             let what = format!("invalid value for parameter \"DateStyle\": \"{value}\"");
-            SqlError::new(state::INVALID_PARAMETER_VALUE, what).detail(detail)
+            SqlError::invalid_value(what).detail(detail)
         };
         let (mut format, mut order) = (None, None);
         for word in value

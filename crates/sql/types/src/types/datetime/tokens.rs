@@ -36,15 +36,9 @@ impl Fault {
                     format!("invalid input syntax for type {name}: \"{text}\""),
                 )
             }
-            Self::Field => SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                out_of_range("date/time field value"),
-            ),
-            Self::MonthOrDay => SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                out_of_range("date/time field value"),
-            )
-            .hint("Perhaps you need a different \"datestyle\" setting."),
+            Self::Field => SqlError::datetime_overflow(out_of_range("date/time field value")),
+            Self::MonthOrDay => SqlError::datetime_overflow(out_of_range("date/time field value"))
+                .hint("Perhaps you need a different \"datestyle\" setting."),
             Self::IntervalField => SqlError::new(
                 state::INTERVAL_FIELD_OVERFLOW,
                 out_of_range("interval field value"),

@@ -9,7 +9,6 @@ use super::abbreviations::{self, Meaning};
 use super::calendar::{DAY, SECOND, UNIX_EPOCH_DAYS};
 use super::interval::{self, Range};
 use super::write::offset as write_offset;
-use crate::error::state;
 use crate::limits;
 use crate::{SqlError, SqlResult};
 
@@ -105,22 +104,15 @@ impl Zone {
 
 /// The error for the name of a time zone that is unknown.
 pub fn unknown(name: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("time zone \"{name}\" not recognized"),
-    )
+    SqlError::invalid_value(format!("time zone \"{name}\" not recognized"))
 }
 
 /// The time zone that `SET TimeZone` means, and its name as `SHOW TimeZone` writes it. A number
 /// counts hours east of UTC, and so does `interval '…'`. Abbreviations are no names here.
 pub fn for_session(value: &str) -> SqlResult<(TimeZone, String)> {
     limits::TIME_ZONE.check(value)?;
-    let invalid = || {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid value for parameter \"TimeZone\": \"{value}\""),
-        )
-    };
+    let invalid =
+        || SqlError::invalid_value(format!("invalid value for parameter \"TimeZone\": \"{value}\""));
     let seconds = match quoted_interval(value) {
         Some(text) => {
             let interval = interval::read(text, Range::of(-1).0).map_err(|_| invalid())??;

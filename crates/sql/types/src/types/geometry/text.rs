@@ -122,7 +122,7 @@ pub(super) fn rectangle(text: &str) -> SqlResult<Rectangle> {
 pub(super) fn line(text: &str) -> SqlResult<Line> {
     let refuse = |why: &str| {
         let what = format!("invalid line specification: {why}");
-        Err(SqlError::new(state::INVALID_TEXT_REPRESENTATION, what))
+        Err(SqlError::invalid_text(what))
     };
     let mut reader = Reader::new("line", text);
     if !reader.eat('{') {

@@ -402,9 +402,5 @@ impl<'a> Reader<'a> {
 }
 
 fn invalid(detail: impl Into<String>) -> SqlError {
-    SqlError::new(
-        state::INVALID_TEXT_REPRESENTATION,
-        "invalid input syntax for type json",
-    )
-    .detail(detail)
+    SqlError::invalid_text("invalid input syntax for type json").detail(detail)
 }

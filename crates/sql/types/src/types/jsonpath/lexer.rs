@@ -41,10 +41,7 @@ pub fn syntax_error(near: &str) -> SqlError {
     } else {
         format!("at or near \"{near}\"")
     };
-    SqlError::new(
-        state::SYNTAX_ERROR,
-        format!("syntax error {place} of jsonpath input"),
-    )
+    SqlError::syntax(format!("syntax error {place} of jsonpath input"))
 }
 
 struct Lexer<'a> {
@@ -78,8 +75,7 @@ impl<'a> Lexer<'a> {
             match rest.find("*/") {
                 Some(end) => self.at += end + 2,
                 None => {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
+                    return Err(SqlError::syntax(
                         "unexpected end of comment at end of jsonpath input",
                     ));
                 }
@@ -100,10 +96,7 @@ impl<'a> Lexer<'a> {
         if length.contains(&count) {
             Ok(code)
         } else {
-            Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "invalid hexadecimal character sequence",
-            ))
+            Err(SqlError::syntax("invalid hexadecimal character sequence"))
         }
     }
 
@@ -115,10 +108,7 @@ impl<'a> Lexer<'a> {
         let code = self.hexadecimal(1..=6)?;
         match self.next() {
             Some('}') => Ok(code),
-            _ => Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "invalid Unicode escape sequence",
-            )),
+            _ => Err(SqlError::syntax("invalid Unicode escape sequence")),
         }
     }
 
@@ -144,8 +134,7 @@ impl<'a> Lexer<'a> {
             },
             Some(other) => return Ok(other),
             None => {
-                return Err(SqlError::new(
-                    state::SYNTAX_ERROR,
+                return Err(SqlError::syntax(
                     "unexpected end after backslash at end of jsonpath input",
                 ));
             }
@@ -157,11 +146,8 @@ impl<'a> Lexer<'a> {
             )
             .detail("\\u0000 cannot be converted to text.")),
             Some(found) => Ok(found),
-            None => Err(SqlError::new(
-                state::INVALID_TEXT_REPRESENTATION,
-                "invalid input syntax for type jsonpath",
-            )
-            .detail("Unicode low surrogate must follow a high surrogate.")),
+            None => Err(SqlError::invalid_text("invalid input syntax for type jsonpath")
+                .detail("Unicode low surrogate must follow a high surrogate.")),
         }
     }
 
@@ -175,8 +161,7 @@ impl<'a> Lexer<'a> {
                 Some('\\') => text.push(self.escape()?),
                 Some(other) => text.push(other),
                 None => {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
+                    return Err(SqlError::syntax(
                         "unexpected end of quoted string at end of jsonpath input",
                     ));
                 }
@@ -222,10 +207,9 @@ impl<'a> Lexer<'a> {
         if has_leading_zero || self.peek().is_some_and(is_name) || text.ends_with(['e', 'E', '+', '-']) {
             self.next();
             let near = self.text.get(start..self.at).unwrap_or_default();
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                format!("trailing junk after numeric literal at or near \"{near}\" of jsonpath input"),
-            ));
+            return Err(SqlError::syntax(format!(
+                "trailing junk after numeric literal at or near \"{near}\" of jsonpath input"
+            )));
         }
         number::parse(text).map(Token::Number)
     }

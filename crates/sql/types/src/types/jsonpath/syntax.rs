@@ -40,10 +40,9 @@ struct Parser<'a> {
 pub fn parse(text: &str) -> SqlResult<Path> {
     let tokens = tokens(text)?;
     if tokens.is_empty() {
-        return Err(SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("invalid input syntax for type jsonpath: \"{text}\""),
-        ));
+        return Err(SqlError::invalid_text(format!(
+            "invalid input syntax for type jsonpath: \"{text}\""
+        )));
     }
     let mut parser = Parser {
         text,
@@ -289,7 +288,7 @@ impl Parser<'_> {
         let node = match self.peek(0) {
             Some(Token::Symbol("$")) => Node::Root,
             Some(Token::Symbol("@")) if self.filters > 0 => Node::Current,
-            Some(Token::Symbol("@")) => return Err(misplaced("@ is not allowed in root expressions")),
+            Some(Token::Symbol("@")) => return Err(SqlError::syntax("@ is not allowed in root expressions")),
             Some(Token::Symbol("(")) => {
                 self.at += 1;
                 let inner = self.predicate()?;
@@ -311,7 +310,7 @@ impl Parser<'_> {
             _ => return Err(self.unexpected()),
         };
         if matches!(node, Node::Last) && self.subscripts == 0 {
-            return Err(misplaced("LAST is allowed only in array subscripts"));
+            return Err(SqlError::syntax("LAST is allowed only in array subscripts"));
         }
         self.at += 1;
         self.steps(node)
@@ -454,22 +453,15 @@ fn whole(number: &BigDecimal) -> Option<u32> {
     if scale == 0 { digits.try_into().ok() } else { None }
 }
 
-fn misplaced(message: &str) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, message)
-}
-
 /// The flags of XQuery, each once and in their order.
 fn canonical_flags(flags: &str) -> SqlResult<String> {
     const ALL: &str = "ismxq";
     if let Some(flag) = flags.chars().find(|flag| !ALL.contains(*flag)) {
         let detail = format!("Unrecognized flag character \"{flag}\" in LIKE_REGEX predicate.");
-        return Err(
-            SqlError::new(state::SYNTAX_ERROR, "invalid input syntax for type jsonpath").detail(detail),
-        );
+        return Err(SqlError::syntax("invalid input syntax for type jsonpath").detail(detail));
     }
     if flags.contains('x') && !flags.contains('q') {
-        return Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
+        return Err(SqlError::no_feature(
             "XQuery \"x\" flag (expanded regular expressions) is not implemented",
         ));
     }

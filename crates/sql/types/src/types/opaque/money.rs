@@ -2,7 +2,6 @@
 //! sign bit inverted.
 
 use super::Codec;
-use crate::error::state;
 use crate::types::numeric::{self, out_of_range};
 use crate::types::text::{invalid, is_space};
 use crate::value::Numeric;
@@ -59,7 +58,7 @@ fn input(text: &str) -> SqlResult<i64> {
     let is_negative = signed.starts_with(['-', '(']) || rest.contains('-');
     i64::try_from(if is_negative { -cents } else { cents }).map_err(|_| {
         let what = format!("value \"{text}\" is out of range for type money");
-        SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what)
+        SqlError::out_of_range(what)
     })
 }
 

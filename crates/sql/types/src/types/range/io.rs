@@ -3,7 +3,6 @@
 use std::ops::Bound;
 
 use super::{Range, Span};
-use crate::error::state;
 use crate::interrupt::tick;
 use crate::types::array::write_quoted;
 use crate::types::binary::{
@@ -33,7 +32,7 @@ impl Scanner<'_> {
     fn malformed(&self, detail: &str) -> SqlError {
         let kind = if self.ty.is_range() { "range" } else { "multirange" };
         let message = format!("malformed {kind} literal: \"{}\"", self.whole);
-        SqlError::new(state::INVALID_TEXT_REPRESENTATION, message).detail(detail)
+        SqlError::invalid_text(message).detail(detail)
     }
 
     /// Takes a word or a symbol after any spaces.

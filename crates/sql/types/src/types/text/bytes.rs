@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use uuid::Uuid;
 
-use crate::error::state;
 use crate::interrupt::{Pace, tick};
 use crate::types::text::invalid;
 use crate::{SqlError, SqlResult};
@@ -20,12 +19,9 @@ pub(super) fn parse_bytea(text: &str) -> SqlResult<Vec<u8>> {
 /// Reads pairs of hexadecimal digits.
 pub fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
     let digit = |c: char| {
-        c.to_digit(16).map(|digit| digit as u8).ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("invalid hexadecimal digit: \"{c}\""),
-            )
-        })
+        c.to_digit(16)
+            .map(|digit| digit as u8)
+            .ok_or_else(|| SqlError::invalid_value(format!("invalid hexadecimal digit: \"{c}\"")))
     };
     let mut bytes = Vec::with_capacity(text.len() / 2);
     let mut characters = text.chars().paced();
@@ -35,12 +31,9 @@ pub fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
             continue;
         }
         let high = digit(high)?;
-        let low = characters.next().ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                "invalid hexadecimal data: odd number of digits",
-            )
-        })?;
+        let low = characters
+            .next()
+            .ok_or_else(|| SqlError::invalid_value("invalid hexadecimal data: odd number of digits"))?;
         bytes.push(high << 4 | digit(low)?);
     }
     Ok(bytes)
@@ -68,10 +61,7 @@ pub fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
                 rest
             }
             [b'\\', ..] => {
-                return Err(SqlError::new(
-                    state::INVALID_TEXT_REPRESENTATION,
-                    "invalid input syntax for type bytea",
-                ));
+                return Err(SqlError::invalid_text("invalid input syntax for type bytea"));
             }
             [byte, rest @ ..] => {
                 bytes.push(*byte);

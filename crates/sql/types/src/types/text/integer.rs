@@ -1,14 +1,10 @@
 //! Integers and oids.
 
-use crate::error::state;
 use crate::types::text::{invalid, is_space};
 use crate::{SqlError, SqlResult};
 
 fn out_of_range(type_name: &str, text: &str) -> SqlError {
-    SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        format!("value \"{text}\" is out of range for type {type_name}"),
-    )
+    SqlError::out_of_range(format!("value \"{text}\" is out of range for type {type_name}"))
 }
 
 /// Reads an integer with a sign and spaces around it.

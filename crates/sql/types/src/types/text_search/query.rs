@@ -14,7 +14,6 @@ use super::{
     MAX_LEXEME_BYTES, MAX_VALUE_BYTES, WEIGHTS, checksum, put_count, put_text, syntax, take, take_text,
     write_lexeme,
 };
-use crate::error::state;
 use crate::interrupt::tick;
 use crate::stack::with_stack;
 use crate::types::opaque::Codec;
@@ -140,7 +139,7 @@ impl Query {
     pub fn lexeme(lexeme: Lexeme) -> SqlResult<Self> {
         if lexeme.text.len() > MAX_LEXEME_BYTES {
             let message = format!("word is too long in tsquery: \"{}\"", lexeme.text);
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message));
+            return Err(SqlError::over_limit(message));
         }
         Ok(Self(vec![Item::Lexeme(lexeme)]))
     }
@@ -226,7 +225,7 @@ impl Query {
 }
 
 fn too_large() -> SqlError {
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "tsquery is too large")
+    SqlError::over_limit("tsquery is too large")
 }
 
 fn encode(tree: Tree<'_>, out: &mut Vec<u8>) {

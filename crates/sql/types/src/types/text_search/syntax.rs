@@ -68,7 +68,7 @@ pub fn distance(number: impl TryInto<u16>) -> SqlResult<u16> {
         let message = format!(
             "distance in phrase operator must be an integer value between zero and {MAX_DISTANCE} inclusive"
         );
-        SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+        SqlError::invalid_value(message)
     })
 }
 

@@ -15,7 +15,6 @@ use super::{
     Cursor, MAX_LEXEME_BYTES, MAX_VALUE_BYTES, WEIGHTS, put_count, put_text, take, take_text, weight_of,
     write_lexeme,
 };
-use crate::error::state;
 use crate::interrupt::tick;
 use crate::types::opaque::Codec;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -110,7 +109,7 @@ impl Builder {
                 "word is too long ({} bytes, max {MAX_LEXEME_BYTES} bytes)",
                 lexeme.len()
             );
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message));
+            return Err(SqlError::over_limit(message));
         }
         tick(64 + lexeme.len());
         let entry = self.lexemes.entry(lexeme.to_owned());
@@ -159,7 +158,7 @@ fn check_size(bytes: usize) -> SqlResult<()> {
         return Ok(());
     }
     let message = format!("string is too long for tsvector ({bytes} bytes, max {MAX_VALUE_BYTES} bytes)");
-    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, message))
+    Err(SqlError::over_limit(message))
 }
 
 fn input(text: &str) -> SqlResult<Vec<u8>> {

@@ -14,7 +14,7 @@ use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{Field, cast_node, each, is_missing, let_in, null_when, oid_constant};
+use crate::expr::{Field, each, is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
 
 /// Nested composite types can have exponentially many.
@@ -121,7 +121,7 @@ impl Binder<'_> {
         let base = |ty: Oid| self.element_of(ty).unwrap_or(ty);
         let as_text = |expr: Expr| match expr.ty.oid {
             Oid::TEXT => expr,
-            _ => cast_node(expr, Oid::TEXT.into(), true),
+            _ => Expr::cast(expr, Oid::TEXT, true),
         };
         let from = expr.ty.oid;
         if to.oid.0 >= FIRST_OID && !base(from).is_range() {
@@ -133,12 +133,12 @@ impl Binder<'_> {
             Ok(if name.ty == to {
                 name
             } else {
-                cast_node(name, to, is_explicit)
+                Expr::cast(name, to, is_explicit)
             })
         } else if from.is_row() {
-            Ok(cast_node(self.printable(expr)?, to, is_explicit))
+            Ok(Expr::cast(self.printable(expr)?, to, is_explicit))
         } else {
-            Ok(cast_node(expr, to, is_explicit))
+            Ok(Expr::cast(expr, to, is_explicit))
         }
     }
 
@@ -201,10 +201,9 @@ impl Binder<'_> {
             (Oid::UNKNOWN, known) | (known, Oid::UNKNOWN) => known,
             (a, b) if self.category(a) != self.category(b) => {
                 let (a, b) = (self.type_name(a), self.type_name(b));
-                return Err(SqlError::new(
-                    state::DATATYPE_MISMATCH,
-                    format!("{construct} types {a} and {b} cannot be matched"),
-                ));
+                return Err(SqlError::type_mismatch(format!(
+                    "{construct} types {a} and {b} cannot be matched"
+                )));
             }
             (a, b) if !self.is_preferred(a) && self.is_implicit(a, b) && !self.is_implicit(b, a) => b,
             (a, _) => a,
@@ -249,7 +248,7 @@ impl Binder<'_> {
         if !self.is_assignable(expr.ty.oid, ty) {
             let (wanted, given) = (self.type_name(ty), self.type_name(expr.ty.oid));
             let message = format!("argument of {construct} must be type {wanted}, not type {given}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+            return Err(SqlError::type_mismatch(message));
         }
         self.coerce(expr, ty.into(), CastContext::Assignment)
     }

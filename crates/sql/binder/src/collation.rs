@@ -17,7 +17,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
 use crate::Binder;
-use crate::expr::{Properties, cast_node};
+use crate::expr::Properties;
 pub(crate) use keys::RECORDS;
 use keys::SortCollation;
 
@@ -119,7 +119,7 @@ impl Binder<'_> {
     pub(crate) fn require_collatable(&self, ty: Oid) -> SqlResult<()> {
         if !self.is_collatable(ty) {
             let message = format!("collations are not supported by type {}", self.type_name(ty));
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+            return Err(SqlError::type_mismatch(message));
         }
         Ok(())
     }
@@ -284,7 +284,7 @@ pub(crate) fn unpadded(value: Expr) -> Expr {
         ty => Oid::TEXT.array().filter(|_| ty.element() == Some(Oid::BPCHAR)),
     };
     match text {
-        Some(text) => cast_node(value, text.into(), false),
+        Some(text) => Expr::cast(value, text, false),
         None => value,
     }
 }

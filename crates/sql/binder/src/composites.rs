@@ -15,7 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 pub(crate) use self::json::NAMES as JSON_FUNCTIONS;
 use crate::Binder;
-use crate::expr::{cast_node, is_missing, let_in, null_when, oid_constant};
+use crate::expr::{is_missing, let_in, null_when, oid_constant};
 use crate::records::field;
 
 /// The binary form of a composite value has the declared type of each field, even of a NULL.
@@ -52,7 +52,7 @@ impl<'a> Binder<'a> {
             return self.composite_of(values, to, context);
         }
         let Some(fields) = self.fields_of(&record) else {
-            let text = cast_node(record, Oid::TEXT.into(), true);
+            let text = Expr::cast(record, Oid::TEXT, true);
             return Ok(Expr::new(Kind::ToEnum(Box::new(text)), to));
         };
         let operand = Expr::new(Kind::Operand, record.ty);
@@ -135,8 +135,9 @@ impl<'a> Binder<'a> {
         if rest.is_empty() && !self.is_assignable(value.ty.oid, target.ty.oid) {
             let [to, from] = [target.declared(), value.ty].map(|ty| self.type_name(ty.oid));
             let what = format!("subfield \"{name}\" is of type {to} but expression is of type {from}");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what)
-                .hint("You will need to rewrite or cast the expression."));
+            return Err(
+                SqlError::type_mismatch(what).hint("You will need to rewrite or cast the expression.")
+            );
         }
         // The new part is computed outside of the Let below, where the statement's operand is.
         let part = match rest {

@@ -15,7 +15,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::Binder;
 use crate::locks::{Inherited, Locks};
-use crate::names::{Found, undefined_table};
+use crate::names::Found;
 use crate::query::value_of;
 use crate::scope::{Range, Scope, ScopeColumn, Visibility};
 
@@ -174,7 +174,7 @@ impl Binder<'_> {
         let mut leaf = match &*object {
             Object::Table(table) if table.materialized.is_some() && lock.is_some() => {
                 let what = format!("cannot lock rows in materialized view \"{}\"", table.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             Object::Table(table) if !table.is_populated() && self.checks == crate::Checks::All => {
                 let what = format!("materialized view \"{}\" has not been populated", table.name);
@@ -202,14 +202,16 @@ impl Binder<'_> {
             Object::View(view) => self.view(view, lock),
             Object::Sequence(_) if lock.is_some() => {
                 let what = format!("cannot lock rows in sequence \"{}\"", name.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             Object::Sequence(sequence) => self.sequence_state(sequence),
             Object::Type(_) => {
                 let what = format!("\"{}\" is a composite type", name.name);
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
-            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => Err(undefined_table(&name.name)),
+            Object::Schema(_) | Object::Routine(_) | Object::Enum(_) => {
+                Err(SqlError::undefined_table(&name.name))
+            }
         }?;
         self.hide_unreadable(&mut leaf.range, &object, self.acting_user());
         Ok(leaf)

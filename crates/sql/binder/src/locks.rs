@@ -82,10 +82,7 @@ impl Locking {
 
 fn refuse(clause: Option<Inherited>, why: &str) -> SqlResult<()> {
     clause.map_or(Ok(()), |clause| {
-        Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("{} {why}", clause.keywords),
-        ))
+        Err(SqlError::no_feature(format!("{} {why}", clause.keywords)))
     })
 }
 
@@ -152,11 +149,7 @@ impl Binder<'_> {
                 keywords,
                 is_in_view: self.is_lenient(),
                 mode,
-                wait: match wait {
-                    ast::LockWait::Wait => LockWait::Wait,
-                    ast::LockWait::SkipLocked => LockWait::Skip,
-                    ast::LockWait::NoWait => LockWait::Fail,
-                },
+                wait: *wait,
             };
             locking.own.get_or_insert(clause);
             if of.is_empty() {

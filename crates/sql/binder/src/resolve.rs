@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::stored_name;
-use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
@@ -53,11 +52,6 @@ impl Binder<'_> {
         self.qualifier(parts, "*")
     }
 
-    /// A value that is NULL just if an outer join has not found the row of a range.
-    pub(crate) fn row_marker(&self, range: &Range) -> Option<Expr> {
-        range.marker.clone()
-    }
-
     /// The column of one query level that an unqualified name means.
     pub(crate) fn column_in(&self, level: &Level, name: &str) -> SqlResult<Option<Resolved>> {
         let mut found = None;
@@ -82,11 +76,11 @@ impl Binder<'_> {
             [database, schema, name] if self.is_own_database(database) => (Some(schema), name),
             [_, _, _] => {
                 let what = format!("cross-database references are not implemented: {}", whole());
-                return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+                return Err(SqlError::no_feature(what));
             }
             _ => {
                 let what = format!("improper qualified name (too many dotted names): {}", whole());
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
         };
         let schema = schema.map(String::as_str).filter(|_| !self.is_lenient());

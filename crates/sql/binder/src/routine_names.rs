@@ -8,7 +8,6 @@ use meridian_sql_parser::ast::{self, ParameterMode, ParameterType, QualifiedName
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::names::undefined_column;
 use crate::{Binder, Found};
 
 /// Whether a type is polymorphic: each call decides what it stands for.
@@ -99,7 +98,7 @@ impl Binder<'_> {
             Some(routine) if kind.includes(routine.is_procedure) => Ok(routine.clone()),
             Some(_) => {
                 let what = format!("{} is not a {}", self.signature_text(name, &types), kind.name());
-                Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+                Err(SqlError::wrong_object(what))
             }
             None => Err(self.no_routine(kind, name, Some(&types))),
         }
@@ -160,6 +159,6 @@ impl Binder<'_> {
                     .map(|column| column.declared().oid)
             }
         };
-        found.ok_or_else(|| undefined_column(&relation.name, name))
+        found.ok_or_else(|| SqlError::undefined_column(name, &relation.name))
     }
 }

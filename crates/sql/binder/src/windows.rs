@@ -2,12 +2,12 @@
 
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::function::Implementation;
-use meridian_sql_ir::logical::{Bound, Exclude, Frame, FrameUnit, SortKey, WindowCall, free_columns};
-use meridian_sql_parser::ast::{self, FrameBound, FrameExclusion, FrameUnits, Location, NamedWindow};
+use meridian_sql_ir::logical::{Bound, Frame, FrameUnit, SortKey, WindowCall, free_columns};
+use meridian_sql_parser::ast::{self, FrameBound, Location, NamedWindow};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::calls::{Clauses, Resolved, wrong_kind};
+use crate::calls::{Clauses, Resolved};
 
 use crate::{Binder, Clause};
 
@@ -157,24 +157,15 @@ impl Binder<'_> {
                 exclude: None,
             });
         };
-        let unit = match units {
-            FrameUnits::Rows => FrameUnit::Rows,
-            FrameUnits::Range => FrameUnit::Range,
-            FrameUnits::Groups if order.is_empty() && !self.is_lenient() => {
-                return Err(invalid("GROUPS mode requires an ORDER BY clause"));
-            }
-            FrameUnits::Groups => FrameUnit::Groups,
-        };
+        let unit = *units;
+        if unit == FrameUnit::Groups && order.is_empty() && !self.is_lenient() {
+            return Err(invalid("GROUPS mode requires an ORDER BY clause"));
+        }
         Ok(Frame {
             unit,
             start: self.frame_bound(start, unit, order)?,
             end: self.frame_bound(end.as_ref().unwrap_or(&FrameBound::CurrentRow), unit, order)?,
-            exclude: match exclusion {
-                FrameExclusion::NoOthers => None,
-                FrameExclusion::CurrentRow => Some(Exclude::Current),
-                FrameExclusion::Group => Some(Exclude::Group),
-                FrameExclusion::Ties => Some(Exclude::Ties),
-            },
+            exclude: *exclusion,
         })
     }
 
@@ -218,7 +209,7 @@ impl Binder<'_> {
         let unsupported = |types: String| {
             let message =
                 format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {types}");
-            SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
+            SqlError::no_feature(message)
         };
         let distance = match key {
             Oid::INT2 | Oid::INT4 | Oid::INT8 => Oid::INT8,
@@ -251,12 +242,7 @@ fn find<'w>(name: &str, named: &'w [NamedWindow]) -> SqlResult<(&'w ast::Window,
         .iter()
         .enumerate()
         .find(|(_, known)| known.name.value == name);
-    let (index, found) = found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("window \"{name}\" does not exist"),
-        )
-    })?;
+    let (index, found) = found.ok_or_else(|| SqlError::undefined_object("window", name))?;
     Ok((&found.window, named.split_at(index).0))
 }
 
@@ -286,7 +272,7 @@ fn check_extension(
 
 fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
     let message = if clauses.within_group {
-        return Err(wrong_kind(format!(
+        return Err(SqlError::wrong_object(format!(
             "window function {} cannot have WITHIN GROUP",
             call.function.name
         )));
@@ -299,7 +285,7 @@ fn check_clauses(call: &Resolved, clauses: &Clauses<'_>) -> SqlResult<()> {
     } else {
         return Ok(());
     };
-    Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message))
+    Err(SqlError::no_feature(message))
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {

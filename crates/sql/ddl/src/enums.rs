@@ -6,9 +6,10 @@ use meridian_sql_ir::catalog::{EnumType, Object};
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, EnumAction, EnumPosition};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::{Ddl, MAX_NAME};
+use super::Ddl;
 
 impl Ddl<'_> {
     pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<&'static str> {
@@ -92,11 +93,10 @@ impl Ddl<'_> {
 fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
     let at = |index: usize| found.labels.get(index).map(|(ordinal, _)| *ordinal);
     match (index.checked_sub(1).and_then(at), at(index)) {
-        (Some(before), Some(after)) if after - before < 2 => Err(SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "no further label fits between these two",
-        )
-        .hint("Create a type with all labels, and convert the columns to it.")),
+        (Some(before), Some(after)) if after - before < 2 => {
+            Err(SqlError::over_limit("no further label fits between these two")
+                .hint("Create a type with all labels, and convert the columns to it."))
+        }
         (Some(before), Some(after)) => Ok(before.midpoint(after)),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
@@ -106,27 +106,19 @@ fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
 
 fn index_of(found: &EnumType, label: &str) -> SqlResult<usize> {
     let index = found.labels.iter().position(|(_, known)| known == label);
-    index.ok_or_else(|| {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("\"{label}\" is not an existing enum label"),
-        )
-    })
+    index.ok_or_else(|| SqlError::invalid_value(format!("\"{label}\" is not an existing enum label")))
 }
 
 fn check_label(label: &str) -> SqlResult<()> {
-    if label.len() > MAX_NAME {
+    if label.len() > MAX_NAME_BYTES {
         return Err(
             SqlError::new(state::INVALID_NAME, format!("invalid enum label \"{label}\""))
-                .detail(format!("A label has at most {MAX_NAME} bytes.")),
+                .detail(format!("A label has at most {MAX_NAME_BYTES} bytes.")),
         );
     }
     Ok(())
 }
 
 fn duplicate(label: &str) -> SqlError {
-    SqlError::new(
-        state::DUPLICATE_OBJECT,
-        format!("enum label \"{label}\" already exists"),
-    )
+    SqlError::duplicate_object("enum label", label)
 }

@@ -97,10 +97,7 @@ impl Ddl<'_> {
         if let Some(role) = granted_by
             && self.role_named(role)? != self.context.user
         {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "grantor must be current user",
-            ));
+            return Err(SqlError::no_feature("grantor must be current user"));
         }
         match target {
             GrantTarget::Objects {
@@ -250,11 +247,7 @@ impl Ddl<'_> {
             asked => asked?,
         };
         let new = self.changed_acl(protected, change, asked)?;
-        self.change(oid, |object| {
-            if let Some(acl) = object.acl_mut() {
-                *acl = new;
-            }
-        });
+        self.change(oid, |object| *object.acl_mut() = new);
         self.change_columns(oid, change)
     }
 
@@ -340,8 +333,7 @@ pub(super) fn existing_role(context: &Context, name: &str) -> SqlResult<String> 
     if name == DATABASE_OWNER {
         return Err(misplaced_database_owner());
     }
-    let what = format!("role \"{name}\" does not exist");
-    Err(SqlError::new(state::UNDEFINED_OBJECT, what).hint("Create it with CREATE ROLE, or with kv-cli."))
+    Err(SqlError::undefined_object("role", name).hint("Create it with CREATE ROLE, or with kv-cli."))
 }
 
 pub(super) fn class_of(class: ObjectClass) -> Class {
@@ -374,12 +366,7 @@ fn named_privileges(written: &[ast::Privilege], on_relations: bool) -> SqlResult
             Some(name) => all.push(
                 Privilege::named(name)
                     .filter(|_| name == name.to_lowercase())
-                    .ok_or_else(|| {
-                        SqlError::new(
-                            state::SYNTAX_ERROR,
-                            format!("unrecognized privilege type \"{name}\""),
-                        )
-                    })?,
+                    .ok_or_else(|| SqlError::syntax(format!("unrecognized privilege type \"{name}\"")))?,
             ),
         }
     }

@@ -62,9 +62,6 @@ pub use self::numbers::Numbers;
 pub use self::role::applied_removals;
 pub use self::setting_values::{setting_text, zone_of_interval};
 
-/// The length of the longest name, in bytes.
-const MAX_NAME: usize = 63;
-
 /// Runs one statement that changes the catalog.
 pub struct Ddl<'a> {
     frame: &'a dyn Frame,
@@ -304,11 +301,7 @@ impl<'a> Ddl<'a> {
             state::UNDEFINED_FUNCTION,
             state::INVALID_SCHEMA_NAME,
         ];
-        if !if_exists || !missing.contains(&error.code) {
-            return Err(error);
-        }
-        self.notice(SqlError::new("00000", format!("{}, skipping", error.message)));
-        Ok(())
+        self.fail_unless(if_exists && missing.contains(&error.code), error)
     }
 
     /// Fails because a name is taken. With IF NOT EXISTS, tells the client instead.

@@ -38,7 +38,7 @@ impl Ddl<'_> {
                 let new = Policy {
                     oid: self.oid().await?,
                     name: name.clone(),
-                    command: command.map(command_of),
+                    command: *command,
                     is_restrictive: *is_restrictive,
                     roles: vec![PUBLIC.to_owned()],
                     using: None,
@@ -86,18 +86,18 @@ impl Ddl<'_> {
         match policy.command {
             Some(PolicyCommand::Select | PolicyCommand::Delete) if check.is_some() => {
                 let what = "WITH CHECK cannot be applied to SELECT or DELETE";
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
             Some(PolicyCommand::Insert) if using.is_some() => {
                 let what = "only WITH CHECK expression allowed for INSERT";
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
             _ => {}
         }
         if roles.contains(&Role::Public) {
             if roles.len() > 1 {
                 let what = "ignoring specified roles other than PUBLIC";
-                self.warn(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                self.warn(SqlError::invalid_value(what));
             }
             policy.roles = vec![PUBLIC.to_owned()];
         } else if !roles.is_empty() {
@@ -165,15 +165,6 @@ impl Ddl<'_> {
             }
         }
         Ok(())
-    }
-}
-
-fn command_of(command: ast::PolicyCommand) -> PolicyCommand {
-    match command {
-        ast::PolicyCommand::Select => PolicyCommand::Select,
-        ast::PolicyCommand::Insert => PolicyCommand::Insert,
-        ast::PolicyCommand::Update => PolicyCommand::Update,
-        ast::PolicyCommand::Delete => PolicyCommand::Delete,
     }
 }
 

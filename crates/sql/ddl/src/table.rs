@@ -38,6 +38,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(super) use self::columns::{MAX_COLUMNS, stored_collation};
 pub(super) use self::names::generate as generate_name;
 pub(super) use self::names::require_unused_constraint;
+pub(super) use self::parameters::reset as reset_parameters;
 use super::Ddl;
 
 /// PostgreSQL has them in every table, so a dump with such a column would not load there.
@@ -75,10 +76,7 @@ fn find_column<'t>(table: &'t Table, name: &str) -> Option<&'t Column> {
 /// The column that a statement wants to `verb`.
 fn target_column<'t>(table: &'t Table, name: &str, verb: &str) -> SqlResult<&'t Column> {
     find_column(table, name).ok_or_else(|| match SYSTEM_COLUMNS.contains(&name) {
-        true => SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("cannot {verb} system column \"{name}\""),
-        ),
+        true => SqlError::no_feature(format!("cannot {verb} system column \"{name}\"")),
         false => column_error(state::UNDEFINED_COLUMN, table, name, "does not exist"),
     })
 }

@@ -12,7 +12,7 @@ use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Ddl;
-use super::table::{MAX_COLUMNS, stored_collation};
+use super::table::{MAX_COLUMNS, reset_parameters, stored_collation};
 
 /// The query of a new view.
 pub(super) struct Resolved {
@@ -46,8 +46,7 @@ impl Ddl<'_> {
             Persistence::Permanent => false,
             Persistence::Temporary => true,
             Persistence::Unlogged => {
-                return Err(SqlError::new(
-                    state::SYNTAX_ERROR,
+                return Err(SqlError::syntax(
                     "views cannot be unlogged because they do not have storage",
                 ));
             }
@@ -98,23 +97,18 @@ impl Ddl<'_> {
 
     pub(super) fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {
         if matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some()) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "views must not contain SELECT INTO",
-            ));
+            return Err(SqlError::no_feature("views must not contain SELECT INTO"));
         }
         // The privileges for what it reads are checked whenever it is used.
         let mut binder = self.binder().checking(Checks::Names);
         let (definition, bound) = binder.define_query(query)?;
         if has_modifying_cte(query) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "views must not contain data-modifying statements in WITH",
             ));
         }
         if names.len() > bound.columns.len() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
+            return Err(SqlError::syntax(
                 "CREATE VIEW specifies more column names than columns",
             ));
         }
@@ -156,18 +150,12 @@ impl Ddl<'_> {
             return Ok(None);
         };
         if !or_replace {
-            return Err(SqlError::new(
-                state::DUPLICATE_TABLE,
-                format!("relation \"{name}\" already exists"),
-            ));
+            return Err(SqlError::duplicate_table(name));
         }
         self.require_owner(oid)?;
         match self.catalog.object(oid).map(|object| &**object) {
             Some(Object::View(view)) => Ok(Some(view.clone())),
-            _ => Err(SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("\"{name}\" is not a view"),
-            )),
+            _ => Err(SqlError::wrong_kind(name, "a view")),
         }
     }
 
@@ -218,7 +206,7 @@ impl Ddl<'_> {
     }
 
     fn set_view_options(&self, view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
-        let invalid = |what| Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        let invalid = |what| Err(SqlError::invalid_value(what));
         for (
             index,
             Parameter {
@@ -245,7 +233,7 @@ impl Ddl<'_> {
             && let Some(reason) = inspector(&self.catalog, self.context, &[]).check_option_obstacle(view)?
         {
             let what = "WITH CHECK OPTION is supported only on automatically updatable views";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what).hint(reason));
+            return Err(SqlError::no_feature(what).hint(reason));
         }
         Ok(())
     }
@@ -256,7 +244,7 @@ impl Ddl<'_> {
         for action in actions {
             match action {
                 TableAction::SetParameters(parameters) => self.set_view_options(&mut view, parameters)?,
-                TableAction::ResetParameters(parameters) => reset_options(&mut view, parameters)?,
+                TableAction::ResetParameters(parameters) => reset_parameters(&mut view.options, parameters)?,
                 TableAction::AlterColumn {
                     name,
                     action: ColumnAction::SetDefault(value),
@@ -272,8 +260,9 @@ impl Ddl<'_> {
                 TableAction::Owner(role) => owner = Some(role),
                 _ => {
                     let what = format!("this ALTER action cannot be performed on view \"{}\"", view.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what)
-                        .hint("Alter its tables, or use CREATE OR REPLACE VIEW."));
+                    return Err(
+                        SqlError::wrong_object(what).hint("Alter its tables, or use CREATE OR REPLACE VIEW.")
+                    );
                 }
             }
         }
@@ -292,43 +281,15 @@ fn check_column_names(columns: &[Column]) -> SqlResult<()> {
     }
     let mut names = std::collections::BTreeSet::new();
     match columns.iter().find(|column| !names.insert(&column.name)) {
-        Some(column) => Err(SqlError::new(
-            state::DUPLICATE_COLUMN,
-            format!("column \"{}\" specified more than once", column.name),
-        )),
+        Some(column) => Err(SqlError::repeated_column(&column.name)),
         None => Ok(()),
     }
-}
-
-fn reset_options(view: &mut View, parameters: &[Parameter]) -> SqlResult<()> {
-    for Parameter {
-        namespace,
-        name,
-        value,
-    } in parameters
-    {
-        if value.is_some() {
-            return Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "RESET must not include values for parameters",
-            ));
-        }
-        if namespace.is_none() {
-            view.reset_option(&name.value);
-        }
-    }
-    Ok(())
 }
 
 fn column_of<'v>(view: &'v mut View, name: &str) -> SqlResult<&'v mut Column> {
     let name = stored_name(name, view.columns.iter().map(|column| column.name.as_str())).to_owned();
     let found = view.columns.iter_mut().find(|column| column.name == name);
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_COLUMN,
-            format!("column \"{name}\" of relation \"{}\" does not exist", view.name),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_column(name, &view.name))
 }
 
 fn rename_column(view: &mut View, from: &str, to: &str) -> SqlResult<()> {

@@ -28,6 +28,7 @@ use meridian_sql_ir::store::{Locker, Store, Transaction};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
+use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{Context, SqlError, SqlResult, random};
 use meridian_types::{Key, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
@@ -42,7 +43,6 @@ pub use self::wal::{Anchor, Commit, Trail, WalReader};
 
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
-const MAX_NAME_BYTES: usize = 63;
 /// A session that has just ended releases its lock within so many pauses.
 const ATTEMPTS: usize = 10;
 const PAUSE_MS: u64 = 100;
@@ -84,8 +84,7 @@ fn lost(name: &str) -> SqlError {
 }
 
 fn unknown(name: &str) -> SqlError {
-    let what = format!("replication slot \"{name}\" does not exist");
-    SqlError::new(state::UNDEFINED_OBJECT, what)
+    SqlError::undefined_object("replication slot", name)
 }
 
 fn check_name(name: &str) -> SqlResult<()> {
@@ -163,10 +162,7 @@ impl Slots {
             return Err(error.hint("Use pgoutput."));
         }
         let listing = Listing::with_users(&*self.store).await?.ok_or_else(too_early)?;
-        let duplicate = || {
-            let what = format!("replication slot \"{name}\" already exists");
-            SqlError::new(state::DUPLICATE_OBJECT, what)
-        };
+        let duplicate = || SqlError::duplicate_object("replication slot", name);
         // Slots that are created concurrently may exceed the limit a little.
         let others = listing.slots.iter().filter(|slot| slot.name != name);
         let others = others.filter(|slot| listing.exists(slot)).count();

@@ -6,7 +6,6 @@ use super::args::{any, array, elements, grow, int4, reserve, text};
 use super::arrays::upper;
 use super::strings::size;
 use super::{Function, Operator, Volatility};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::order::{compare, compare_char};
 use meridian_sql_types::value::Array;
@@ -70,10 +69,7 @@ fn positions(args: &[Datum]) -> SqlResult<Option<impl Iterator<Item = i32>>> {
     let wanted = any(args, 1)?;
     let from = match args.get(2) {
         Some(Datum::Null) => {
-            return Err(SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "initial position must not be null",
-            ));
+            return Err(SqlError::null_value("initial position must not be null"));
         }
         Some(_) => int4(args, 2)?,
         None => i32::MIN,
@@ -98,7 +94,7 @@ fn array_position(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 fn array_positions(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     Ok(positions(args)?.map_or(Datum::Null, |positions| {
         let positions = positions.map(Datum::Int4).collect();
-        Datum::Array(Arc::new(Array::new(Oid::INT4, positions)))
+        Datum::array(Oid::INT4, positions)
     }))
 }
 
@@ -141,27 +137,19 @@ fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         }
         .clone()
     };
-    Ok(Datum::Array(Arc::new(Array {
-        element: found.element,
-        dimensions: found.dimensions.clone(),
-        values: found.values.iter().map(replace).collect(),
-    })))
+    Ok(found.with_values(found.element, found.values.iter().map(replace).collect()))
 }
 
 /// The number of thresholds that are not above the value.
 fn width_bucket(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (value, thresholds) = (any(args, 0)?, array(args, 1)?);
     if thresholds.dimensions.len() > 1 {
-        return Err(SqlError::new(
-            state::ARRAY_SUBSCRIPT_ERROR,
+        return Err(SqlError::array_subscript(
             "thresholds must be one-dimensional array",
         ));
     }
     if thresholds.values.iter().any(Datum::is_null) {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "thresholds array must not contain NULLs",
-        ));
+        return Err(SqlError::null_value("thresholds array must not contain NULLs"));
     }
     size(
         thresholds
@@ -204,9 +192,7 @@ pub fn split(context: &Context, args: &[Datum]) -> SqlResult<Option<Vec<Datum>>>
 }
 
 fn string_to_array(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    Ok(split(context, args)?.map_or(Datum::Null, |parts| {
-        Datum::Array(Arc::new(Array::new(Oid::TEXT, parts)))
-    }))
+    Ok(split(context, args)?.map_or(Datum::Null, |parts| Datum::array(Oid::TEXT, parts)))
 }
 
 /// Joins the text forms of all elements. NULLs are left out, unless a text for them is given.

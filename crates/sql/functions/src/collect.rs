@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::aggregates::strict;
 use super::args::{any, boolean, check_bytes, int};
-use super::{Accumulator, Aggregate, operators};
+use super::datetime::arithmetic::{add, multiply, subtract};
+use super::{Accumulator, Aggregate};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::memory::size;
@@ -84,10 +85,7 @@ impl Accumulator for Elements {
         if self.values.is_empty() {
             return Ok(Datum::Null);
         }
-        Ok(Datum::Array(Arc::new(Array::new(
-            self.element,
-            self.values.clone(),
-        ))))
+        Ok(Datum::array(self.element, self.values.clone()))
     }
 
     fn bytes(&self) -> usize {
@@ -218,28 +216,14 @@ struct Percentile {
     result_element: Oid,
 }
 
-fn apply(context: &Context, symbol: &str, left: Oid, right: Oid, args: &[Datum]) -> SqlResult<Datum> {
-    let operator = operators()
-        .find(|found| found.symbol == symbol && found.left == Some(left) && found.right == right)
-        .ok_or_else(|| SqlError::unsupported("a percentile of intervals"))?;
-    (operator.call)(context, args)
-}
-
 /// The value between two others.
 fn interpolate(context: &Context, low: &Datum, high: &Datum, share: f64) -> SqlResult<Datum> {
     if let (Datum::Float8(low), Datum::Float8(high)) = (low, high) {
         return Ok(Datum::Float8(low + share * (high - low)));
     }
-    let interval = Oid::INTERVAL;
-    let difference = apply(context, "-", interval, interval, &[high.clone(), low.clone()])?;
-    let part = apply(
-        context,
-        "*",
-        interval,
-        Oid::FLOAT8,
-        &[difference, Datum::Float8(share)],
-    )?;
-    apply(context, "+", interval, interval, &[part, low.clone()])
+    let difference = subtract(context, &[high.clone(), low.clone()])?;
+    let part = multiply(context, &[difference, Datum::Float8(share)])?;
+    add(context, &[part, low.clone()])
 }
 
 impl Percentile {
@@ -249,10 +233,9 @@ impl Percentile {
             return Ok(Datum::Null);
         };
         if !(0.0..=1.0).contains(fraction) {
-            return Err(SqlError::new(
-                state::NUMERIC_VALUE_OUT_OF_RANGE,
-                format!("percentile value {fraction} is not between 0 and 1"),
-            ));
+            return Err(SqlError::out_of_range(format!(
+                "percentile value {fraction} is not between 0 and 1"
+            )));
         }
         let value = |index: f64| self.values.get(index as usize).cloned().unwrap_or_default();
         let count = self.values.len() as f64;
@@ -287,11 +270,7 @@ impl Accumulator for Percentile {
             return self.at(context, &self.fraction);
         };
         let values = fractions.values.iter().map(|fraction| self.at(context, fraction));
-        Ok(Datum::Array(Arc::new(Array {
-            element: self.result_element,
-            dimensions: fractions.dimensions.clone(),
-            values: values.collect::<SqlResult<_>>()?,
-        })))
+        Ok(fractions.with_values(self.result_element, values.collect::<SqlResult<_>>()?))
     }
 
     fn bytes(&self) -> usize {

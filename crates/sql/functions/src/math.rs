@@ -14,8 +14,6 @@ const FLOAT: &[Oid] = &[Oid::FLOAT8];
 const FLOATS: &[Oid] = &[Oid::FLOAT8, Oid::FLOAT8];
 const NUMERIC: &[Oid] = &[Oid::NUMERIC];
 const NUMERICS: &[Oid] = &[Oid::NUMERIC, Oid::NUMERIC];
-/// The SQLSTATE for invalid arguments of width_bucket.
-const INVALID_ARGUMENT_FOR_WIDTH_BUCKET: &str = "2201G";
 /// Above this, adding one makes no difference to the square.
 const LARGE: f64 = 268_435_456.0;
 /// The size of a degree.
@@ -26,10 +24,7 @@ pub fn check_domain(is_valid: bool) -> SqlResult<()> {
     if is_valid {
         Ok(())
     } else {
-        Err(SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            "input is out of range",
-        ))
+        Err(SqlError::out_of_range("input is out of range"))
     }
 }
 
@@ -76,15 +71,6 @@ macro_rules! numerics_function {
     };
 }
 
-/// A function of numerics that iterates, with the positions of its arguments.
-macro_rules! iterating {
-    ($name:literal, $types:ident, $($position:literal)*, $compute:expr) => {
-        Function::new($name, $types, Oid::NUMERIC, |_, args| {
-            $compute($(numeric(args, $position)?),*).map(Datum::Numeric)
-        })
-    };
-}
-
 /// A function of integers of one size.
 macro_rules! integer_function {
     ($name:literal, $type:ident $convert:ident, 1, $compute:expr) => {
@@ -105,7 +91,7 @@ fn set_seed(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let seed = float(args, 0)?;
     if !(-1.0..=1.0).contains(&seed) {
         let what = format!("setseed parameter {seed} is out of allowed range [-1,1]");
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+        return Err(SqlError::invalid_value(what));
     }
     context.random.set_seed(seed);
     Ok(Datum::text(""))
@@ -215,7 +201,7 @@ fn scale_of(args: &[Datum], scale: fn(&Digits) -> i64) -> SqlResult<Datum> {
 }
 
 fn bucket_error(message: &str) -> SqlError {
-    SqlError::new(INVALID_ARGUMENT_FOR_WIDTH_BUCKET, message)
+    SqlError::new(state::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message)
 }
 
 fn bucket_count(args: &[Datum]) -> SqlResult<i32> {
@@ -305,15 +291,11 @@ macro_rules! integer_functions {
     };
 }
 
-fn finite(value: f64) -> bool {
-    value.is_finite()
-}
-
 fn any(_: f64) -> bool {
     true
 }
 
-fn in_unit(value: f64) -> bool {
+pub(super) fn in_unit(value: f64) -> bool {
     value.abs() <= 1.0
 }
 
@@ -389,9 +371,9 @@ const FLOAT_FUNCTIONS: &[Function] = &[
     Function::new("atan2", FLOATS, Oid::FLOAT8, |_, args| {
         Ok(Datum::Float8(float(args, 0)?.atan2(float(args, 1)?)))
     }),
-    limited_function!("sin", f64::sin, finite),
-    limited_function!("cos", f64::cos, finite),
-    limited_function!("tan", f64::tan, finite),
+    limited_function!("sin", f64::sin, f64::is_finite),
+    limited_function!("cos", f64::cos, f64::is_finite),
+    limited_function!("tan", f64::tan, f64::is_finite),
     Function::new("cot", FLOAT, Oid::FLOAT8, |_, args| {
         let value = float(args, 0)?;
         check_domain(value.is_nan() || value.is_finite())?;
@@ -444,15 +426,15 @@ const NUMERIC_FUNCTIONS: &[Function] = &[
     Function::new("trunc", NUMERIC, Oid::NUMERIC, TRUNCATE),
     Function::new("trunc", NUMERIC_INT, Oid::NUMERIC, TRUNCATE),
     numeric_function!("sqrt", logarithms::sqrt),
-    iterating!("exp", NUMERIC, 0, logarithms::exp),
-    iterating!("ln", NUMERIC, 0, logarithms::ln),
-    iterating!("log", NUMERIC, 0, logarithms::log10),
-    iterating!("log10", NUMERIC, 0, logarithms::log10),
-    iterating!("log", NUMERICS, 0 1, logarithms::log),
+    numeric_function!("exp", logarithms::exp),
+    numeric_function!("ln", logarithms::ln),
+    numeric_function!("log", logarithms::log10),
+    numeric_function!("log10", logarithms::log10),
+    numerics_function!("log", logarithms::log),
     numerics_function!("mod", exact::remainder),
     numerics_function!("div", logarithms::whole_quotient),
-    iterating!("gcd", NUMERICS, 0 1, logarithms::gcd),
-    iterating!("lcm", NUMERICS, 0 1, logarithms::lcm),
+    numerics_function!("gcd", logarithms::gcd),
+    numerics_function!("lcm", logarithms::lcm),
     Function::new("power", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("pow", NUMERICS, Oid::NUMERIC, numeric_power),
     Function::new("factorial", &[Oid::INT8], Oid::NUMERIC, |_, args| {

@@ -11,10 +11,8 @@ use super::regex_search::{Found, Purpose, cached, whole};
 use super::regex_syntax::Options;
 use super::strings::{offset_of, size};
 use super::{Function, Operator, Rows, SetFunction, similar};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::limits;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The options in an argument. `function` is named in the error if it does not accept `g`.
@@ -23,7 +21,7 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     if args.len() > index {
         for letter in limits::OPTIONS.check(text(args, index)?)?.chars() {
             if !options.set(letter) {
-                return Err(invalid(format!(
+                return Err(SqlError::invalid_value(format!(
                     "invalid regular expression option: \"{letter}\""
                 )));
             }
@@ -31,7 +29,8 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     }
     match function {
         Some(function) if options.is_global => {
-            let error = invalid(format!("{function}() does not support the \"global\" option"));
+            let error =
+                SqlError::invalid_value(format!("{function}() does not support the \"global\" option"));
             Err(if function == "regexp_match" {
                 error.hint("Use the regexp_matches function instead.")
             } else {
@@ -42,8 +41,10 @@ fn options<const ASCII: bool>(args: &[Datum], index: usize, function: Option<&st
     }
 }
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+/// The pattern in the second argument, for a function whose options do not include `g`.
+fn pattern<const ASCII: bool>(args: &[Datum], flags: usize, function: &str) -> SqlResult<Arc<Compiled>> {
+    let options = options::<ASCII>(args, flags, Some(function))?;
+    cached(text(args, 1)?, options, Purpose::Find)
 }
 
 /// An optional number that must not be below `least`.
@@ -56,7 +57,7 @@ fn number(args: &[Datum], index: usize, name: &str, default: i32, least: i32) ->
     usize::try_from(value)
         .ok()
         .filter(|_| value >= least)
-        .ok_or_else(|| invalid(format!("invalid value for parameter \"{name}\": {value}")))
+        .ok_or_else(|| SqlError::invalid_value(format!("invalid value for parameter \"{name}\": {value}")))
 }
 
 /// The offset of the character that the search begins at.
@@ -89,16 +90,12 @@ fn part(text: &str, span: Option<Range<usize>>) -> Datum {
 fn captured(text: &str, found: Found) -> Datum {
     let skipped = usize::from(found.len() > 1);
     let parts = found.into_iter().skip(skipped).map(|span| part(text, span));
-    Datum::Array(Arc::new(Array::new(Oid::TEXT, parts.collect())))
+    Datum::array(Oid::TEXT, parts.collect())
 }
 
 fn regexp_match<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = text(args, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 2, Some("regexp_match"))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 2, "regexp_match")?;
     Ok(regex
         .find(context, value, 0)?
         .map_or(Datum::Null, |found| captured(value, found)))
@@ -202,7 +199,7 @@ fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
         let flags = args.get(3).and_then(Datum::as_text).unwrap_or_default();
         if let Some(digit) = flags.chars().next().filter(char::is_ascii_digit) {
             return Err(
-                invalid(format!("invalid regular expression option: \"{digit}\"")).hint(
+                SqlError::invalid_value(format!("invalid regular expression option: \"{digit}\"")).hint(
                     "If you meant to use regexp_replace() with a start parameter, cast the fourth \
                      argument to integer explicitly.",
                 ),
@@ -219,11 +216,7 @@ fn regexp_replace<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRe
 /// The parts between matches. Empty matches at the ends and adjacent to other matches do not count.
 fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -> SqlResult<Vec<Datum>> {
     let value = text(args, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 2, Some(function))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 2, function)?;
     let mut scratch = context.memory.scratch();
     let (mut parts, mut part_start, mut last_end) = (Vec::new(), 0, 0);
     let mut from = 0;
@@ -242,11 +235,7 @@ fn split<const ASCII: bool>(context: &Context, args: &[Datum], function: &str) -
 
 fn regexp_count<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut from = start(args, 2)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, 3, Some("regexp_count"))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, 3, "regexp_count")?;
     let mut count = 0;
     while regex.advance(context, text(args, 0)?, &mut from)?.is_some() {
         count += 1;
@@ -264,11 +253,7 @@ fn nth<const ASCII: bool>(
     let mut from = start(args, 2)?;
     let wanted = number(args, 3, "n", 1, 1)?;
     let group = number(args, flags + 1, "subexpr", 0, 0)?;
-    let regex = cached(
-        text(args, 1)?,
-        options::<ASCII>(args, flags, Some(function))?,
-        Purpose::Find,
-    )?;
+    let regex = pattern::<ASCII>(args, flags, function)?;
     let mut found = None;
     for _ in 0..wanted {
         found = regex.advance(context, text(args, 0)?, &mut from)?;
@@ -291,7 +276,7 @@ fn regexp_substr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlRes
 fn regexp_instr<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let end = number(args, 4, "endoption", 0, 0)?;
     if end > 1 {
-        return Err(invalid(format!(
+        return Err(SqlError::invalid_value(format!(
             "invalid value for parameter \"endoption\": {end}"
         )));
     }
@@ -363,7 +348,7 @@ pub(crate) const fn functions<const ASCII: bool>() -> [Function; 27] {
 
 fn split_to_array<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let parts = split::<ASCII>(context, args, "regexp_split_to_array")?;
-    Ok(Datum::Array(Arc::new(Array::new(T, parts))))
+    Ok(Datum::array(T, parts))
 }
 
 fn split_to_table<const ASCII: bool>(context: &Context, args: &[Datum]) -> SqlResult<Rows> {

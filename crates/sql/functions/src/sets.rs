@@ -3,21 +3,17 @@
 use std::cmp::Ordering;
 use std::iter::successors;
 
-use super::args::{any, array, boolean, int, int4, numeric};
-use super::arrays::upper;
+use super::args::{any, array, boolean, int, numeric};
+use super::arrays::{dimension, upper};
+use super::datetime::arithmetic;
 use super::numeric::{add, sign};
-use super::{Call, Rows, SetFunction, array_search, operators};
-use meridian_sql_types::error::state;
+use super::{Rows, SetFunction, array_search};
 use meridian_sql_types::types::order::compare;
 use meridian_sql_types::value::{Interval, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, message)
-}
-
 fn no_step() -> SqlError {
-    invalid("step size cannot equal zero")
+    SqlError::invalid_value("step size cannot equal zero")
 }
 
 /// Rows with one column.
@@ -44,8 +40,8 @@ fn numerics(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     for (value, name) in [(start, "start value"), (stop, "stop value"), (step, "step size")] {
         match value {
             Numeric::Finite(_) => {}
-            Numeric::NaN => return Err(invalid(format!("{name} cannot be NaN"))),
-            _ => return Err(invalid(format!("{name} cannot be infinity"))),
+            Numeric::NaN => return Err(SqlError::invalid_value(format!("{name} cannot be NaN"))),
+            _ => return Err(SqlError::invalid_value(format!("{name} cannot be infinity"))),
         }
     }
     if sign(step) == 0 {
@@ -64,7 +60,7 @@ fn numerics(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 /// A series of timestamps of either type.
-fn timestamps(context: &Context, args: &[Datum], oid: Oid) -> SqlResult<Rows> {
+fn timestamps(context: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let (start, stop, step) = (
         any(args, 0)?.clone(),
         any(args, 1)?.clone(),
@@ -75,16 +71,12 @@ fn timestamps(context: &Context, args: &[Datum], oid: Oid) -> SqlResult<Rows> {
         return Err(no_step());
     }
     if matches!(step, Datum::Interval(step) if !step.is_finite()) {
-        return Err(invalid("step size cannot be infinite"));
+        return Err(SqlError::invalid_value("step size cannot be infinite"));
     }
-    let add: Call = operators()
-        .find(|found| found.symbol == "+" && found.left == Some(oid) && found.right == Oid::INTERVAL)
-        .ok_or_else(|| SqlError::unsupported("generate_series of timestamps"))?
-        .call;
     let context = context.clone();
     let series = successors(Some(Ok(start)), move |value| {
         let value = value.as_ref().ok()?.clone();
-        Some(add(&context, &[value, step.clone()]))
+        Some(arithmetic::add(&context, &[value, step.clone()]))
     })
     .take_while(move |value| !matches!(value, Ok(value) if compare(value, &stop) == end));
     Ok(Box::new(series.map(|value| value.map(|value| vec![value]))))
@@ -98,11 +90,7 @@ fn unnest(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
 }
 
 fn subscripts(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
-    let index = usize::try_from(int4(args, 1)?)
-        .ok()
-        .and_then(|index| index.checked_sub(1));
-    let dimension = index.and_then(|index| array(args, 0).ok()?.dimensions.get(index).copied());
-    let Some(dimension) = dimension else {
+    let Some(dimension) = dimension(args)? else {
         return Ok(rows(std::iter::empty()));
     };
     let subscripts = dimension.0..=upper(dimension);
@@ -167,7 +155,7 @@ macro_rules! time_series {
             "generate_series",
             &[Oid::$type, Oid::$type, Oid::INTERVAL],
             &[("", Oid::$type)],
-            |context, args| timestamps(context, args, Oid::$type),
+            timestamps,
         )
     };
 }

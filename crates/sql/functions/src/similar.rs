@@ -2,13 +2,11 @@
 
 use super::Function;
 use super::args::{any, text};
+use super::like::escape_character;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::Pace;
 use meridian_sql_types::limits;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-
-/// The SQLSTATE for a third separator.
-const INVALID_USE_OF_ESCAPE_CHARACTER: &str = "2200C";
 
 /// Where the translation is in `[...]`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,14 +25,7 @@ enum Bracket {
 /// empty one means none. Two escaped double quotes mark the part that `substring` returns: the part
 /// before it is as short as possible, the marked one as long as possible.
 pub fn translate(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
-    let mut characters = escape.unwrap_or("\\").chars();
-    let escape = characters.next();
-    if characters.next().is_some() {
-        return Err(
-            SqlError::new(state::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
-                .hint("Escape string must be empty or one character."),
-        );
-    }
+    let escape = escape_character(escape)?;
     let mut result = String::from("^(?:");
     let (mut is_escaped, mut separators, mut bracket) = (false, 0, Bracket::None);
     for character in limits::REGEX.check(pattern)?.chars().paced() {
@@ -46,7 +37,7 @@ pub fn translate(pattern: &str, escape: Option<&str>) -> SqlResult<String> {
                     1 => "){1,1}(?:",
                     _ => {
                         return Err(SqlError::new(
-                            INVALID_USE_OF_ESCAPE_CHARACTER,
+                            state::INVALID_USE_OF_ESCAPE_CHARACTER,
                             "SQL regular expression may not contain more than two escape-double-quote \
                              separators",
                         ));

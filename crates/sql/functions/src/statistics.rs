@@ -2,12 +2,11 @@
 
 use std::cmp::Ordering;
 
-use super::aggregates::strict;
+use super::aggregates::{Count, strict};
 use super::args::{any, float, int};
 use super::logarithms::root;
 use super::numeric::{Digits, from_int};
 use super::{Accumulator, Aggregate};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -79,10 +78,7 @@ fn checked(sum: f64, product: f64, was_infinite: bool) -> SqlResult<f64> {
     if was_infinite {
         return Ok(f64::NAN);
     }
-    Err(SqlError::new(
-        state::NUMERIC_VALUE_OUT_OF_RANGE,
-        "value out of range: overflow",
-    ))
+    Err(SqlError::out_of_range("value out of range: overflow"))
 }
 
 /// Variance of floating-point numbers.
@@ -181,21 +177,6 @@ impl Accumulator for Regression {
     }
 }
 
-/// regr_count
-#[derive(Default)]
-struct PairCount(i64);
-
-impl Accumulator for PairCount {
-    fn add(&mut self, _: &[Datum]) -> SqlResult<()> {
-        self.0 += 1;
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        Ok(Datum::Int8(self.0))
-    }
-}
-
 macro_rules! spreads {
     ($($name:literal $is_sample:literal $is_deviation:literal,)*) => {
         &[$(
@@ -246,7 +227,7 @@ macro_rules! regressions {
             $(strict($name, &[Oid::FLOAT8, Oid::FLOAT8], Oid::FLOAT8, |_| {
                 Box::new(Regression { pairs: Pairs::default(), compute: $compute })
             }),)*
-            strict("regr_count", &[Oid::FLOAT8, Oid::FLOAT8], Oid::INT8, |_| Box::<PairCount>::default()),
+            strict("regr_count", &[Oid::FLOAT8, Oid::FLOAT8], Oid::INT8, |_| Box::<Count>::default()),
         ]
     };
 }

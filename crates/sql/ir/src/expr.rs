@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
 
 pub use callee::{Callee, DetachedCall, Fields, Fold};
@@ -209,13 +208,23 @@ impl Expr {
         Self::new(Kind::Call { function, args }, ty)
     }
 
-    /// The value of a [`Kind::Each`] with this body, given its array and the new elements.
-    pub fn gathered(&self, array: &Array, values: Vec<Datum>) -> Datum {
-        Datum::Array(Arc::new(Array {
-            element: self.ty.oid,
-            dimensions: array.dimensions.clone(),
-            values,
-        }))
+    /// A cast, which the caller knows to exist.
+    pub fn cast(input: Self, ty: impl Into<Type>, is_explicit: bool) -> Self {
+        let input = Box::new(input);
+        Self::new(Kind::Cast { input, is_explicit }, ty)
+    }
+
+    /// The conjunction of these conditions; TRUE if there are none.
+    pub fn and(conditions: Vec<Self>) -> Self {
+        Self::all(conditions).unwrap_or_else(|| Self::boolean(true))
+    }
+
+    /// The disjunction of these conditions; FALSE if there are none.
+    pub fn or(mut conditions: Vec<Self>) -> Self {
+        match conditions.len() {
+            0 | 1 => conditions.pop().unwrap_or_else(|| Self::boolean(false)),
+            _ => Self::new(Kind::Or(conditions), Oid::BOOL),
+        }
     }
 
     /// Whether it is the call of a set-returning function.

@@ -2,6 +2,8 @@
 //!
 //! Any constant may be a secret, so all are hidden, save for a few that describe an object.
 
+use meridian_sql_types::types::text::truncate;
+
 use crate::Options;
 use crate::lexer::{Kind, Lexer, Token};
 
@@ -79,12 +81,7 @@ impl Place {
     }
 }
 
-/// A statement as it was written, with `?` for its values.
-pub fn redact(text: &str) -> String {
-    redact_with(text, Options::default())
-}
-
-/// Like [`redact`], for a statement that was parsed with these options.
+/// A statement as it was written, with `?` for its values. `options`: those it was parsed with.
 pub fn redact_with(text: &str, options: Options) -> String {
     let mut lexer = Lexer::new(text, options);
     let mut shown = String::new();
@@ -113,9 +110,7 @@ pub fn redact_with(text: &str, options: Options) -> String {
         };
         previous = [previous[1], word];
         if shown.len() > MAX_BYTES {
-            let end = (0..=MAX_BYTES).rfind(|end| shown.is_char_boundary(*end));
-            shown.truncate(end.unwrap_or(0));
-            return shown + "…";
+            return truncate(&shown, MAX_BYTES).to_owned() + "…";
         }
     }
     shown

@@ -122,9 +122,7 @@ fn resolve(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> {
             let name = plain_name()?;
             let oid = role_oid(lookup.context, &name);
             let found = role_name(lookup.context, lookup.catalog, oid).map(|_| oid);
-            found.ok_or_else(|| {
-                SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-            })
+            found.ok_or_else(|| SqlError::undefined_object("role", name))
         }
         _ => resolve_callable(lookup, text, ty),
     }
@@ -186,12 +184,7 @@ fn resolve_callable(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Oid> 
 
 /// The name and the argument types in a text like `round(numeric(5, 2), int)`.
 fn signature<'a>(lookup: &Lookup<'_>, text: &'a str, ty: Oid) -> SqlResult<(&'a str, Vec<Oid>)> {
-    let expected = |side| {
-        SqlError::new(
-            state::INVALID_TEXT_REPRESENTATION,
-            format!("expected a {side} parenthesis"),
-        )
-    };
+    let expected = |side| SqlError::invalid_text(format!("expected a {side} parenthesis"));
     let (name, list) = text.split_once('(').ok_or_else(|| expected("left"))?;
     let list = list
         .trim_end()

@@ -12,6 +12,7 @@ use meridian_sql_ir::system::{Lookup, unlisted_schema_name};
 use meridian_sql_parser::ast::QualifiedName;
 use meridian_sql_types::error::state;
 use meridian_sql_types::limits;
+use meridian_sql_types::types::text::truncate_name;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use crate::{builtins, search_path};
@@ -80,10 +81,7 @@ pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
             }
             (part, rest) = (bare.to_ascii_lowercase(), after);
         }
-        while part.len() > 63 {
-            part.pop();
-        }
-        parts.push(part);
+        parts.push(truncate_name(&part).to_owned());
         if rest.is_empty() {
             return Ok(parts);
         }
@@ -96,20 +94,7 @@ pub(super) fn split(text: &str) -> SqlResult<Vec<String>> {
 }
 
 pub(super) fn parse(text: &str) -> SqlResult<QualifiedName> {
-    let mut parts = split(text)?;
-    if parts.len() > 3 {
-        let what = format!(
-            "improper qualified name (too many dotted names): {}",
-            parts.join(".")
-        );
-        return Err(SqlError::new(state::SYNTAX_ERROR, what));
-    }
-    let bare = QualifiedName::new(None, parts.pop().unwrap_or_default());
-    Ok(QualifiedName {
-        schema: parts.pop(),
-        database: parts.pop(),
-        ..bare
-    })
+    QualifiedName::of_parts(split(text)?)
 }
 
 /// Refuses a name that is qualified with another database.
@@ -120,7 +105,7 @@ pub fn require_current_database(name: &QualifiedName, context: &Context) -> SqlR
         .is_some_and(|database| *database != context.database)
     {
         let what = format!("cross-database references are not implemented: {}", name.dotted());
-        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        return Err(SqlError::no_feature(what));
     }
     Ok(())
 }
@@ -174,12 +159,7 @@ pub fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
         .find_map(|schema| relation_in(lookup.catalog, schema, &name.name));
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_TABLE,
-            format!("relation \"{}\" does not exist", name.dotted()),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_table(name.dotted()))
 }
 
 /// The relation that an argument gives by its name or its OID.
@@ -198,12 +178,7 @@ pub fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
         .find_map(|schema| type_in(lookup.catalog, schema, &name.name));
-    found.ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("type \"{}\" does not exist", name.dotted()),
-        )
-    })
+    found.ok_or_else(|| SqlError::undefined_object("type", name.dotted()))
 }
 
 /// The column of a table or view with this name.
@@ -212,14 +187,7 @@ pub fn column<'a>(object: &'a Object, name: &str) -> SqlResult<&'a Column> {
     object
         .columns()
         .find(|column| column.name == name)
-        .ok_or_else(|| no_column(object.name(), name))
-}
-
-pub(super) fn no_column(relation: &str, name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_COLUMN,
-        format!("column \"{name}\" of relation \"{relation}\" does not exist"),
-    )
+        .ok_or_else(|| SqlError::undefined_column(name, object.name()))
 }
 
 /// The schema and the name of a relation of any kind.

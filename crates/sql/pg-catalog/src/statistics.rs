@@ -4,7 +4,6 @@ use meridian_sql_ir::catalog::PG_CATALOG;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::encoding::row;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::cast;
 use meridian_sql_types::types::numeric;
 use meridian_sql_types::value::Numeric;
@@ -62,58 +61,10 @@ pub(super) static RELATIONS: &[Relation] = &[
         tidx_blks_read: int8 = NULL,
         tidx_blks_hit: int8 = NULL,
     },
-    relation! {
-        PG_CATALOG.pg_statio_all_indexes = 12196,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_user_indexes = 12205,
-            keys = &[
-                keys::oid("indexrelid"),
-                keys::oid("relid"),
-                keys::name("indexrelname"),
-                keys::name("relname"),
-            ];
-        |env, scope| for (table, index) in indexes::all(env, scope);
-        relid: oid = table.oid,
-        indexrelid: oid = index.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = &table.name,
-        indexrelname: name = &index.name,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_all_sequences = 12209, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for sequence in sequences::all(env, scope);
-        relid: oid = sequence.oid,
-        schemaname: name = env.catalog.schema_name(sequence.schema),
-        relname: name = &sequence.name,
-        blks_read: int8 = NULL,
-        blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_user_sequences = 12218, keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for sequence in sequences::all(env, scope);
-        relid: oid = sequence.oid,
-        schemaname: name = env.catalog.schema_name(sequence.schema),
-        relname: name = &sequence.name,
-        blks_read: int8 = NULL,
-        blks_hit: int8 = NULL,
-    },
+    STATIO_ALL_INDEXES,
+    STATIO_ALL_INDEXES.renamed("pg_statio_user_indexes", 12205),
+    STATIO_ALL_SEQUENCES,
+    STATIO_ALL_SEQUENCES.renamed("pg_statio_user_sequences", 12218),
     relation! {
         PG_CATALOG.pg_replication_slots = 12257, needs = Needs::Slots;
         empty;
@@ -130,6 +81,34 @@ pub(super) static RELATIONS: &[Relation] = &[
         pid: int4, mode: text, granted: bool, fastpath: bool, waitstart: timestamptz,
     },
 ];
+
+const STATIO_ALL_INDEXES: Relation = relation! {
+    PG_CATALOG.pg_statio_all_indexes = 12196,
+        keys = &[
+            keys::oid("indexrelid"),
+            keys::oid("relid"),
+            keys::name("indexrelname"),
+            keys::name("relname"),
+        ];
+    |env, scope| for (table, index) in indexes::all(env, scope);
+    relid: oid = table.oid,
+    indexrelid: oid = index.oid,
+    schemaname: name = env.catalog.schema_name(table.schema),
+    relname: name = &table.name,
+    indexrelname: name = &index.name,
+    idx_blks_read: int8 = NULL,
+    idx_blks_hit: int8 = NULL,
+};
+
+const STATIO_ALL_SEQUENCES: Relation = relation! {
+    PG_CATALOG.pg_statio_all_sequences = 12209, keys = &[keys::oid("relid"), keys::name("relname")];
+    |env, scope| for sequence in sequences::all(env, scope);
+    relid: oid = sequence.oid,
+    schemaname: name = env.catalog.schema_name(sequence.schema),
+    relname: name = &sequence.name,
+    blks_read: int8 = NULL,
+    blks_hit: int8 = NULL,
+};
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::pure("pg_size_pretty", &[Oid::INT8], Oid::TEXT, size_text),
@@ -181,12 +160,7 @@ fn size_bytes(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
     let text = args.first().and_then(Datum::as_text).unwrap_or_default();
-    let invalid = || {
-        SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid size: \"{text}\""),
-        )
-    };
+    let invalid = || SqlError::invalid_value(format!("invalid size: \"{text}\""));
     let (number, unit) = split_size(text.trim_ascii()).ok_or_else(invalid)?;
     let is_meant = |known: &&str| unit.is_empty() || known.eq_ignore_ascii_case(unit);
     let power = UNITS.iter().position(is_meant).ok_or_else(|| {

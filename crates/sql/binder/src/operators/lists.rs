@@ -3,12 +3,10 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::Operand;
 use crate::collation::{element_keys, sort_key};
-use crate::expr::{and, or};
 use crate::{BOOL, Binder};
 
 impl Binder<'_> {
@@ -27,14 +25,22 @@ impl Binder<'_> {
                 binder.compare(from, binder.again(value), binder.again(low))?,
                 binder.compare(to, binder.again(value), binder.again(high))?,
             ];
-            Ok(if negated { or(tests) } else { and(tests) })
+            Ok(if negated {
+                Expr::or(tests)
+            } else {
+                Expr::and(tests)
+            })
         };
         if !symmetric {
             return self.sharing_operands([value], &mut |binder, [value]| range(binder, value, &low, &high));
         }
         self.sharing_operands([value, low, high], &mut |binder, [value, low, high]| {
             let ranges = vec![range(binder, value, low, high)?, range(binder, value, high, low)?];
-            Ok(if negated { and(ranges) } else { or(ranges) })
+            Ok(if negated {
+                Expr::and(ranges)
+            } else {
+                Expr::or(ranges)
+            })
         })
     }
 
@@ -84,7 +90,11 @@ impl Binder<'_> {
             for item in items.drain(..) {
                 tests.push(binder.compare(symbol, binder.again(value), item)?);
             }
-            Ok(if negated { and(tests) } else { or(tests) })
+            Ok(if negated {
+                Expr::and(tests)
+            } else {
+                Expr::or(tests)
+            })
         };
         match uses {
             1 => body(self, &[value]),
@@ -126,12 +136,7 @@ impl Binder<'_> {
 
     /// `left op ANY (array)`, or ALL.
     pub(crate) fn any(&mut self, left: Expr, symbol: &str, array: Expr, is_all: bool) -> SqlResult<Expr> {
-        let requires = |what: &str| {
-            SqlError::new(
-                state::WRONG_OBJECT_TYPE,
-                format!("op ANY/ALL (array) requires {what}"),
-            )
-        };
+        let requires = |what: &str| SqlError::wrong_object(format!("op ANY/ALL (array) requires {what}"));
         let element = match array.ty.oid {
             Oid::UNKNOWN => Oid::UNKNOWN,
             ty => self

@@ -3,10 +3,9 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
 use meridian_sql_parser::ast::{self, ExprKind};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use crate::expr::{and, not, or, row};
+use crate::expr::{not, row};
 use crate::{BOOL, Binder};
 
 /// An operand of a comparison.
@@ -66,19 +65,16 @@ impl Binder<'_> {
                     "row comparison operator must yield type boolean, not type {}",
                     self.type_name(test.ty.oid)
                 );
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, message));
+                return Err(SqlError::type_mismatch(message));
             }
             tests.push(test);
         }
         // `~<~` and the other pattern operators order strings by their bytes.
         let comparison = Comparison::of_symbol(symbol.trim_matches('~'));
         match (tests.len(), comparison) {
-            (0, _) if !self.is_lenient() => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "cannot compare rows of zero length",
-            )),
-            (1, _) | (_, Some(Comparison::Equal)) => Ok(and(tests)),
-            (_, Some(Comparison::NotEqual)) => Ok(or(tests)),
+            (0, _) if !self.is_lenient() => Err(SqlError::no_feature("cannot compare rows of zero length")),
+            (1, _) | (_, Some(Comparison::Equal)) => Ok(Expr::and(tests)),
+            (_, Some(Comparison::NotEqual)) => Ok(Expr::or(tests)),
             (_, Some(_)) => {
                 let operands = tests.into_iter().flat_map(operands).collect();
                 self.sharing(operands, &mut |binder, operands| {
@@ -88,8 +84,7 @@ impl Binder<'_> {
             (_, None) => {
                 let message =
                     format!("could not determine interpretation of row comparison operator {symbol}");
-                Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, message)
-                    .hint("Compare rows with =, <>, <, <=, > or >=."))
+                Err(SqlError::no_feature(message).hint("Compare rows with =, <>, <, <=, > or >=."))
             }
         }
     }
@@ -110,7 +105,7 @@ impl Binder<'_> {
         let decision = Expr::new(Kind::Case(branches, Box::new(apply(symbol, last)?)), BOOL);
         // The decision implies this bound, with which an index can serve keyset pagination.
         let inclusive = symbol.replace('=', "").replace('<', "<=").replace('>', ">=");
-        Ok(and(vec![apply(&inclusive, first)?, decision]))
+        Ok(Expr::and(vec![apply(&inclusive, first)?, decision]))
     }
 }
 
@@ -126,10 +121,7 @@ fn operands(mut test: Expr) -> Vec<Expr> {
 
 pub(super) fn pairs(left: Vec<Expr>, right: Vec<Expr>) -> SqlResult<Vec<(Expr, Expr)>> {
     if left.len() != right.len() {
-        return Err(SqlError::new(
-            state::SYNTAX_ERROR,
-            "unequal number of entries in row expressions",
-        ));
+        return Err(SqlError::syntax("unequal number of entries in row expressions"));
     }
     Ok(left.into_iter().zip(right).collect())
 }

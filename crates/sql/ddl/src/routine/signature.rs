@@ -3,7 +3,7 @@
 use meridian_sql_binder::{Checks, is_polymorphic};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter};
-use meridian_sql_parser::ast::{self, ParameterMode, ParameterType};
+use meridian_sql_parser::ast::{self, ParameterType};
 use meridian_sql_pg_catalog::routines::signature_text;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
@@ -57,7 +57,7 @@ fn check_order(routine: &Routine, new: &Parameter) -> SqlResult<()> {
         }
         () if new.mode == Mode::Table && routine.outputs().any(|other| other.mode != Mode::Table) => {
             let what = "OUT and INOUT arguments aren't allowed in TABLE functions";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         () if is_input && routine.inputs().count() >= MAX_INPUTS => {
             let what = format!("functions cannot have more than {MAX_INPUTS} arguments");
@@ -128,13 +128,9 @@ impl Ddl<'_> {
         Ok(Parameter {
             name: name.as_ref().map(|name| name.value.clone()).unwrap_or_default(),
             ty,
-            mode: match mode {
-                None | Some(ParameterMode::In) => Mode::In,
-                Some(ParameterMode::Out) => Mode::Out,
-                Some(ParameterMode::InOut) => Mode::InOut,
-                Some(ParameterMode::Variadic) if is_array => Mode::Variadic,
-                Some(ParameterMode::Variadic) => return Err(invalid("VARIADIC parameter must be an array")),
-                Some(ParameterMode::Table) => Mode::Table,
+            mode: match mode.unwrap_or(Mode::In) {
+                Mode::Variadic if !is_array => return Err(invalid("VARIADIC parameter must be an array")),
+                mode => mode,
             },
             default: default
                 .as_ref()
@@ -211,7 +207,7 @@ impl Ddl<'_> {
     pub(super) fn check_replacement(&self, old: &Routine, new: &Routine) -> SqlResult<()> {
         if (old.is_procedure, old.aggregate.is_some()) != (new.is_procedure, new.aggregate.is_some()) {
             return Err(
-                SqlError::new(state::WRONG_OBJECT_TYPE, "cannot change routine kind").detail(format!(
+                SqlError::wrong_object("cannot change routine kind").detail(format!(
                     "\"{}\" is a {}.",
                     old.name,
                     old.kind()

@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Action, ForeignKey, Table};
 use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_ir::privileges::columns::{may_on_all, may_on_any};
-use meridian_sql_parser::ast::{self, Ident, QualifiedName, ReferentialAction};
+use meridian_sql_parser::ast::{self, Ident, QualifiedName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::{self, CastContext};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -41,8 +41,8 @@ impl Ddl<'_> {
             to: parent.oid,
             to_columns: referenced_key(&parent, referenced_columns)?,
             is_match_full: *match_full,
-            on_delete: action(*on_delete),
-            on_update: action(*on_update),
+            on_delete: *on_delete,
+            on_update: *on_update,
             is_deferrable: attributes.is_deferrable,
             is_deferred: attributes.is_deferred,
             is_unchecked: attributes.not_valid,
@@ -87,7 +87,7 @@ impl Ddl<'_> {
             .is_some_and(|object| object.is_materialized())
         {
             let what = format!("referenced relation \"{}\" is not a table", name.name);
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         self.require_references(parent, None)?;
         // A table that refers to itself may have keys that are not in the catalog yet.
@@ -110,8 +110,7 @@ impl Ddl<'_> {
         };
         if fits && parent.deletes_rows_on_commit && !child.deletes_rows_on_commit {
             let what = "unsupported ON COMMIT and foreign key combination";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
-                .hint("Create both tables with ON COMMIT DELETE ROWS."));
+            return Err(SqlError::no_feature(what).hint("Create both tables with ON COMMIT DELETE ROWS."));
         }
         if fits {
             return Ok(());
@@ -129,7 +128,7 @@ impl Ddl<'_> {
         };
         let binder = self.binder();
         let what = format!("foreign key constraint \"{}\" cannot be implemented", key.name);
-        Err(SqlError::new(state::DATATYPE_MISMATCH, what).detail(format!(
+        Err(SqlError::type_mismatch(what).detail(format!(
             "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
             from.name,
             to.name,
@@ -162,8 +161,7 @@ fn column_ids(table: &Table, names: &[Ident]) -> SqlResult<Vec<u32>> {
     }
     let id = |name: &str| match find_column(table, name) {
         Some(column) => Ok(column.id),
-        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
+        None if SYSTEM_COLUMNS.contains(&name) => Err(SqlError::no_feature(
             "system columns cannot be used in foreign keys",
         )),
         None => {
@@ -246,15 +244,5 @@ fn check_generated(table: &Table, key: &ForeignKey) -> SqlResult<()> {
         _ => return Ok(()),
     };
     let what = format!("invalid ON {event} action for foreign key constraint containing generated column");
-    Err(SqlError::new(state::SYNTAX_ERROR, what))
-}
-
-fn action(written: ReferentialAction) -> Action {
-    match written {
-        ReferentialAction::NoAction => Action::NoAction,
-        ReferentialAction::Restrict => Action::Restrict,
-        ReferentialAction::Cascade => Action::Cascade,
-        ReferentialAction::SetNull => Action::SetNull,
-        ReferentialAction::SetDefault => Action::SetDefault,
-    }
+    Err(SqlError::syntax(what))
 }

@@ -38,8 +38,7 @@ impl Ddl<'_> {
         let is_system_table = *target == ReindexTarget::Table
             && matches!(self.binder().existing_relation(name), Ok(Found::System(_)));
         if is_concurrent && (is_system_table || *target == ReindexTarget::System) {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "cannot reindex system catalogs concurrently",
             ));
         }
@@ -94,8 +93,7 @@ impl Ddl<'_> {
             }
             ReindexTarget::Table => {
                 let Some(table) = self.catalog.table(self.owned_oid(name)?) else {
-                    let what = format!("\"{}\" is not a table or materialized view", name.name);
-                    return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                    return Err(SqlError::wrong_kind(&name.name, "a table or materialized view"));
                 };
                 vec![table.clone()]
             }
@@ -105,8 +103,7 @@ impl Ddl<'_> {
             }
             ReindexTarget::Database | ReindexTarget::System => {
                 if name.name != self.context.database {
-                    return Err(SqlError::new(
-                        state::FEATURE_NOT_SUPPORTED,
+                    return Err(SqlError::no_feature(
                         "can only reindex the currently open database",
                     ));
                 }

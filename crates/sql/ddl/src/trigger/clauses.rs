@@ -19,11 +19,7 @@ fn is_view(table: &Table) -> bool {
 
 fn wrong_relation(table: &Table, detail: &str) -> SqlError {
     let kind = if is_view(table) { "view" } else { "table" };
-    SqlError::new(
-        state::WRONG_OBJECT_TYPE,
-        format!("\"{}\" is a {kind}", table.name),
-    )
-    .detail(detail)
+    SqlError::wrong_object(format!("\"{}\" is a {kind}", table.name)).detail(detail)
 }
 
 /// Checks the timing, the events and the level.
@@ -142,7 +138,7 @@ pub(super) fn name_transition(
 
 pub(super) fn system_column_of_new() -> SqlError {
     let what = "BEFORE trigger's WHEN condition cannot reference NEW system columns";
-    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
+    SqlError::no_feature(what)
 }
 
 /// Checks what WHEN reads: positions in the old row followed by the new one.
@@ -191,12 +187,10 @@ pub(super) fn watched_columns(table: &Table, names: &[ast::Ident]) -> SqlResult<
     let mut ids = Vec::new();
     for name in names.iter().map(|name| &name.value) {
         let Some(column) = table.named(name).and_then(|position| table.columns.get(position)) else {
-            let what = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            return Err(SqlError::new(state::UNDEFINED_COLUMN, what));
+            return Err(SqlError::undefined_column(name, &table.name));
         };
         if ids.contains(&column.id) {
-            let what = format!("column \"{name}\" specified more than once");
-            return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+            return Err(SqlError::repeated_column(name));
         }
         ids.push(column.id);
     }

@@ -82,7 +82,7 @@ impl ExecutionContext {
         if !(*min..=*max).contains(&value) {
             let what =
                 format!("setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})");
-            return Err(SqlError::new(state::NUMERIC_VALUE_OUT_OF_RANGE, what));
+            return Err(SqlError::out_of_range(what));
         }
         let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
         self.setval(sequence, Position { value, is_called }).await?;
@@ -115,7 +115,7 @@ impl ExecutionContext {
         let seen = self.session.sequence_state.lock();
         let last = seen
             .last
-            .and_then(|oid| Some((env.catalog.object(oid)?.as_sequence()?, *seen.current.get(&oid)?)));
+            .and_then(|oid| Some((env.catalog.sequence(oid)?, *seen.current.get(&oid)?)));
         let (sequence, value) = last.ok_or_else(|| undefined("lastval"))?;
         if !is_covered_by_insert(sequence, env) {
             require_either(sequence, Usage, Select, env)?;
@@ -144,7 +144,7 @@ impl ExecutionContext {
 
     /// The last value of a sequence; NULL if there is none, or if the user may not see it.
     pub(crate) async fn listed_last_value(&self, oid: Oid, env: &Env) -> SqlResult<Datum> {
-        let position = match env.catalog.object(oid).and_then(|object| object.as_sequence()) {
+        let position = match env.catalog.sequence(oid) {
             Some(sequence) if may(oid, Usage, env) || may(oid, Select, env) => {
                 self.sequence_position(sequence).await?
             }
@@ -158,7 +158,7 @@ impl ExecutionContext {
     fn require_writable(&self, function: &str, sequence: &Sequence, env: &Env) -> SqlResult<()> {
         if env.catalog.is_of_other_session(sequence.schema, &env.context) {
             let what = "cannot access temporary tables of other sessions";
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         if self.is_read_only && !env.catalog.is_temporary_schema(sequence.schema) {
             let what = format!("cannot execute {function}() in a read-only transaction");
@@ -176,7 +176,7 @@ fn argument<'a>(args: &[Datum], env: &'a Env) -> SqlResult<&'a Sequence> {
     let object = env.catalog.object(*oid);
     object.and_then(|object| object.as_sequence()).ok_or_else(|| {
         let name = object.map_or_else(|| oid.to_string(), |object| object.name().to_owned());
-        SqlError::new(state::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
+        SqlError::wrong_kind(name, "a sequence")
     })
 }
 

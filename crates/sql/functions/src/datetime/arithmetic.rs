@@ -2,10 +2,10 @@
 
 use super::{interval_out_of_range, unexpected};
 use crate::numeric::division_by_zero;
-use meridian_sql_types::error::state;
-use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND, is_timestamp};
+use meridian_sql_types::types::datetime::calendar::{self, Civil, DAY, SECOND};
 use meridian_sql_types::types::datetime::convert::{
-    date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range, utc_of,
+    checked_timestamp, date_out_of_range_for_timestamp, is_finite, timestamp_of_date, timestamp_out_of_range,
+    utc_of,
 };
 use meridian_sql_types::types::datetime::to_local;
 use meridian_sql_types::types::order::interval_length;
@@ -32,12 +32,9 @@ fn sum(left: &Datum, right: &Datum, context: &Context) -> Option<SqlResult<Datum
         (&Datum::Date(date), &Datum::Interval(interval)) => timestamp_of_date(date)
             .and_then(|start| add_interval(start, interval))
             .map(Datum::Timestamp),
-        (Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)) if !interval.is_finite() => {
-            Err(SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                "cannot add infinite interval to time",
-            ))
-        }
+        (Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)) if !interval.is_finite() => Err(
+            SqlError::datetime_overflow("cannot add infinite interval to time"),
+        ),
         (&Datum::Time(time), &Datum::Interval(interval)) => Ok(Datum::Time(add_clock(time, interval.micros))),
         (&Datum::TimeTz(time, west), &Datum::Interval(interval)) => {
             Ok(Datum::TimeTz(add_clock(time, interval.micros), west))
@@ -64,7 +61,7 @@ pub fn subtract(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
                 .any(|&&date| date == i32::MIN || date == i32::MAX)
             {
                 let message = "cannot subtract infinite dates";
-                return Err(SqlError::new(state::DATETIME_FIELD_OVERFLOW, message));
+                return Err(SqlError::datetime_overflow(message));
             }
             Ok(Datum::Int4(left.wrapping_sub(*right)))
         }
@@ -77,12 +74,9 @@ pub fn subtract(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         | [Datum::TimestampTz(left), Datum::TimestampTz(right)] => {
             difference(*left, *right).map(Datum::Interval)
         }
-        [Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)] if !interval.is_finite() => {
-            Err(SqlError::new(
-                state::DATETIME_FIELD_OVERFLOW,
-                "cannot subtract infinite interval from time",
-            ))
-        }
+        [Datum::Time(_) | Datum::TimeTz(..), Datum::Interval(interval)] if !interval.is_finite() => Err(
+            SqlError::datetime_overflow("cannot subtract infinite interval from time"),
+        ),
         [left, Datum::Interval(interval)] => {
             let negative = match (left, interval) {
                 (Datum::Time(_) | Datum::TimeTz(..), _) => Interval {
@@ -172,24 +166,18 @@ fn add_days(date: i32, days: i64) -> SqlResult<Datum> {
     }
     calendar::date(i64::from(date) + days)
         .map(Datum::Date)
-        .ok_or_else(|| SqlError::new(state::DATETIME_FIELD_OVERFLOW, "date out of range"))
+        .ok_or_else(|| SqlError::datetime_overflow("date out of range"))
 }
 
 fn add_time(date: i32, time: i64) -> SqlResult<i64> {
     match timestamp_of_date(date)? {
         start if !is_finite(start) => Ok(start),
-        start => checked(start.checked_add(time)),
+        start => checked_timestamp(start.checked_add(time)),
     }
 }
 
 fn add_clock(time: i64, micros: i64) -> i64 {
     (time + micros % DAY).rem_euclid(DAY)
-}
-
-fn checked(timestamp: Option<i64>) -> SqlResult<i64> {
-    timestamp
-        .filter(|&found| is_timestamp(found))
-        .ok_or_else(timestamp_out_of_range)
 }
 
 /// Adds an interval to a timestamp: first the months, then the days, then the time.
@@ -198,7 +186,7 @@ pub fn add_interval(local: i64, interval: Interval) -> SqlResult<i64> {
         return infinite_sum(local, interval);
     }
     let local = add_calendar(local, interval)?;
-    checked(local.checked_add(interval.micros))
+    checked_timestamp(local.checked_add(interval.micros))
 }
 
 /// Adds an interval to an instant. Months and days keep the local time of the session's time zone.
@@ -218,7 +206,7 @@ pub fn add_interval_in_zone(utc: i64, interval: Interval, context: &Context) -> 
             utc = utc_of(add_calendar(to_local(utc, context), step)?, context)?;
         }
     }
-    checked(utc.checked_add(interval.micros))
+    checked_timestamp(utc.checked_add(interval.micros))
 }
 
 /// Adds the months and days.
@@ -230,7 +218,7 @@ fn add_calendar(local: i64, interval: Interval) -> SqlResult<i64> {
     }
     if interval.days != 0 {
         let moved = i128::from(local) + i128::from(interval.days) * i128::from(DAY);
-        local = checked(moved.try_into().ok())?;
+        local = checked_timestamp(moved.try_into().ok())?;
     }
     Ok(local)
 }

@@ -2,20 +2,16 @@
 
 use super::{interval_out_of_range, unexpected};
 use crate::args::{float, int, text};
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::datetime::calendar::{
     self, DAY, HOUR, MINUTE, SECOND, UNIX_EPOCH_DAYS, days_from_date, days_in_month, is_timestamp,
 };
-use meridian_sql_types::types::datetime::convert::{timestamp_out_of_range, utc_of};
+use meridian_sql_types::types::datetime::convert::{checked_timestamp, utc_of};
 use meridian_sql_types::types::datetime::read;
 use meridian_sql_types::types::datetime::tokens::Fault;
 use meridian_sql_types::types::datetime::zone::Zone;
+use meridian_sql_types::types::float::write_f64;
 use meridian_sql_types::value::Interval;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
-
-fn overflow(message: String) -> SqlError {
-    SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
-}
 
 /// The astronomical year and the days since 2000 of the date in the first three arguments.
 fn date(args: &[Datum]) -> SqlResult<(i64, i64)> {
@@ -26,7 +22,7 @@ fn date(args: &[Datum]) -> SqlResult<(i64, i64)> {
         year != 0 && (1..=12).contains(&month) && (1..=days_in_month(astronomical, month)).contains(&day);
     if !is_valid {
         let message = format!("date field value out of range: {year}-{month:02}-{day:02}");
-        return Err(overflow(message));
+        return Err(SqlError::datetime_overflow(message));
     }
     Ok((astronomical, days_from_date(astronomical, month, day)))
 }
@@ -43,36 +39,17 @@ fn time(args: &[Datum], first: usize) -> SqlResult<i64> {
     if !is_valid || total > DAY {
         let second = general(second, 2);
         let message = format!("time field value out of range: {hour}:{minute:02}:{second}");
-        return Err(overflow(message));
+        return Err(SqlError::datetime_overflow(message));
     }
     Ok(total)
 }
 
 /// A number as `%g` writes it, zero-padded to a width.
 fn general(value: f64, width: usize) -> String {
-    if !value.is_finite() {
-        return if value.is_nan() {
-            "NaN"
-        } else if value > 0.0 {
-            "Infinity"
-        } else {
-            "-Infinity"
-        }
-        .to_owned();
-    }
-    let scientific = format!("{value:.5e}");
-    let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    let trim = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
-    };
-    if (-4..6).contains(&exponent) {
-        let decimals = usize::try_from(5 - exponent).unwrap_or_default();
-        return format!("{:0>width$}", trim(&format!("{value:.decimals$}")));
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{}e{sign}{:02}", trim(digits), exponent.abs())
+    let mut text = String::new();
+    // Six significant digits are nine fewer than usual.
+    write_f64(value, -9, &mut text);
+    format!("{text:0>width$}")
 }
 
 /// `make_date(int, int, int)`
@@ -80,7 +57,7 @@ pub fn make_date(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let (year, days) = date(args)?;
     calendar::date(days).map(Datum::Date).ok_or_else(|| {
         let (month, day) = (int(args, 1).unwrap_or_default(), int(args, 2).unwrap_or_default());
-        overflow(format!("date out of range: {year}-{month:02}-{day:02}"))
+        SqlError::datetime_overflow(format!("date out of range: {year}-{month:02}-{day:02}"))
     })
 }
 
@@ -97,11 +74,11 @@ fn timestamp(args: &[Datum]) -> SqlResult<i64> {
     let month = (year, number(1));
     let has_julian_day = ((-4713, 11)..(5_874_898, 6)).contains(&month);
     if !has_julian_day {
-        return Err(overflow(format!("date out of range: {date}")));
+        return Err(SqlError::datetime_overflow(format!("date out of range: {date}")));
     }
     calendar::timestamp(days, time).ok_or_else(|| {
         let second = general(float(args, 5).unwrap_or_default(), 2);
-        overflow(format!(
+        SqlError::datetime_overflow(format!(
             "timestamp out of range: {date} {}:{:02}:{second}",
             number(3),
             number(4),
@@ -122,26 +99,21 @@ pub fn make_timestamptz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
     let offset = zone(text(args, 6)?)?.offset_of(local);
     let utc = local - i64::from(offset) * SECOND;
-    if is_timestamp(utc) {
-        Ok(Datum::TimestampTz(utc))
-    } else {
-        Err(timestamp_out_of_range())
-    }
+    checked_timestamp(Some(utc)).map(Datum::TimestampTz)
 }
 
 /// A time zone, or an offset with its sign.
 fn zone(name: &str) -> SqlResult<Zone> {
     if name.starts_with(|c: char| c.is_ascii_digit()) {
         let message = format!("invalid input syntax for type numeric time zone: \"{name}\"");
-        return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message)
+        return Err(SqlError::invalid_value(message)
             .hint("Numeric time zones must have \"-\" or \"+\" as first character."));
     }
     match read::offset(name) {
         Ok(seconds) => Ok(Zone::Fixed(seconds)),
-        Err(Fault::Offset) => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("numeric time zone \"{name}\" out of range"),
-        )),
+        Err(Fault::Offset) => Err(SqlError::invalid_value(format!(
+            "numeric time zone \"{name}\" out of range"
+        ))),
         Err(_) => Zone::find(name),
     }
 }
@@ -176,7 +148,7 @@ pub fn make_interval(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 pub fn from_epoch(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let seconds = float(args, 0)?;
     if seconds.is_nan() {
-        return Err(overflow("timestamp cannot be NaN".to_owned()));
+        return Err(SqlError::datetime_overflow("timestamp cannot be NaN"));
     }
     if seconds.is_infinite() {
         let timestamp = if seconds > 0.0 { i64::MAX } else { i64::MIN };
@@ -188,7 +160,7 @@ pub fn from_epoch(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         Ok(Datum::TimestampTz(micros as i64))
     } else {
         let message = format!("timestamp out of range: \"{}\"", general(seconds, 1));
-        Err(overflow(message))
+        Err(SqlError::datetime_overflow(message))
     }
 }
 

@@ -4,10 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::args::texts;
-use super::invalid;
 use crate::args::{any, array, boolean};
-use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::{Pace, tick};
+use meridian_sql_types::types::array::pairs;
 use meridian_sql_types::types::datetime::{style::DateStyle, write::write_in};
 use meridian_sql_types::types::json::{datum, number, object, parse, write_jsonb, write_string};
 use meridian_sql_types::types::{hstore, text};
@@ -28,11 +27,7 @@ fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bo
         Datum::Int8(value) => (value.to_string().into(), true),
         Datum::Float4(value) => (written().into(), value.is_finite()),
         Datum::Float8(value) => (written().into(), value.is_finite()),
-        Datum::Numeric(Numeric::Finite(value)) => {
-            let mut out = String::new();
-            number::write(value, &mut out);
-            (out.into(), true)
-        }
+        Datum::Numeric(Numeric::Finite(_)) => (written().into(), true),
         Datum::Text(value) => (value.as_ref().into(), false),
         Datum::Enum(value) => (value.label.as_ref().into(), false),
         Datum::Date(_) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
@@ -59,9 +54,9 @@ pub(super) fn iso(timestamp: &str) -> String {
 }
 
 /// The name of a column of a row. Without names they are f1, f2 and so on.
-fn column(names: &[impl AsRef<str>], at: usize) -> Arc<str> {
-    match names.get(at) {
-        Some(name) => name.as_ref().into(),
+fn column(record: &Record, at: usize) -> Arc<str> {
+    match record.names().and_then(|names| names.get(at)) {
+        Some(name) => name.as_str().into(),
         None => format!("f{}", at + 1).into(),
     }
 }
@@ -109,19 +104,13 @@ fn write_array(array: &Array, context: &Context, pretty: bool, out: &mut String)
     );
 }
 
-fn write_record(
-    names: &[impl AsRef<str>],
-    values: &[Datum],
-    context: &Context,
-    pretty: bool,
-    out: &mut String,
-) {
+fn write_record(values: &Record, context: &Context, pretty: bool, out: &mut String) {
     out.push('{');
     for (at, value) in values.iter().enumerate() {
         if at > 0 {
             out.push_str(separator(pretty));
         }
-        write_string(&column(names, at), out);
+        write_string(&column(values, at), out);
         out.push(':');
         write_json(value, value.type_of(), context, out);
     }
@@ -137,7 +126,7 @@ pub fn write_json(value: &Datum, ty: Oid, context: &Context, out: &mut String) {
         Datum::Jsonb(value) => write_jsonb(value, out),
         Datum::Opaque(Oid::HSTORE, bytes) => write_jsonb(&hstore::to_jsonb(bytes), out),
         Datum::Array(array) => write_array(array, context, false, out),
-        Datum::Record(values) => write_record(field_names(values), values, context, false, out),
+        Datum::Record(values) => write_record(values, context, false, out),
         _ => match scalar(value, ty, context) {
             (text, true) => out.push_str(&text),
             (text, false) => write_string(&text, out),
@@ -155,7 +144,7 @@ pub fn json_of(value: &Datum, ty: Oid, context: &Context) -> SqlResult<Json> {
         Datum::Jsonb(value) => value.as_ref().clone(),
         Datum::Opaque(Oid::HSTORE, bytes) => hstore::to_jsonb(bytes),
         Datum::Array(array) => json_of_array(array.element, &array.dimensions, &array.values, context)?,
-        Datum::Record(values) => json_of_record(field_names(values), values, context)?,
+        Datum::Record(values) => json_of_record(values, context)?,
         _ => match scalar(value, ty, context) {
             (text, true) => Json::Number(number::parse(&text)?),
             (text, false) => Json::String(text.into()),
@@ -178,29 +167,18 @@ fn json_of_array(
     parts.collect::<SqlResult<_>>().map(Json::Array)
 }
 
-fn json_of_record(names: &[impl AsRef<str>], values: &[Datum], context: &Context) -> SqlResult<Json> {
-    let pair = |(at, value)| Ok((column(names, at), json_of(value, value.type_of(), context)?));
+fn json_of_record(values: &Record, context: &Context) -> SqlResult<Json> {
+    let pair = |(at, value)| Ok((column(values, at), json_of(value, value.type_of(), context)?));
     let pairs = values.iter().enumerate().map(pair);
     pairs.collect::<SqlResult<_>>().map(object)
-}
-
-fn field_names(record: &Record) -> &[String] {
-    record.names().map_or(&[], |names| names)
-}
-
-/// A row as json, with the names of its columns.
-pub fn row_to_json(names: &[Arc<str>], values: &[Datum], context: &Context) -> Datum {
-    let mut out = String::new();
-    write_record(names, values, context, false, &mut out);
-    Datum::Json(out.into())
 }
 
 /// Refuses values that cannot be keys.
 pub fn check_key(value: &Datum) -> SqlResult<()> {
     match value {
-        Datum::Json(_) | Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => {
-            Err(invalid("key value must be scalar, not array, composite, or json"))
-        }
+        Datum::Json(_) | Datum::Jsonb(_) | Datum::Array(_) | Datum::Record(_) => Err(
+            SqlError::invalid_value("key value must be scalar, not array, composite, or json"),
+        ),
         _ => Ok(()),
     }
 }
@@ -238,7 +216,7 @@ pub fn record_to_json(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut out = String::new();
     let pretty = args.len() > 1 && boolean(args, 1)?;
     match any(args, 0)? {
-        Datum::Record(values) => write_record(field_names(values), values, context, pretty, &mut out),
+        Datum::Record(values) => write_record(values, context, pretty, &mut out),
         other => return Err(SqlError::internal(format!("expected a row, got {other:?}"))),
     }
     Ok(Datum::Json(out.into()))
@@ -268,7 +246,7 @@ fn check_even(args: &[Datum], name: &str) -> SqlResult<()> {
         return Ok(());
     }
     Err(
-        invalid("argument list must have even number of elements").hint(format!(
+        SqlError::invalid_value("argument list must have even number of elements").hint(format!(
             "The arguments of {name}() must consist of alternating keys and values."
         )),
     )
@@ -284,8 +262,10 @@ pub fn build_object(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
             out.push_str(", ");
         }
         if key.is_null() {
-            return Err(invalid(format!("argument {} cannot be null", 2 * at + 1))
-                .hint("Object keys should be text."));
+            return Err(
+                SqlError::invalid_value(format!("argument {} cannot be null", 2 * at + 1))
+                    .hint("Object keys should be text."),
+            );
         }
         write_string(&key_of(key, key.type_of(), context)?, &mut out);
         out.push_str(" : ");
@@ -302,7 +282,10 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
     for (at, pair) in args.chunks(2).enumerate() {
         let [key, value] = pair else { continue };
         if key.is_null() {
-            return Err(invalid(format!("argument {}: key must not be null", 2 * at + 1)));
+            return Err(SqlError::invalid_value(format!(
+                "argument {}: key must not be null",
+                2 * at + 1
+            )));
         }
         let key = key_of(key, key.type_of(), context)?;
         pairs.push((key.into(), json_of(value, value.type_of(), context)?));
@@ -313,7 +296,7 @@ pub fn build_jsonb_object(context: &Context, args: &[Datum]) -> SqlResult<Datum>
 /// The keys and values that arrays of texts describe: one with both in turn, one with pairs, or one
 /// of each.
 fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
-    let wrong = |message| Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
+    let wrong = |message| Err(SqlError::array_subscript(message));
     let lengths = |index| {
         let dimensions = &array(args, index)?.dimensions;
         Ok(dimensions.iter().map(|(_, length)| *length).collect::<Vec<_>>())
@@ -326,23 +309,12 @@ fn pairs_of_texts(args: &[Datum]) -> SqlResult<Vec<(&str, Option<&str>)>> {
             _ => keys.into_iter().zip(values).collect(),
         }
     } else {
-        match lengths(0)?.as_slice() {
-            [] | [_, 2] => {}
-            [length] if length.is_multiple_of(2) => {}
-            [_] => return wrong("array must have even number of elements"),
-            [_, _] => return wrong("array must have two columns"),
-            _ => return wrong("wrong number of array subscripts"),
-        }
-        let texts = texts(args, 0)?;
-        let keys = texts.iter().step_by(2).copied();
-        keys.zip(texts.iter().skip(1).step_by(2).copied()).collect()
+        let pairs = pairs(array(args, 0)?)?.iter();
+        pairs
+            .map(|[key, value]| (key.as_text(), value.as_text()))
+            .collect()
     };
-    let no_key = || {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "null value not allowed for object key",
-        )
-    };
+    let no_key = || SqlError::null_value("null value not allowed for object key");
     let pairs = pairs.into_iter();
     pairs
         .map(|(key, value)| Ok((key.ok_or_else(no_key)?, value)))

@@ -10,7 +10,6 @@ use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::text::char_byte;
 use meridian_sql_types::types::text_search::vector::{Builder, Entry, Position};
 use meridian_sql_types::types::text_search::{WEIGHTS, weight_of};
-use meridian_sql_types::value::Array;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The first argument with other positions for each lexeme. `None` leaves a lexeme out.
@@ -90,19 +89,13 @@ pub fn delete(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// `ts_filter`
 pub fn filter(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let weight = |value: &Datum| {
-        let null = || {
-            SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "weight array may not contain nulls",
-            )
-        };
+        let null = || SqlError::null_value("weight array may not contain nulls");
         let letter = value.as_text().ok_or_else(null)?;
-        letter.chars().next().and_then(weight_of).ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("unrecognized weight: \"{letter}\""),
-            )
-        })
+        letter
+            .chars()
+            .next()
+            .and_then(weight_of)
+            .ok_or_else(|| SqlError::invalid_value(format!("unrecognized weight: \"{letter}\"")))
     };
     let weights = array(args, 1)?
         .values
@@ -125,10 +118,7 @@ pub fn from_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     for value in &array(args, 0)?.values {
         match value.as_text() {
             None => {
-                return Err(SqlError::new(
-                    state::NULL_VALUE_NOT_ALLOWED,
-                    "lexeme array may not contain nulls",
-                ));
+                return Err(SqlError::null_value("lexeme array may not contain nulls"));
             }
             Some("") => {
                 let message = "lexeme array may not contain empty strings";
@@ -149,7 +139,7 @@ pub fn unnest(_: &Context, args: &[Datum]) -> SqlResult<Rows> {
     let row = |entry: Entry<'_>| {
         let column = |element, value: fn(Position) -> Datum| match entry.is_stripped() {
             true => Datum::Null,
-            false => Datum::Array(Array::new(element, entry.positions().map(value).collect()).into()),
+            false => Datum::array(element, entry.positions().map(value).collect()),
         };
         Ok(vec![
             Datum::text(entry.lexeme),

@@ -31,7 +31,7 @@ pub enum Object {
 }
 
 /// A schema.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Schema {
     /// Its OID.
     pub oid: Oid,
@@ -73,14 +73,7 @@ impl Schema {
             oid,
             name,
             owner,
-            acl: Acl::default(),
-            default_grants: Vec::new(),
-            database_owner: None,
-            comment: None,
-            extensions: Vec::new(),
-            publications: Vec::new(),
-            built_in_grants: BuiltInGrants::default(),
-            is_dropped: false,
+            ..Self::default()
         }
     }
 }
@@ -185,10 +178,7 @@ impl Object {
     pub fn set_owner(&mut self, owner: String) {
         let old = self.owner().to_owned();
         self.replace_in_columns(&old, &owner);
-        let given = Protected::object(self).given_to(&owner);
-        if let Some(acl) = self.acl_mut() {
-            *acl = given;
-        }
+        *self.acl_mut() = Protected::object(self).given_to(&owner);
         match self {
             Self::Schema(found) => found.owner = owner,
             Self::Routine(found) => Arc::make_mut(found).owner = owner,
@@ -201,28 +191,28 @@ impl Object {
     }
 
     /// What was granted to others.
-    pub fn acl(&self) -> Option<&Acl> {
+    pub fn acl(&self) -> &Acl {
         match self {
-            Self::Schema(found) => Some(&found.acl),
-            Self::Routine(found) => Some(&found.acl),
-            Self::Table(found) => Some(&found.acl),
-            Self::View(found) => Some(&found.acl),
-            Self::Sequence(found) => Some(&found.acl),
-            Self::Enum(found) => Some(&found.acl),
-            Self::Type(found) => Some(&found.acl),
+            Self::Schema(found) => &found.acl,
+            Self::Routine(found) => &found.acl,
+            Self::Table(found) => &found.acl,
+            Self::View(found) => &found.acl,
+            Self::Sequence(found) => &found.acl,
+            Self::Enum(found) => &found.acl,
+            Self::Type(found) => &found.acl,
         }
     }
 
     /// As [`Self::acl`], to change it.
-    pub fn acl_mut(&mut self) -> Option<&mut Acl> {
+    pub fn acl_mut(&mut self) -> &mut Acl {
         match self {
-            Self::Schema(found) => Some(&mut found.acl),
-            Self::Routine(found) => Some(&mut Arc::make_mut(found).acl),
-            Self::Table(found) => Some(&mut found.acl),
-            Self::View(found) => Some(&mut found.acl),
-            Self::Sequence(found) => Some(&mut found.acl),
-            Self::Enum(found) => Some(&mut found.acl),
-            Self::Type(found) => Some(&mut found.acl),
+            Self::Schema(found) => &mut found.acl,
+            Self::Routine(found) => &mut Arc::make_mut(found).acl,
+            Self::Table(found) => &mut found.acl,
+            Self::View(found) => &mut found.acl,
+            Self::Sequence(found) => &mut found.acl,
+            Self::Enum(found) => &mut found.acl,
+            Self::Type(found) => &mut found.acl,
         }
     }
 
@@ -320,14 +310,18 @@ impl Object {
         }
     }
 
-    /// The columns that users see of a table or view, or the attributes of a composite type.
-    pub fn columns(&self) -> impl Iterator<Item = &Column> {
-        let all = match self {
-            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns.as_slice(),
+    /// The columns of a table or view, hidden ones too, or the attributes of a composite type.
+    pub fn all_columns(&self) -> &[Column] {
+        match self {
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => columns,
             Self::Type(found) => found.attributes(),
             Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => &[],
-        };
-        all.iter().filter(|column| !column.is_hidden)
+        }
+    }
+
+    /// The columns that users see.
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.all_columns().iter().filter(|column| !column.is_hidden)
     }
 
     /// The column of a table or view with this id.

@@ -1,7 +1,7 @@
 //! The options of views.
 
 use super::View;
-use meridian_sql_types::error::state;
+use meridian_sql_types::settings::boolean;
 use meridian_sql_types::{SqlError, SqlResult};
 
 const BARRIER: &str = "security_barrier";
@@ -24,18 +24,13 @@ impl View {
                 format!("invalid value for enum option \"{name}\": {value}")
             }
             BARRIER | INVOKER | CHECK_OPTION => {
-                self.reset_option(&name);
+                self.options.retain(|(known, _)| *known != name);
                 self.options.push((name, value));
                 return Ok(());
             }
             _ => format!("unrecognized parameter \"{name}\""),
         };
-        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, wrong))
-    }
-
-    /// Removes an option.
-    pub fn reset_option(&mut self, name: &str) {
-        self.options.retain(|(known, _)| known != name);
+        Err(SqlError::invalid_value(wrong))
     }
 
     fn option(&self, name: &str) -> Option<&str> {
@@ -56,17 +51,5 @@ impl View {
     /// WITH CHECK OPTION: `local` or `cascaded`.
     pub fn check_option(&self) -> Option<&str> {
         self.option(CHECK_OPTION)
-    }
-}
-
-/// The value of a boolean option, which may be abbreviated.
-fn boolean(text: &str) -> Option<bool> {
-    let begins = |word: &str| !text.is_empty() && word.starts_with(text);
-    match text {
-        "on" | "1" => Some(true),
-        "of" | "off" | "0" => Some(false),
-        _ if begins("true") || begins("yes") => Some(true),
-        _ if begins("false") || begins("no") => Some(false),
-        _ => None,
     }
 }

@@ -53,7 +53,7 @@ pub fn may_on_any(roles: &Roles, user: &str, relation: &Object, privilege: Privi
 
 /// The list of a column, and the grant options for its relation, on which its entries may rest.
 fn with_options(relation: &Object, column: &Column) -> Acl {
-    let whole = relation.acl().into_iter().flat_map(|acl| &acl.0);
+    let whole = relation.acl().0.iter();
     let options = whole
         .filter(|entry| !entry.grantable.is_empty())
         .map(|entry| Granted {
@@ -99,17 +99,8 @@ impl Object {
     pub(crate) fn replace_in_columns(&mut self, old: &str, new: &str) {
         let listed = self.columns().filter(|column| !column.acl.is_empty());
         for id in listed.map(|column| column.id).collect::<Vec<_>>() {
-            let Some(column) = self.column_mut(id) else {
-                continue;
-            };
-            for mut entry in std::mem::take(&mut column.acl.0) {
-                for name in [&mut entry.to, &mut entry.by]
-                    .into_iter()
-                    .filter(|name| *name == old)
-                {
-                    new.clone_into(name);
-                }
-                column.acl.grant(entry);
+            if let Some(column) = self.column_mut(id) {
+                column.acl = std::mem::take(&mut column.acl).renamed(old, new);
             }
         }
     }

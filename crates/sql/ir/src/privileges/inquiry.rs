@@ -1,6 +1,5 @@
 //! The OIDs of roles, and the arguments of functions like `has_table_privilege`.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::roles::PREDEFINED;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -51,7 +50,7 @@ pub fn role_oid(context: &Context, name: &str) -> Oid {
 /// The name of the role with this OID.
 pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Option<&'a str> {
     let roles = context.roles.all().map(|role| role.name.as_str());
-    let lists = catalog.objects().filter_map(|object| object.acl());
+    let lists = catalog.objects().map(|object| object.acl());
     let grantees = lists.flat_map(|acl| &acl.0).map(|entry| entry.to.as_str());
     let mut all = [bootstrap_user(context), DATABASE_OWNER]
         .into_iter()
@@ -70,10 +69,7 @@ pub fn role<'a>(context: &'a Context, catalog: &'a Catalog, named: &'a Datum) ->
     match named.as_text().unwrap_or_default() {
         "public" => Ok(PUBLIC),
         name if context.roles.is_open() || name == DATABASE_OWNER || context.roles.exists(name) => Ok(name),
-        name => Err(SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("role \"{name}\" does not exist"),
-        )),
+        name => Err(SqlError::undefined_object("role", name)),
     }
 }
 
@@ -142,8 +138,5 @@ impl<'a> Inquiry<'a> {
 
 /// The error for a privilege that an object cannot have.
 pub fn unrecognized(privilege: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("unrecognized privilege type: \"{privilege}\""),
-    )
+    SqlError::invalid_value(format!("unrecognized privilege type: \"{privilege}\""))
 }

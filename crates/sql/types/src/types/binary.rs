@@ -2,6 +2,7 @@
 
 mod numeric;
 
+use super::datetime::calendar;
 use super::{inet, json, range, record, text};
 use crate::error::state;
 use crate::interrupt::{self, tick};
@@ -9,11 +10,6 @@ use crate::stack::with_stack;
 use crate::value::{Array, Interval};
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
-/// The timestamps from 4714-11-24 BC to 294276-12-31, in microseconds since 2000.
-const TIMESTAMPS: std::ops::Range<i64> = -211_813_488_000_000_000..9_223_371_331_200_000_000;
-/// The dates from 4714-11-24 BC to 5874897-12-31, in days since 2000.
-pub(super) const DATES: std::ops::Range<i32> = -2_451_545..2_145_031_949;
-const DAY_MICROS: i64 = 86_400_000_000;
 /// The version of jsonb's format.
 const JSONB_VERSION: u8 = 1;
 
@@ -62,7 +58,7 @@ fn take_text<'a>(bytes: &mut &'a [u8]) -> SqlResult<&'a str> {
 }
 
 fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
-    let range = |what| SqlError::new(state::DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
+    let range = |what| SqlError::datetime_overflow(format!("{what} out of range"));
     Ok(match ty.oid {
         Oid::BOOL => Datum::Bool(take::<1>(bytes)? != [0]),
         Oid::INT2 => Datum::Int2(i16::from_be_bytes(take(bytes)?)),
@@ -76,7 +72,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
         Oid::INET | Oid::CIDR => Datum::Inet(inet::read(std::mem::take(bytes))?),
         Oid::DATE => {
             let days = take_i32(bytes)?;
-            if !DATES.contains(&days) && !matches!(days, i32::MIN | i32::MAX) {
+            if calendar::date(days.into()).is_none() && !matches!(days, i32::MIN | i32::MAX) {
                 return Err(range("date"));
             }
             Datum::Date(days)
@@ -96,7 +92,7 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
         }
         Oid::TIMESTAMP | Oid::TIMESTAMPTZ => {
             let micros = take_i64(bytes)?;
-            if !TIMESTAMPS.contains(&micros) && !matches!(micros, i64::MIN | i64::MAX) {
+            if !calendar::is_timestamp(micros) && !matches!(micros, i64::MIN | i64::MAX) {
                 return Err(range("timestamp"));
             }
             if ty.oid == Oid::TIMESTAMP {
@@ -124,18 +120,12 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
             json::parse_jsonb(take_text(bytes)?)?
         }
         Oid::JSON => json::parse_json(take_text(bytes)?)?,
-        Oid::CHAR => {
-            let [byte] = take(bytes)?;
-            match byte {
-                0 => Datum::text(""),
-                _ if byte.is_ascii() => Datum::text(char::from(byte).to_string()),
-                _ => Datum::text(format!("\\{byte:03o}")),
-            }
-        }
+        Oid::CHAR => text::char_of(u8::from_be_bytes(take(bytes)?)),
         Oid::VOID => Datum::text(""),
         Oid::RECORD => with_stack(|| read_record(bytes, depth))?,
         oid if oid.subtype().is_some() => {
-            range::receive(std::mem::take(bytes), oid, oid.subtype().unwrap_or(oid))?
+            let subtype = oid.subtype().unwrap_or(oid).into();
+            range::receive(std::mem::take(bytes), oid, &|bound| parse(bound, subtype))?
         }
         oid if oid.is_oid() || matches!(oid, Oid::XID | Oid::CID) => {
             Datum::Oid(Oid(u32::from_be_bytes(take(bytes)?)))
@@ -164,10 +154,10 @@ fn read(bytes: &mut &[u8], ty: Type, depth: usize) -> SqlResult<Datum> {
 
 fn take_time(bytes: &mut &[u8]) -> SqlResult<i64> {
     let micros = take_i64(bytes)?;
-    if (0..=DAY_MICROS).contains(&micros) {
+    if (0..=calendar::DAY).contains(&micros) {
         Ok(micros)
     } else {
-        Err(SqlError::new(state::DATETIME_FIELD_OVERFLOW, "time out of range"))
+        Err(SqlError::datetime_overflow("time out of range"))
     }
 }
 
@@ -224,14 +214,11 @@ fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> S
             Some(found) => format!("{oid} ({})", found.sql_name),
             None => oid.to_string(),
         };
-        return Err(SqlError::new(
-            state::DATATYPE_MISMATCH,
-            format!(
-                "binary data has array element type {} instead of expected {}",
-                name(sent),
-                name(element)
-            ),
-        ));
+        return Err(SqlError::type_mismatch(format!(
+            "binary data has array element type {} instead of expected {}",
+            name(sent),
+            name(element)
+        )));
     }
     let mut dimensions = Vec::new();
     // Every element has at least the four bytes of its length.
@@ -339,12 +326,8 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
 }
 
 pub(super) fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
-    let count = i32::try_from(count).map_err(|_| {
-        SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "a value is too large for the protocol",
-        )
-    })?;
+    let count =
+        i32::try_from(count).map_err(|_| SqlError::over_limit("a value is too large for the protocol"))?;
     out.extend(count.to_be_bytes());
     Ok(())
 }

@@ -8,7 +8,6 @@ use std::borrow::Cow;
 use super::json::{self, key_order};
 use super::opaque::Codec;
 use super::text::is_space;
-use crate::error::state;
 use crate::interrupt::{Pace, tick};
 use crate::value::Json;
 use crate::{Datum, Oid, SqlError, SqlResult};
@@ -86,27 +85,14 @@ pub fn to_json(bytes: &[u8], ty: Oid) -> SqlResult<Datum> {
 
 /// The value for an array of keys and values: in turns, or in two columns.
 pub fn from_array(array: &crate::value::Array) -> SqlResult<Datum> {
-    let wrong = |message| Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, message));
-    match array.dimensions.as_slice() {
-        [] | [_, (_, 2)] => {}
-        [(_, length)] if length % 2 == 0 => {}
-        [_] => return wrong("array must have even number of elements"),
-        [_, _] => return wrong("array must have two columns"),
-        _ => return wrong("wrong number of array subscripts"),
-    }
-    let pairs = array.values.as_chunks().0.iter().paced();
+    let pairs = super::array::pairs(array)?.iter().paced();
     let pairs = pairs.map(|[key, value]| Ok((key_of(key)?, value.as_text())));
     Ok(datum(pairs.collect::<SqlResult<Vec<_>>>()?))
 }
 
 /// The text of a key, which must not be NULL.
 pub fn key_of(key: &Datum) -> SqlResult<&str> {
-    let refused = || {
-        SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "null value not allowed for hstore key",
-        )
-    };
+    let refused = || SqlError::null_value("null value not allowed for hstore key");
     key.as_text().ok_or_else(refused)
 }
 

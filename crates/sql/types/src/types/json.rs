@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::error::state;
 use crate::interrupt::{Pace, tick};
+use crate::types::numeric::write_decimal;
 use crate::value::Json;
 use crate::{Datum, SqlError, SqlResult};
 use reader::{Event, Reader};
@@ -77,10 +78,7 @@ pub fn parse(text: &str) -> SqlResult<Json> {
                     expanded_bytes += (bits / 8).saturating_sub(64);
                 }
                 if expanded_bytes > MAX_EXPANDED_BYTES {
-                    return Err(SqlError::new(
-                        state::PROGRAM_LIMIT_EXCEEDED,
-                        "numbers in jsonb have too many digits",
-                    ));
+                    return Err(SqlError::over_limit("numbers in jsonb have too many digits"));
                 }
                 Json::Number(number)
             }
@@ -188,7 +186,7 @@ pub fn write_jsonb(value: &Json, out: &mut String) {
         Json::Null => out.push_str("null"),
         Json::Bool(true) => out.push_str("true"),
         Json::Bool(false) => out.push_str("false"),
-        Json::Number(value) => number::write(value, out),
+        Json::Number(value) => write_decimal(value, out),
         Json::String(text) => write_string(text, out),
         Json::Array(values) => {
             out.push('[');
@@ -226,7 +224,8 @@ pub fn compare(a: &Json, b: &Json) -> Ordering {
     }
 }
 
-fn is_scalar(value: &Json) -> bool {
+/// Whether a value is neither an array nor an object.
+pub fn is_scalar(value: &Json) -> bool {
     !matches!(value, Json::Array(_) | Json::Object(_))
 }
 

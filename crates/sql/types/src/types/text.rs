@@ -9,12 +9,13 @@ mod string;
 
 use std::fmt::Write;
 
-pub use string::{char_byte, fit_char, fit_varchar, truncate_name};
+pub use string::{MAX_NAME_BYTES, char_byte, char_of, fit_char, fit_varchar, truncate, truncate_name};
 
 use super::text_search::configurations;
 use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
 use crate::error::state;
 use crate::interrupt::{self, tick};
+use crate::settings::boolean;
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -46,12 +47,14 @@ fn read(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
         Oid::INT2VECTOR | Oid::OIDVECTOR => parse_vector(text, ty.oid, context)?,
         Oid::VOID => Datum::text(""),
         Oid::RECORD => {
-            return Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
+            return Err(SqlError::no_feature(
                 "input of anonymous composite types is not implemented",
             ));
         }
-        oid if oid.subtype().is_some() => range::parse(text, oid, oid.subtype().unwrap_or(oid), context)?,
+        oid if oid.subtype().is_some() => {
+            let subtype = oid.subtype().unwrap_or(oid).into();
+            range::parse(text, oid, &|bound| parse(bound, subtype, context))?
+        }
         oid if oid.is_oid() => parse_object(text, oid)?,
         oid if oid.is_text() || matches!(oid, Oid::PG_NODE_TREE | Oid::REFCURSOR | Oid::ACLITEM) => {
             parse_string(text, ty)?
@@ -85,7 +88,7 @@ pub(super) fn parse_string(text: &str, ty: Type) -> SqlResult<Datum> {
         Oid::VARCHAR => Datum::text(fit_varchar(text, ty.modifier, false)?),
         Oid::BPCHAR => Datum::text(fit_char(text, ty.modifier, false)?),
         Oid::NAME => Datum::text(truncate_name(text)),
-        Oid::CHAR => Datum::text(string::first_byte(text)),
+        Oid::CHAR => char_of(char_byte(text)),
         _ => Datum::text(text),
     })
 }
@@ -93,41 +96,26 @@ pub(super) fn parse_string(text: &str, ty: Type) -> SqlResult<Datum> {
 /// The error for a type whose values only the catalogue can read or write.
 pub(super) fn unknown_type(oid: Oid) -> SqlError {
     match oid.built_in() {
-        Some(known) => SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!(
-                "cannot accept a value of type {}",
-                known.sql_name.trim_matches('"')
-            ),
-        ),
+        Some(known) => SqlError::no_feature(format!(
+            "cannot accept a value of type {}",
+            known.sql_name.trim_matches('"')
+        )),
         None => SqlError::internal(format!("values of type {oid} are read by the catalogue")),
     }
 }
 
 /// The error for a text that is no value of a type.
-pub(super) fn invalid(type_name: &str, text: &str) -> SqlError {
-    SqlError::new(
-        state::INVALID_TEXT_REPRESENTATION,
-        format!("invalid input syntax for type {type_name}: \"{text}\""),
-    )
+pub fn invalid(type_name: &str, text: &str) -> SqlError {
+    SqlError::invalid_text(format!("invalid input syntax for type {type_name}: \"{text}\""))
 }
 
 /// Whether C's `isspace` counts a character as a space.
-pub(super) fn is_space(c: char) -> bool {
+pub fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0b' | '\x0c')
 }
 
-/// Every unambiguous prefix of a word stands for it.
 fn parse_bool(text: &str) -> SqlResult<bool> {
-    let word = text.trim_matches(is_space).to_ascii_lowercase();
-    let begins = |full: &str, least| word.len() >= least && full.starts_with(&word);
-    if begins("true", 1) || begins("yes", 1) || word == "on" || word == "1" {
-        Ok(true)
-    } else if begins("false", 1) || begins("no", 1) || begins("off", 2) || word == "0" {
-        Ok(false)
-    } else {
-        Err(invalid("boolean", text))
-    }
+    boolean(text.trim_matches(is_space)).ok_or_else(|| invalid("boolean", text))
 }
 
 /// Reads an OID. `-` stands for 0.

@@ -2,6 +2,7 @@
 
 use crate::datetime::template::Pattern;
 use meridian_sql_types::error::state;
+pub use meridian_sql_types::types::text::is_space;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The error for a text that does not fit its template.
@@ -43,7 +44,7 @@ pub fn in_range(value: Option<i64>, pattern: &Pattern) -> SqlResult<i64> {
                 "value for \"{}\" in source string is out of range",
                 pattern.name()
             );
-            SqlError::new(state::DATETIME_FIELD_OVERFLOW, message)
+            SqlError::datetime_overflow(message)
                 .detail("Value must be in the range -2147483648 to 2147483647.")
         })
 }
@@ -54,11 +55,6 @@ pub struct Input<'a> {
     pub text: &'a str,
     /// The bytes that have been read.
     pub position: usize,
-}
-
-/// Whether spaces in the text include a character.
-pub fn is_space(c: char) -> bool {
-    c.is_ascii_whitespace() || c == '\x0b'
 }
 
 /// The integer at the start of a text, after spaces, and how many bytes it takes; 0 without digits.

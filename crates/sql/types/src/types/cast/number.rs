@@ -2,8 +2,9 @@
 
 use num_traits::ToPrimitive;
 
-use crate::error::state;
+use crate::types::float::check_float;
 use crate::types::numeric::{self, out_of_range};
+use crate::types::text::char_of;
 use crate::value::{Json, Numeric};
 use crate::{Datum, Oid, SqlError, SqlResult};
 
@@ -81,19 +82,8 @@ fn from_float(value: f64, to: Oid) -> Option<SqlResult<Datum>> {
 
 fn narrow(value: f64) -> SqlResult<Datum> {
     let narrowed = value as f32;
-    let error = |what| {
-        SqlError::new(
-            state::NUMERIC_VALUE_OUT_OF_RANGE,
-            format!("value out of range: {what}"),
-        )
-    };
-    if narrowed.is_infinite() && value.is_finite() {
-        Err(error("overflow"))
-    } else if narrowed == 0.0 && value != 0.0 {
-        Err(error("underflow"))
-    } else {
-        Ok(Datum::Float4(narrowed))
-    }
+    check_float(narrowed.into(), value.is_infinite(), value == 0.0)?;
+    Ok(Datum::Float4(narrowed))
 }
 
 fn from_numeric(value: &Numeric, to: Oid) -> Option<SqlResult<Datum>> {
@@ -109,12 +99,8 @@ fn from_numeric(value: &Numeric, to: Oid) -> Option<SqlResult<Datum>> {
 
 /// The character with a code. 0 is the empty value, and negative codes are the bytes above ASCII.
 fn to_char(code: i32) -> SqlResult<Datum> {
-    match code.to_i8() {
-        None => Err(out_of_range("\"char\"")),
-        Some(0) => Ok(Datum::text("")),
-        Some(code) if code > 0 => Ok(Datum::text(char::from(code as u8).to_string())),
-        Some(code) => Ok(Datum::text(format!("\\{:03o}", code as u8))),
-    }
+    let code = code.to_i8().ok_or_else(|| out_of_range("\"char\""))?;
+    Ok(char_of(code.cast_unsigned()))
 }
 
 /// Converts a number or boolean within jsonb.
@@ -136,8 +122,7 @@ pub(super) fn from_json(value: &Json, to: Oid) -> SqlResult<Datum> {
         Json::Object(_) => "object",
     };
     let name = to.built_in().map_or("", |found| found.sql_name);
-    Err(SqlError::new(
-        state::INVALID_PARAMETER_VALUE,
-        format!("cannot cast jsonb {kind} to type {name}"),
-    ))
+    Err(SqlError::invalid_value(format!(
+        "cannot cast jsonb {kind} to type {name}"
+    )))
 }

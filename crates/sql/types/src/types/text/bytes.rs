@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::error::state;
+use uuid::Uuid;
+
 use crate::interrupt::{Pace, tick};
 use crate::types::text::invalid;
 use crate::{SqlError, SqlResult};
@@ -18,12 +19,9 @@ pub(super) fn parse_bytea(text: &str) -> SqlResult<Vec<u8>> {
 /// Reads pairs of hexadecimal digits.
 pub fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
     let digit = |c: char| {
-        c.to_digit(16).map(|digit| digit as u8).ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("invalid hexadecimal digit: \"{c}\""),
-            )
-        })
+        c.to_digit(16)
+            .map(|digit| digit as u8)
+            .ok_or_else(|| SqlError::invalid_value(format!("invalid hexadecimal digit: \"{c}\"")))
     };
     let mut bytes = Vec::with_capacity(text.len() / 2);
     let mut characters = text.chars().paced();
@@ -33,12 +31,9 @@ pub fn parse_hexadecimal(text: &str) -> SqlResult<Vec<u8>> {
             continue;
         }
         let high = digit(high)?;
-        let low = characters.next().ok_or_else(|| {
-            SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                "invalid hexadecimal data: odd number of digits",
-            )
-        })?;
+        let low = characters
+            .next()
+            .ok_or_else(|| SqlError::invalid_value("invalid hexadecimal data: odd number of digits"))?;
         bytes.push(high << 4 | digit(low)?);
     }
     Ok(bytes)
@@ -66,10 +61,7 @@ pub fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
                 rest
             }
             [b'\\', ..] => {
-                return Err(SqlError::new(
-                    state::INVALID_TEXT_REPRESENTATION,
-                    "invalid input syntax for type bytea",
-                ));
+                return Err(SqlError::invalid_text("invalid input syntax for type bytea"));
             }
             [byte, rest @ ..] => {
                 bytes.push(*byte);
@@ -96,7 +88,8 @@ pub(super) fn write_bytea(bytes: &[u8], is_escaped: bool, out: &mut String) {
     }
 }
 
-fn write_hexadecimal(bytes: &[u8], out: &mut String) {
+/// Appends two digits in lower case for each byte.
+pub fn write_hexadecimal(bytes: &[u8], out: &mut String) {
     out.reserve(bytes.len() * 2);
     for byte in bytes.iter().paced() {
         for digit in [byte >> 4, byte & 15] {
@@ -133,10 +126,9 @@ fn parse_uuid_digits(text: &str) -> Option<[u8; 16]> {
 
 /// Appends a uuid with its hyphens.
 pub(super) fn write_uuid(uuid: &[u8; 16], out: &mut String) {
-    for (index, byte) in uuid.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            out.push('-');
-        }
-        write_hexadecimal(&[*byte], out);
-    }
+    out.push_str(
+        Uuid::from_bytes(*uuid)
+            .hyphenated()
+            .encode_lower(&mut Uuid::encode_buffer()),
+    );
 }

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use crate::error::state;
-use crate::{SqlError, SqlResult};
+use crate::{Datum, SqlError, SqlResult};
 
 /// The maximum length of a name, in bytes.
-const NAME_BYTES: usize = 63;
+pub const MAX_NAME_BYTES: usize = 63;
 
 /// Refuses the character 0, which no text of PostgreSQL contains.
 pub(super) fn check(text: &str) -> SqlResult<&str> {
@@ -67,21 +67,21 @@ pub fn fit_char(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<Cow<'
 
 /// A text as a name: at most 63 bytes, and only whole characters.
 pub fn truncate_name(text: &str) -> &str {
-    if text.len() <= NAME_BYTES {
-        return text;
-    }
-    (0..=NAME_BYTES)
-        .rev()
-        .find_map(|end| text.get(..end))
-        .unwrap_or_default()
+    truncate(text, MAX_NAME_BYTES)
 }
 
-/// A text as a value of "char", which has one byte. One that is not ASCII is written as `\303`.
-pub(super) fn first_byte(text: &str) -> Cow<'_, str> {
-    match char_byte(text) {
-        0 => "".into(),
-        byte if byte.is_ascii() => char::from(byte).to_string().into(),
-        byte => format!("\\{byte:03o}").into(),
+/// The whole characters at the start of a text that fit into so many bytes.
+pub fn truncate(text: &str, max_bytes: usize) -> &str {
+    let mut ends = (0..=max_bytes.min(text.len())).rev();
+    ends.find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// A value of "char", which has one byte. One that is not ASCII is written as `\303`.
+pub fn char_of(byte: u8) -> Datum {
+    match byte {
+        0 => Datum::text(""),
+        1..0x80 => Datum::text(char::from(byte).to_string()),
+        _ => Datum::text(format!("\\{byte:03o}")),
     }
 }
 

@@ -11,6 +11,7 @@ use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
 use meridian_sql_types::{Context, Oid, SqlResult, settings};
 
 use super::client::EngineSession;
+use super::cursor::Cursors;
 use super::explain;
 use super::frame::bind_argument;
 use super::plans::Plannable;
@@ -58,7 +59,7 @@ impl EngineSession {
         let Some(tree) = syntax::tree(statement) else {
             return Ok(prepared);
         };
-        prepared.columns = self.utility_columns(tree)?;
+        prepared.columns = utility_columns(tree, &self.context, &self.cursors)?;
         let body = analyzed_part(tree);
         // Other statements are bound only for their parameters: that begins a transaction, and
         // EXPLAIN ANALYZE can trace only one that it begins itself.
@@ -74,39 +75,38 @@ impl EngineSession {
         let search_path = self.search_path(&catalog);
         infer(prepared, tree, &catalog, &self.context, &search_path)
     }
+}
 
-    fn utility_columns(&self, tree: &Tree) -> SqlResult<Option<Vec<ResultColumn>>> {
-        Ok(match tree {
-            Tree::Show(None) => Some(["name", "setting", "description"].map(text_column).to_vec()),
-            Tree::Show(Some(name)) => {
-                let setting = settings::find(&name.to_ascii_lowercase());
-                Some(vec![text_column(setting.map_or(name, |setting| setting.name))])
+pub(super) fn utility_columns(
+    tree: &Tree,
+    context: &Context,
+    cursors: &Cursors,
+) -> SqlResult<Option<Vec<ResultColumn>>> {
+    Ok(match tree {
+        Tree::Show(None) => Some(["name", "setting", "description"].map(text_column).to_vec()),
+        Tree::Show(Some(name)) => {
+            let setting = settings::find(&name.to_ascii_lowercase());
+            Some(vec![text_column(setting.map_or(name, |setting| setting.name))])
+        }
+        Tree::Explain(explain) => Some(vec![ResultColumn {
+            ty: explain::result_type(explain)?.into(),
+            ..text_column("QUERY PLAN")
+        }]),
+        Tree::Execute(execute) => context.objects.statement(&execute.name.value)?.columns.clone(),
+        Tree::Fetch {
+            cursor,
+            is_move: false,
+            ..
+        } => Some(cursors.get(&cursor.value)?.query.columns.clone()),
+        Tree::Ddl(ddl) => match &**ddl {
+            ast::Ddl::CreateIndex(ast::CreateIndex { is_async: true, .. })
+            | ast::Ddl::AlterTable(ast::AlterTable { is_async: true, .. }) => {
+                Some(vec![text_column("job_id")])
             }
-            Tree::Explain(explain) => Some(vec![ResultColumn {
-                ty: explain::result_type(explain)?.into(),
-                ..text_column("QUERY PLAN")
-            }]),
-            Tree::Execute(execute) => self
-                .context
-                .objects
-                .statement(&execute.name.value)?
-                .columns
-                .clone(),
-            Tree::Fetch {
-                cursor,
-                is_move: false,
-                ..
-            } => Some(self.cursors.get(&cursor.value)?.query.columns.clone()),
-            Tree::Ddl(ddl) => match &**ddl {
-                ast::Ddl::CreateIndex(ast::CreateIndex { is_async: true, .. })
-                | ast::Ddl::AlterTable(ast::AlterTable { is_async: true, .. }) => {
-                    Some(vec![text_column("job_id")])
-                }
-                _ => None,
-            },
             _ => None,
-        })
-    }
+        },
+        _ => None,
+    })
 }
 
 /// Binds a statement for the types of its parameters and its columns.

@@ -18,10 +18,11 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::frame::Frame;
 use super::lock_table::wait_until_free;
+use super::utility::Issuer;
 
 const MAX_WORKERS: i64 = 1024;
 
-impl EngineSession {
+impl Issuer<'_> {
     pub(super) async fn vacuum(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -31,15 +32,17 @@ impl EngineSession {
         if vacuum.is_vacuum {
             let has_columns = vacuum.tables.iter().any(|(_, columns)| !columns.is_empty());
             check_combination(&enabled_options(tag, &vacuum.options)?, has_columns)?;
-            self.refuse_block(tag)?;
+            self.session(tag)?.refuse_block(tag)?;
         }
-        let frame = self.frame(prepared, Vec::new()).await?;
-        for warning in Box::pin(maintain(&frame, vacuum)).await? {
-            self.warn(warning.code, &warning.message);
+        let frame = self.frame(prepared).await?;
+        for warning in maintain(&frame, vacuum).await? {
+            self.notice("WARNING", warning);
         }
         Ok(tag)
     }
+}
 
+impl EngineSession {
     pub(super) async fn cluster(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -91,7 +94,7 @@ pub(super) fn checkpoint(context: &Context) -> SqlResult<&'static str> {
 }
 
 /// Finds the tables of VACUUM or ANALYZE, and samples them if asked to. Returns the warnings.
-pub(super) async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError>> {
+async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError>> {
     let ast::Vacuum {
         is_vacuum,
         options,

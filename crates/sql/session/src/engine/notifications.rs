@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use meridian_sql_executor::Signal;
 use meridian_sql_parser::ast::Statement;
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{SqlError, SqlResult};
 
 pub(super) use self::hub::{Hub, Listener};
 pub(super) use self::queue::{Lane, Queue};
@@ -34,28 +34,22 @@ pub(super) fn is_signal(step: &Step) -> bool {
 }
 
 impl Frame {
-    /// Runs LISTEN, UNLISTEN or NOTIFY, and returns its tag. `None`: it is another statement.
-    pub(crate) fn signal(&self, statement: &Statement) -> Option<SqlResult<&'static str>> {
+    /// Runs its statement, which is LISTEN, UNLISTEN or NOTIFY, and returns the tag.
+    pub(super) fn signal(&self) -> SqlResult<&'static str> {
         let run = &self.run;
-        Some(match statement {
-            Statement::Listen(channel) => run.listen(&channel.value).map(|()| "LISTEN"),
-            Statement::Unlisten(channel) => {
+        match syntax::tree(&self.prepared.statement) {
+            Some(Statement::Listen(channel)) => run.listen(&channel.value).map(|()| "LISTEN"),
+            Some(Statement::Unlisten(channel)) => {
                 let channel = channel.as_ref().map(|channel| channel.value.as_str());
                 run.unlisten(channel).map(|()| "UNLISTEN")
             }
-            Statement::Notify { channel, payload } => {
+            Some(Statement::Notify { channel, payload }) => {
                 let payload = payload.as_deref().unwrap_or_default();
                 let sent = run.notify(&channel.value, payload, &self.env.context);
                 sent.map(|()| "NOTIFY")
             }
-            _ => return None,
-        })
-    }
-
-    /// The same for its own statement.
-    pub(super) fn own_signal(&self) -> SqlResult<&'static str> {
-        let tree = syntax::tree(&self.prepared.statement);
-        tree.and_then(|tree| self.signal(tree)).unwrap_or(Ok(""))
+            _ => Err(SqlError::internal("the statement is not about a channel")),
+        }
     }
 }
 
@@ -72,7 +66,7 @@ impl EngineSession {
             return Ok("UNLISTEN");
         }
         let frame = self.frame(prepared, Vec::new()).await?;
-        let tag = frame.own_signal()?;
+        let tag = frame.signal()?;
         self.record(Step::of(&frame), 0, &frame.run);
         Ok(tag)
     }

@@ -209,7 +209,7 @@ impl Engine {
             return open.lock_tables(&frame).await.map(|()| step.checksum);
         }
         if super::notifications::is_signal(step) {
-            return frame.own_signal().map(|_| step.checksum);
+            return frame.signal().map(|_| step.checksum);
         }
         let Some(body) = step.body() else {
             let recorded = open.changes.len();

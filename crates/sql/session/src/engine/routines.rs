@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `spi` | the user, the settings and the catalog of one call |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
-//! | `utility` | those that have no plan |
+//! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
 //! | `interpreter` | what bodies in PL/pgSQL may call |
@@ -30,7 +30,7 @@ pub(crate) mod sql;
 mod statements;
 mod subtransaction;
 mod transactions;
-mod utility;
+mod unplanned;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,6 +55,7 @@ pub(crate) use self::spi::{Spi, guarded};
 pub(crate) use self::statements::{Opened, Results, Unread};
 pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
+pub(super) use self::unplanned::RoutineStatement;
 use super::client::EngineSession;
 use super::cursor::Cursors;
 use super::replay::NoReplay;

@@ -15,13 +15,12 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::modes::read_only;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
+use super::utility::Issuer;
 use crate::syntax::{self, quoted};
 
-impl EngineSession {
-    /// Runs a client's DDL.
+impl Issuer<'_> {
     pub(super) async fn run_ddl(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -29,16 +28,18 @@ impl EngineSession {
         params: Vec<Datum>,
     ) -> SqlResult<Execution> {
         let tag = &command_name(ddl);
-        if self.modes.begin.read_only {
-            return Err(read_only(tag));
-        }
+        self.refuse_read_only(tag)?;
         if let Some(command) = nontransactional(ddl)? {
-            self.refuse_block(command)?;
+            self.session(command)?.refuse_block(command)?;
         }
+        let session = match self {
+            Self::Client(session) => session,
+            Self::Routine(inner) => return inner.change_schema(ddl, tag).await.map(Execution::Done),
+        };
         if let ast::Ddl::CreateTableAs(create) = ddl
             && let ast::TableSource::Execute(execute) = &create.source
         {
-            let named = self.context.objects.statement(&execute.name.value)?;
+            let named = session.context.objects.statement(&execute.name.value)?;
             if !matches!(
                 syntax::tree(&named.statement),
                 Some(ast::Statement::Dml(ast::Dml::Query(_)))
@@ -49,19 +50,21 @@ impl EngineSession {
                 ));
             }
             // By the time of a replay, the name may stand for another statement.
-            self.transaction().await?;
-            self.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
+            session.transaction().await?;
+            session.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
-        let before = self.open.as_ref().map(|open| open.catalog.clone());
-        let execution = self.run_change_with(prepared, params).await?;
+        let before = session.open.as_ref().map(|open| open.catalog.clone());
+        let execution = session.run_change_with(prepared, params).await?;
         if let Some(before) = before
-            && let Some(open) = &self.open
+            && let Some(open) = &session.open
         {
-            self.cursors.check_tables(ddl, &before, &open.catalog, tag)?;
+            session.cursors.check_tables(ddl, &before, &open.catalog, tag)?;
         }
         Ok(execution)
     }
+}
 
+impl EngineSession {
     /// Runs DDL without parameters.
     pub(super) async fn run_change(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Execution> {
         self.run_change_with(prepared, Vec::new()).await
@@ -298,7 +301,7 @@ impl TransactionState {
 }
 
 /// The name of a statement that PostgreSQL refuses in a transaction block.
-pub(super) fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
+fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
     Ok(match ddl {
         ast::Ddl::CreateIndex(create) if create.concurrently => Some("CREATE INDEX CONCURRENTLY"),
         ast::Ddl::Drop(drop) if drop.concurrently => Some("DROP INDEX CONCURRENTLY"),

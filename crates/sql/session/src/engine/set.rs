@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use meridian_sql_ddl::{setting_text, zone_of_interval};
+use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::Execution;
 use meridian_sql_types::settings::{SETTINGS, SettingRequest};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -13,6 +13,7 @@ use super::client::EngineSession;
 use super::modes::{mode_of_setting, setting_of_mode};
 use super::replay::NoReplay;
 use super::transaction::Redo;
+use super::utility::Issuer;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
 fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
@@ -28,7 +29,7 @@ fn why_without_effect(name: &str, value: &str) -> Option<&'static str> {
 }
 
 /// The settings that SET changes, with their values. `None`: the default.
-pub(super) fn assignments(
+fn assignments(
     setting: &ast::Setting,
     context: &Context,
     text: &str,
@@ -50,6 +51,45 @@ pub(super) fn assignments(
             ));
         }
     })
+}
+
+impl Issuer<'_> {
+    pub(super) async fn set(&mut self, setting: &ast::Setting, is_local: bool, text: &str) -> SqlResult<()> {
+        let Self::Client(session) = self else {
+            for (name, value) in assignments(setting, self.context(), text)? {
+                self.context().set_config(&name, value.as_deref(), is_local)?;
+            }
+            return Ok(());
+        };
+        match setting {
+            ast::Setting::TransactionSnapshot(id) if !is_local => Box::pin(session.import_snapshot(id)).await,
+            ast::Setting::Variable { name, values: _ }
+                if name == "role" || name == "session_authorization" =>
+            {
+                Box::pin(session.set_user(setting, is_local, text)).await
+            }
+            _ => session.set(setting, is_local, text),
+        }
+    }
+
+    pub(super) async fn show(&mut self, name: Option<&str>) -> SqlResult<Vec<Row>> {
+        let Some(name) = name.map(str::to_ascii_lowercase) else {
+            let visible = SETTINGS.iter().filter(|setting| !setting.is_hidden);
+            let rows = visible.map(|setting| {
+                let value = self.context().current_setting(setting.name)?;
+                Ok([setting.name, &value, setting.description()]
+                    .map(Datum::text)
+                    .to_vec())
+            });
+            return rows.collect();
+        };
+        let value = match self {
+            Self::Client(session) if name == "meridian.commit_token" => session.commit_token().await?,
+            Self::Client(session) => session.context.settings.show(&name)?,
+            Self::Routine(_) => self.context().current_setting(&name)?,
+        };
+        Ok(vec![vec![Datum::text(value)]])
+    }
 }
 
 impl EngineSession {
@@ -85,24 +125,6 @@ impl EngineSession {
                 .settings
                 .keep_custom_names(&undone.settings);
         }
-    }
-
-    pub(super) async fn show(&mut self, name: Option<&str>) -> SqlResult<Execution> {
-        let rows = match name.map(str::to_ascii_lowercase).as_deref() {
-            None => {
-                let visible = SETTINGS.iter().filter(|setting| !setting.is_hidden);
-                let rows = visible.map(|setting| {
-                    let value = self.context.current_setting(setting.name)?;
-                    Ok([setting.name, &value, setting.description()]
-                        .map(Datum::text)
-                        .to_vec())
-                });
-                rows.collect::<SqlResult<_>>()?
-            }
-            Some("meridian.commit_token") => vec![vec![Datum::text(self.commit_token().await?)]],
-            Some(name) => vec![vec![Datum::text(self.context.settings.show(name)?)]],
-        };
-        Ok(self.rows(rows, "SHOW"))
     }
 
     /// The token with which the outcome of the transaction can be found later.

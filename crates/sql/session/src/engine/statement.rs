@@ -21,6 +21,7 @@ use super::portal::{OpenPortal, sendable};
 use super::replay::{NoReplay, Step, checksum_of};
 use super::routines::Progress;
 use super::transaction::{TransactionState, no_transaction};
+use super::utility::Issuer;
 use crate::syntax;
 
 /// What a statement returns.
@@ -106,7 +107,7 @@ impl EngineSession {
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
-            _ => Box::pin(self.run_utility(&prepared, tree, params)).await,
+            _ => Box::pin(Issuer::Client(self).run_utility(&prepared, tree, params)).await,
         }
     }
 

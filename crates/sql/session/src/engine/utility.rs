@@ -1,4 +1,4 @@
-//! Dispatches the statements that are not DML, and runs the small ones.
+//! Dispatches the utility statements of clients and routines, and runs the small ones.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -7,25 +7,39 @@ use std::sync::Arc;
 use meridian_sql_binder::Clause;
 use meridian_sql_executor::ConstraintModes;
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared, Statement};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
+use self::Issuer::{Client, Routine};
 use super::block::Arrival;
 use super::client::{EngineSession, search_path_of};
 use super::cursor::Caller;
+use super::describe::{infer, utility_columns};
+use super::explain;
 use super::frame::Frame;
+use super::maintenance::checkpoint;
 use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
 use super::replay::NoReplay;
 use super::retained::CountingParser;
+use super::routines::{Opened, RoutineStatement};
 
 /// The only built-in procedure.
 pub(super) const WAIT_FOR_JOB: &str = "sys.wait_for_job";
 
-impl EngineSession {
+/// Who has issued a utility statement.
+pub(super) enum Issuer<'a> {
+    /// The statement has the session to itself, so it may restart, commit or open a portal.
+    Client(&'a mut EngineSession),
+    /// The statement is a part of the client's, whose restart or replay repeats it.
+    Routine(RoutineStatement<'a>),
+}
+
+impl Issuer<'_> {
     pub(super) async fn run_utility(
         &mut self,
         prepared: &Arc<Prepared>,
@@ -34,93 +48,230 @@ impl EngineSession {
     ) -> SqlResult<Execution> {
         let statement = &prepared.statement;
         // Large futures are boxed, so that BEGIN and COMMIT do not pay for them.
-        let tag = match tree {
-            Tree::Dml(dml) => return Box::pin(self.run_dml(prepared, dml, params)).await,
-            Tree::Ddl(ddl) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
-            Tree::CreateDatabase(_) if self.modes.begin.read_only => {
-                return Err(read_only("CREATE DATABASE"));
+        let tag = match (tree, &mut *self) {
+            (Tree::Checkpoint, _) => checkpoint(self.context())?,
+            (Tree::Close(name), _) => self.close(name.as_ref().map(|name| &*name.value))?,
+            (Tree::Deallocate(name), _) => self.deallocate(name.as_ref())?,
+            (Tree::Prepare(prepare), _) => Box::pin(self.prepare(prepared, prepare)).await?,
+            (Tree::Show(name), _) => {
+                let rows = self.show(name.as_deref()).await?;
+                return self.rows(tree, rows, "SHOW");
             }
-            Tree::DropDatabase(_) if self.modes.begin.read_only => return Err(read_only("DROP DATABASE")),
-            Tree::CreateDatabase(create) => {
-                Box::pin(self.create_database(create, statement)).await?;
+            (Tree::Vacuum(vacuum), _) => Box::pin(self.vacuum(prepared, vacuum)).await?,
+            (Tree::Unsupported(unsupported), _) => return self.unsupported(unsupported),
+            (Tree::CreateDatabase(create), _) => {
+                Box::pin(
+                    self.writing_session("CREATE DATABASE")?
+                        .create_database(create, statement),
+                )
+                .await?;
                 "CREATE DATABASE"
             }
-            Tree::DropDatabase(drop) => {
-                Box::pin(self.drop_database(drop, statement)).await?;
+            (Tree::DropDatabase(drop), _) => {
+                Box::pin(
+                    self.writing_session("DROP DATABASE")?
+                        .drop_database(drop, statement),
+                )
+                .await?;
                 "DROP DATABASE"
             }
-            Tree::Subscription(tree) => Box::pin(self.run_subscription(tree, statement)).await?,
-            Tree::Transaction(control) => self.control(control).await?,
-            Tree::Set {
-                local: false,
-                setting: ast::Setting::TransactionSnapshot(identifier),
-            } => Box::pin(self.import_snapshot(identifier)).await.map(|()| "SET")?,
-            Tree::Set {
-                local,
-                setting: setting @ ast::Setting::Variable { name, values: _ },
-            } if ["role", "session_authorization"].contains(&name.as_str()) => {
-                Box::pin(self.set_user(setting, *local, &statement.text))
-                    .await
-                    .map(|()| "SET")?
+            (Tree::Ddl(ddl), _) => return Box::pin(self.run_ddl(prepared, ddl, params)).await,
+            (Tree::Explain(explain), issuer) => {
+                let rows = match issuer {
+                    Client(session) => Box::pin(session.explain(explain, prepared, params)).await?,
+                    Routine(inner) => Box::pin(explain::within(inner.frame, explain)).await?,
+                };
+                return self.rows(tree, rows, "EXPLAIN");
             }
-            Tree::Set { local, setting } => self.set(setting, *local, &statement.text).map(|()| "SET")?,
-            Tree::Reset(name) => self.reset(name.as_deref()).map(|()| "RESET")?,
-            Tree::Show(name) => return self.show(name.as_deref()).await,
-            Tree::SetConstraints { names, deferred } => {
-                Box::pin(self.set_constraints(names, *deferred)).await?
+            (Tree::Set { local, setting }, _) => {
+                self.set(setting, *local, &statement.text).await.map(|()| "SET")?
             }
-            Tree::Explain(explain) => {
-                let rows = Box::pin(self.explain(explain, prepared, params)).await?;
-                return Ok(self.rows(rows, "EXPLAIN"));
+            (Tree::Reset(name), Client(session)) => session.reset(name.as_deref()).map(|()| "RESET")?,
+            (Tree::Reset(Some(name)), Routine(_)) => {
+                self.context().set_config(name, None, false).map(|_| "RESET")?
             }
-            Tree::Copy(copy) => return Box::pin(self.run_copy(prepared, copy, params)).await,
-            Tree::Prepare(prepare) => self.prepare_named(prepared, prepare).await?,
-            Tree::Execute(execute) => return Box::pin(self.execute_named(prepared, execute, params)).await,
-            Tree::Deallocate(name) => self.deallocate(name.as_ref())?,
-            Tree::Declare(declare) => Box::pin(self.declare(prepared, declare, params)).await?,
-            Tree::Fetch {
-                cursor,
-                direction,
-                is_move,
-            } => {
-                return Box::pin(self.fetch_cursor(prepared, &cursor.value, *direction, *is_move)).await;
-            }
-            Tree::Close(name) => self
-                .cursors
-                .close(name.as_ref().map(|name| &*name.value), Caller::Client)?,
-            Tree::Discard(what) => Box::pin(self.discard(*what)).await?,
-            Tree::Lock(_) => self.lock_table(prepared).await?,
-            Tree::Vacuum(vacuum) => self.vacuum(prepared, vacuum).await?,
-            Tree::Cluster(cluster) => Box::pin(self.cluster(prepared, cluster)).await?,
-            Tree::Checkpoint => super::maintenance::checkpoint(&self.context)?,
-            Tree::Do(block) => {
-                return Ok(Box::pin(self.run_planned(prepared, Plannable::Do(block), params))
-                    .await?
-                    .1);
-            }
-            Tree::Call(call) => match Plannable::of(tree) {
-                Some(body) => return Ok(Box::pin(self.run_planned(prepared, body, params)).await?.1),
-                None => Box::pin(self.call(prepared, call, params)).await?,
+            (Tree::SetConstraints { names, deferred }, issuer) => match issuer {
+                Client(session) => Box::pin(session.set_constraints(names, *deferred)).await?,
+                Routine(inner) => Box::pin(inner.set_constraints(names, *deferred)).await?,
             },
-            Tree::Listen(_) | Tree::Unlisten(_) | Tree::Notify { .. } => {
-                Box::pin(self.signal(prepared)).await?
+            (Tree::Execute(execute), Client(session)) => {
+                return Box::pin(session.execute_named(prepared, execute, params)).await;
             }
-            Tree::Unsupported(unsupported) => return self.unsupported(unsupported),
+            (Tree::Execute(_), Routine(inner)) => Box::pin(inner.execute_named(tree)).await?,
+            (Tree::Declare(declare), issuer) => match issuer {
+                Client(session) => Box::pin(session.declare(prepared, declare, params)).await?,
+                Routine(inner) => Box::pin(inner.declare(declare)).await?,
+            },
+            (
+                Tree::Fetch {
+                    cursor,
+                    direction,
+                    is_move,
+                },
+                issuer,
+            ) => match issuer {
+                Client(session) => {
+                    return Box::pin(session.fetch_cursor(prepared, &cursor.value, *direction, *is_move))
+                        .await;
+                }
+                Routine(inner) => {
+                    let (columns, rows, _) =
+                        inner.spi.fetch_rows(&cursor.value, *direction, *is_move).await?;
+                    *inner.result = Opened::listed((!is_move).then_some(columns), rows);
+                    "FETCH"
+                }
+            },
+            (Tree::Lock(_), Client(session)) => session.lock_table(prepared).await?,
+            (Tree::Lock(lock), Routine(inner)) => Box::pin(inner.lock_tables(lock)).await?,
+            (Tree::Listen(_) | Tree::Unlisten(_) | Tree::Notify { .. }, issuer) => match issuer {
+                Client(session) => Box::pin(session.signal(prepared)).await?,
+                Routine(inner) => inner.frame.signal()?,
+            },
+            // A routine runs DML, DO and the calls of procedures as plans, and nothing else below.
+            (_, Routine(inner)) => {
+                let what = format!("this form of {} in a function", inner.verb);
+                return Err(SqlError::unsupported(what));
+            }
+            (Tree::Dml(dml), Client(session)) => {
+                return Box::pin(session.run_dml(prepared, dml, params)).await;
+            }
+            (Tree::Do(block), Client(session)) => {
+                let running = session.run_planned(prepared, Plannable::Do(block), params);
+                return Ok(Box::pin(running).await?.1);
+            }
+            (Tree::Call(call), Client(session)) => match Plannable::of(tree) {
+                Some(body) => return Ok(Box::pin(session.run_planned(prepared, body, params)).await?.1),
+                None => Box::pin(session.call(prepared, call, params)).await?,
+            },
+            (Tree::Cluster(cluster), Client(session)) => Box::pin(session.cluster(prepared, cluster)).await?,
+            (Tree::Copy(copy), Client(session)) => {
+                return Box::pin(session.run_copy(prepared, copy, params)).await;
+            }
+            (Tree::Discard(what), Client(session)) => Box::pin(session.discard(*what)).await?,
+            (Tree::Subscription(tree), Client(session)) => {
+                Box::pin(session.run_subscription(tree, statement)).await?
+            }
+            (Tree::Transaction(control), Client(session)) => session.control(control).await?,
         };
         Ok(Execution::Done(tag.to_owned()))
     }
 
-    async fn prepare_named(
-        &mut self,
-        outer: &Arc<Prepared>,
-        prepare: &ast::Prepare,
-    ) -> SqlResult<&'static str> {
-        let frame = self.frame(outer, Vec::new()).await?;
-        let given = frame.given_statement(&outer.statement, prepare)?;
-        let prepared = self.infer_types(&given.statement, &given.parameters).await?;
-        frame.name_statement(&prepare.name, prepared).map(|()| "PREPARE")
+    pub(super) fn context(&self) -> &Context {
+        match self {
+            Client(session) => &session.context,
+            Routine(inner) => &inner.frame.env.context,
+        }
     }
 
+    pub(super) async fn frame(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Frame> {
+        match self {
+            Client(session) => session.frame(prepared, Vec::new()).await,
+            Routine(inner) => Ok(inner.frame.clone()),
+        }
+    }
+
+    pub(super) fn notice(&mut self, severity: &'static str, error: SqlError) {
+        match self {
+            Client(session) => session.notices.push(Notice { severity, error }),
+            Routine(inner) => inner.spi.notice(Notice { severity, error }),
+        }
+    }
+
+    fn rows(&mut self, tree: &Tree, rows: Vec<Row>, tag: &'static str) -> SqlResult<Execution> {
+        match self {
+            Client(session) => Ok(session.rows(rows, tag)),
+            Routine(inner) => {
+                let columns = utility_columns(tree, &inner.frame.env.context, &inner.host.cursors)?;
+                let fields = columns.map(|all| all.into_iter().map(|it| (it.name, it.ty)).collect());
+                *inner.result = Opened::listed(fields, rows);
+                Ok(Execution::Done(tag.to_owned()))
+            }
+        }
+    }
+
+    pub(super) fn refuse_read_only(&self, command: &str) -> SqlResult<()> {
+        match self {
+            Client(session) if !session.modes.begin.read_only => Ok(()),
+            Routine(inner) if !inner.frame.run.is_read_only => Ok(()),
+            _ => Err(read_only(command)),
+        }
+    }
+
+    /// The session, for a command that PostgreSQL refuses in routines.
+    pub(super) fn session(&mut self, command: &str) -> SqlResult<&mut EngineSession> {
+        let Client(session) = self else {
+            let what = format!("{command} cannot be executed from a function");
+            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
+        };
+        Ok(session)
+    }
+
+    fn writing_session(&mut self, command: &str) -> SqlResult<&mut EngineSession> {
+        self.refuse_read_only(command)?;
+        self.session(command)
+    }
+
+    fn close(&self, name: Option<&str>) -> SqlResult<&'static str> {
+        match self {
+            Client(session) => session.cursors.close(name, Caller::Client),
+            Routine(inner) => inner.host.cursors.close(name, Caller::Routine),
+        }
+    }
+
+    async fn prepare(&mut self, outer: &Arc<Prepared>, prepare: &ast::Prepare) -> SqlResult<&'static str> {
+        let frame = self.frame(outer).await?;
+        let own = &outer.statement;
+        let prepared = if let Client(session) = self {
+            let given = frame.given_statement(own, prepare)?;
+            session.infer_types(&given.statement, &given.parameters).await?
+        } else {
+            // An evicted statement is found again by its exact place in the text, which a body lacks.
+            let parsed = crate::syntax::parse(&own.text)?;
+            let exact = parsed.iter().find(|found| found.source.start >= own.source.start);
+            let given = frame.given_statement(exact.unwrap_or(own), prepare)?;
+            let Frame { env, search_path, .. } = &frame;
+            infer(given, &prepare.statement, &env.catalog, &env.context, search_path)?
+        };
+        frame.name_statement(&prepare.name, prepared)?;
+        self.remember_statement(prepare.name.value.clone(), None);
+        Ok("PREPARE")
+    }
+
+    fn deallocate(&self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
+        let objects = &self.context().objects;
+        if let Some(name) = name {
+            self.remember_statement(name.value.clone(), Some(objects.deallocate(&name.value)?));
+            return Ok("DEALLOCATE");
+        }
+        let all = std::mem::take(&mut *objects.statements());
+        for (name, freed) in all {
+            self.remember_statement(name, Some(freed));
+        }
+        Ok("DEALLOCATE ALL")
+    }
+
+    /// The statement that has called a routine may restart, and must then find the same names.
+    fn remember_statement(&self, name: String, before: Option<NamedStatement>) {
+        if let Routine(inner) = self {
+            inner.host.cursors.remember_statement(name, before);
+        }
+    }
+
+    fn unsupported(&mut self, unsupported: &ast::Unsupported) -> SqlResult<Execution> {
+        if unsupported.tag == "ALTER SYSTEM" {
+            return Err(SqlError::unsupported(&unsupported.tag).hint(
+                "Set a default for new sessions with ALTER ROLE ALL SET or ALTER DATABASE … SET, or in \
+                 [cluster.sql] of the configuration file.",
+            ));
+        }
+        let (tag, error) = unsupported.outcome()?;
+        self.refuse_read_only(&tag)?;
+        self.notice("NOTICE", error);
+        Ok(Execution::Done(tag))
+    }
+}
+
+impl EngineSession {
     /// The transaction logs the named statement with the values of the arguments, so that its
     /// replay does not depend on the name.
     async fn execute_named(
@@ -148,14 +299,6 @@ impl EngineSession {
         poll_fn(|task| with_stack(|| running.as_mut().poll(task))).await
     }
 
-    fn deallocate(&mut self, name: Option<&ast::Ident>) -> SqlResult<&'static str> {
-        let Some(name) = name else {
-            self.context.objects.statements().clear();
-            return Ok("DEALLOCATE ALL");
-        };
-        self.context.objects.deallocate(&name.value).map(|_| "DEALLOCATE")
-    }
-
     /// Ends what the session has open, so that a pool can give it to another program.
     async fn discard(&mut self, what: ast::Discard) -> SqlResult<&'static str> {
         use ast::Discard::{All, Plans, Sequences, Temporary};
@@ -165,7 +308,7 @@ impl EngineSession {
             self.reset(None)?;
             self.reset(Some("session_authorization"))?;
             self.reset(Some("role"))?;
-            self.deallocate(None)?;
+            self.context.objects.statements().clear();
             self.listener = None;
             self.locks.release_all().await?;
         }
@@ -259,24 +402,6 @@ impl EngineSession {
         self.wait_for_job(&job).await.map(|()| "CALL")
     }
 
-    fn unsupported(&mut self, unsupported: &ast::Unsupported) -> SqlResult<Execution> {
-        if unsupported.tag == "ALTER SYSTEM" {
-            return Err(SqlError::unsupported(&unsupported.tag).hint(
-                "Set a default for new sessions with ALTER ROLE ALL SET or ALTER DATABASE … SET, or in \
-                 [cluster.sql] of the configuration file.",
-            ));
-        }
-        let (tag, error) = unsupported.outcome()?;
-        if self.modes.begin.read_only {
-            return Err(read_only(&tag));
-        }
-        self.notices.push(Notice {
-            severity: "NOTICE",
-            error,
-        });
-        Ok(Execution::Done(tag))
-    }
-
     pub(super) fn warn(&mut self, code: &'static str, what: &str) {
         self.notices.push(Notice {
             severity: "WARNING",
@@ -295,7 +420,7 @@ impl Frame {
     }
 
     /// The statement inside PREPARE, with the types that are listed for its parameters.
-    pub(super) fn given_statement(&self, outer: &Statement, prepare: &ast::Prepare) -> SqlResult<Prepared> {
+    fn given_statement(&self, outer: &Statement, prepare: &ast::Prepare) -> SqlResult<Prepared> {
         let resolve = |ty| Ok(self.binder(&outer.text).data_type(ty)?.oid);
         Ok(Prepared {
             parameters: prepare.types.iter().map(resolve).collect::<SqlResult<_>>()?,
@@ -305,7 +430,7 @@ impl Frame {
     }
 
     /// Ends PREPARE, once the other types are inferred.
-    pub(super) fn name_statement(&self, name: &ast::Ident, prepared: Prepared) -> SqlResult<()> {
+    fn name_statement(&self, name: &ast::Ident, prepared: Prepared) -> SqlResult<()> {
         if let Some(index) = prepared.parameters.iter().position(|ty| *ty == Oid::UNKNOWN) {
             let what = format!("could not determine data type of parameter ${}", index + 1);
             return Err(SqlError::new(state::INDETERMINATE_DATATYPE, what).hint("Cast it, or list its type."));

@@ -13,7 +13,7 @@ use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_plpgsql::Statement as _;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CursorDeclaration, ResultColumn};
+use meridian_sql_types::session::{CursorDeclaration, Prepared, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::plan::check_declaration;
@@ -21,7 +21,7 @@ use super::{
     Caller, CountedRows, Cursor, CursorPlan, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State,
 };
 use crate::engine::replay::NoReplay;
-use crate::engine::routines::{Embedded, Results, Spi, Unread};
+use crate::engine::routines::{Embedded, Results, RoutineStatement, Spi, Unread};
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
 pub(in crate::engine) struct DefinerCall {
@@ -120,7 +120,7 @@ impl Spi {
     pub(crate) fn add_cursor(
         &self,
         name: Option<String>,
-        query: &Embedded,
+        prepared: &Prepared,
         (results, unread): (Results, Option<Unread>),
         is_scrollable: bool,
         declare: Option<&ast::Declare>,
@@ -131,7 +131,7 @@ impl Spi {
         let number = cursors.lock().count;
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", number + 1));
         let declaration = CursorDeclaration {
-            statement: query.prepared.statement.clone(),
+            statement: prepared.statement.clone(),
             is_holdable: declare.is_some_and(|declare| declare.hold),
             is_binary: declare.is_some_and(|declare| declare.binary),
             is_scrollable,
@@ -184,31 +184,8 @@ impl Spi {
         Ok(name)
     }
 
-    pub(in crate::engine) async fn declare(
-        &self,
-        statement: &Embedded,
-        declare: &ast::Declare,
-        variables: &dyn Variables,
-    ) -> SqlResult<()> {
-        let ctes = declare.query.with.as_ref().map_or(&[][..], |with| &with.ctes[..]);
-        let writes = ctes.iter().any(|cte| !matches!(cte.body, ast::Dml::Query(_)));
-        check_declaration(declare, writes)?;
-        let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
-        let query = Embedded::new(statement.text().into(), tree);
-        let rows = self.cursor_rows(&query, variables).await?;
-        let name = Some(declare.name.value.clone());
-        self.add_cursor(
-            name,
-            statement,
-            rows,
-            declare.scroll != Some(false),
-            Some(declare),
-        )
-        .map(drop)
-    }
-
     /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
-    pub(crate) async fn fetch(
+    pub(crate) async fn fetch_rows(
         &self,
         name: &str,
         direction: Direction,
@@ -229,5 +206,22 @@ impl Spi {
                 .collect();
         }
         Ok((query.plan.fields.clone(), result.rows, count as u64))
+    }
+}
+
+impl RoutineStatement<'_> {
+    pub(in crate::engine) async fn declare(&mut self, declare: &ast::Declare) -> SqlResult<&'static str> {
+        let ctes = declare.query.with.as_ref().map_or(&[][..], |with| &with.ctes[..]);
+        let writes = ctes.iter().any(|cte| !matches!(cte.body, ast::Dml::Query(_)));
+        check_declaration(declare, writes)?;
+        let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
+        let prepared = &self.frame.prepared;
+        let query = Embedded::new(prepared.statement.text.clone(), tree);
+        let rows = self.spi.cursor_rows(&query, self.variables).await?;
+        let name = Some(declare.name.value.clone());
+        let is_scrollable = declare.scroll != Some(false);
+        self.spi
+            .add_cursor(name, prepared, rows, is_scrollable, Some(declare))?;
+        Ok("DECLARE CURSOR")
     }
 }

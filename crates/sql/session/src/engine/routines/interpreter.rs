@@ -108,7 +108,7 @@ impl plpgsql::Spi for Spi {
         rows: Self::CursorRows,
         is_scrollable: bool,
     ) -> SqlResult<String> {
-        self.add_cursor(name, query, rows, is_scrollable, None)
+        self.add_cursor(name, &query.prepared, rows, is_scrollable, None)
     }
 
     fn fetch(&self, name: &str, direction: Direction) -> impl Future<Output = SqlResult<Fetched>> {
@@ -117,7 +117,7 @@ impl plpgsql::Spi for Spi {
             direction,
             Direction::By(-1..=1) | Direction::Absolute(_) | Direction::Relative(_)
         );
-        self.fetch(name, direction, is_move)
+        self.fetch_rows(name, direction, is_move)
             .map_ok(|(columns, mut rows, count)| Fetched {
                 count,
                 last: rows.pop(),

@@ -119,11 +119,16 @@ impl Opened {
     }
 
     /// A statement without rows.
-    pub(super) fn done(changed: Option<u64>) -> Self {
+    pub(super) fn done() -> Self {
+        Self::listed(None, Vec::new())
+    }
+
+    /// A statement whose rows are computed already.
+    pub(in crate::engine) fn listed(columns: Option<Fields>, rows: Vec<Row>) -> Self {
         Self {
-            columns: None,
-            rows: stream::empty().boxed(),
-            changed,
+            columns,
+            rows: stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed(),
+            changed: None,
         }
     }
 }

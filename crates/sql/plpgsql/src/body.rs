@@ -30,6 +30,15 @@ pub(super) struct Body<S: Spi> {
     basis: Basis,
 }
 
+/// The last compilation of a routine.
+pub struct CachedBody<S: Spi>(Mutex<Option<Arc<Body<S>>>>);
+
+impl<S: Spi> Default for CachedBody<S> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
 impl<S: Spi> Body<S> {
     /// The body that the session caches. `key`: all that the parameters depend on.
     pub(super) fn of(
@@ -38,8 +47,8 @@ impl<S: Spi> Body<S> {
         key: &[Oid],
         parameters: impl FnOnce(&Catalog) -> Parameters,
     ) -> SqlResult<Arc<Self>> {
-        let kept = spi.compiled(routine, key, || Ok(Mutex::new(None::<Arc<Self>>)))?;
-        let (mut kept, env) = (kept.lock(), spi.env()?);
+        let kept = spi.cached_body(routine, key)?;
+        let (mut kept, env) = (kept.0.lock(), spi.env()?);
         if let Some(body) = kept.as_ref().filter(|body| body.basis.holds(&env.catalog)) {
             return Ok(body.clone());
         }

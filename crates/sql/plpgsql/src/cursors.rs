@@ -6,7 +6,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::Locals;
-use super::spi::{Spi, Statement};
+use super::spi::Spi;
 use super::trace::in_statement;
 
 impl<S: Spi> Locals<'_, S> {
@@ -36,9 +36,10 @@ impl<S: Spi> Locals<'_, S> {
         }
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let results = self.spi.cursor_rows(query, variables).await;
-        let results = results.map_err(|error| in_statement(error, query.text()))?;
-        let name = self.spi.add_cursor(name, query, results, scroll != Some(false))?;
+        let opening = self
+            .spi
+            .open_cursor(name, query, variables, scroll != Some(false), in_statement);
+        let name = opening.await?;
         drop(ready);
         self.assign(slot, (Datum::text(name.as_str()), Oid::REFCURSOR.into()))
             .await?;

@@ -41,7 +41,7 @@ use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use self::body::Body;
-pub use self::body::{anonymous, check};
+pub use self::body::{CachedBody, anonymous, check};
 pub use self::inspection::{Defect, Describe, inspect, unchecked};
 use self::locals::Locals;
 use self::machine::Machine;

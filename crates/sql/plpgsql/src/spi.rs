@@ -2,19 +2,18 @@
 //!
 //! The interpreter is generic over these traits, so that an expression needs no boxed future.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use meridian_sql_binder::{Binder, Shape, Variables};
 use meridian_sql_executor::Rows;
-use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::CallStack;
+use super::{CachedBody, CallStack};
 
 /// The environment of one call of a routine.
 pub trait Spi: Sized + Sync + 'static {
@@ -24,8 +23,6 @@ pub trait Spi: Sized + Sync + 'static {
     type Frame: Frame;
     /// The state before a block that handles errors.
     type Subtransaction: Send + Sync;
-    /// The result of the query of a cursor.
-    type CursorRows: Send;
 
     /// The catalog and the settings as the statements of the call have left them.
     fn env(&self) -> SqlResult<Arc<Env>>;
@@ -45,13 +42,8 @@ pub trait Spi: Sized + Sync + 'static {
     /// Refuses a result whose type has got other fields than the caller knows.
     fn check_result(&self, shape: &Shape) -> SqlResult<()>;
 
-    /// The compiled body of a routine, which the session caches. `key`: what else it depends on.
-    fn compiled<T: Any + Send + Sync>(
-        &self,
-        routine: &Arc<Routine>,
-        key: &[Oid],
-        compile: impl FnOnce() -> SqlResult<T>,
-    ) -> SqlResult<Arc<T>>;
+    /// Where the session caches the body of a routine. `key`: what else the body depends on.
+    fn cached_body(&self, routine: &Arc<Routine>, key: &[Oid]) -> SqlResult<Arc<CachedBody<Self>>>;
 
     /// Converts a value by an assignment cast, or else through its text.
     fn cast(&self, value: Datum, from: Type, to: Type) -> impl Future<Output = SqlResult<Datum>> + Send;
@@ -85,21 +77,16 @@ pub trait Spi: Sized + Sync + 'static {
         variables: &dyn Variables,
     ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
 
-    /// Begins the query of a cursor.
-    fn cursor_rows(
-        &self,
-        statement: &Self::Statement,
-        variables: &dyn Variables,
-    ) -> impl Future<Output = SqlResult<Self::CursorRows>> + Send;
-
-    /// Opens a cursor over these rows, and returns its name. Without a name, it gets a new one.
-    fn add_cursor(
+    /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an
+    /// error of the query its context.
+    fn open_cursor(
         &self,
         name: Option<String>,
         query: &Self::Statement,
-        rows: Self::CursorRows,
+        variables: &dyn Variables,
         is_scrollable: bool,
-    ) -> SqlResult<String>;
+        place: fn(SqlError, &str) -> SqlError,
+    ) -> impl Future<Output = SqlResult<String>> + Send;
 
     /// Moves a cursor.
     fn fetch(&self, name: &str, direction: Direction) -> impl Future<Output = SqlResult<Fetched>> + Send;
@@ -149,12 +136,6 @@ pub trait Statement: Sized + Send + Sync {
 pub trait Frame {
     /// A binder for a statement with this text.
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a>;
-
-    /// The catalog, with the changes of the body so far.
-    fn catalog(&self) -> &Catalog;
-
-    /// The schemas for unqualified names.
-    fn search_path(&self) -> &[Oid];
 }
 
 /// The result of a statement that has ended.

@@ -26,7 +26,6 @@ use meridian_sql_types::session::{CursorDeclaration, CursorName, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::{Mutex, MutexGuard};
 
-pub(super) use self::current::RowKeys;
 use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
 pub(super) use self::routine::DefinerCall;

@@ -18,7 +18,7 @@ use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
-use super::cursor::{CursorPlan, RowKeys};
+use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
@@ -73,8 +73,6 @@ pub(super) struct Properties {
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
-    /// The hidden columns for a cursor of a routine.
-    pub(super) keys: Option<Arc<RowKeys>>,
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
@@ -172,7 +170,6 @@ impl Properties {
             locks,
             permanent_write,
             cursor: None,
-            keys: None,
             shown: Shown::Nothing,
             uses_user_objects,
         }
@@ -227,7 +224,7 @@ impl Frame {
             binder.show_columns(&mut columns);
         }
         if to == Destination::RoutineCursor && properties.command == Command::Select {
-            properties.keys = Some(Arc::new(RowKeys::add_to(&mut query, &mut binder)));
+            properties.cursor = Some(CursorPlan::of_query(&mut query, &mut binder));
         }
         if let Plannable::Cursor(declare) = body {
             // Such a cursor takes rows from a queue one by one.

@@ -13,7 +13,7 @@
 //! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
-//! | `interpreter` | what bodies in PL/pgSQL may call |
+//! | `interpreter` | what bodies may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
 //! | `detached` | calls for indexes and generated columns, without a store |
 //!
@@ -52,7 +52,7 @@ pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
 pub(crate) use self::spi::{Spi, guarded};
-pub(crate) use self::statements::{Opened, Results, Unread};
+pub(super) use self::statements::{CursorResult, Opened, Unread};
 pub(crate) use self::subtransaction::Subtransaction;
 pub(super) use self::transactions::Progress;
 pub(super) use self::unplanned::RoutineStatement;

@@ -9,6 +9,7 @@ use meridian_sql_executor::ConstraintModes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
+use meridian_sql_plpgsql::Spi as _;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared, Statement};
 use meridian_sql_types::stack::with_stack;

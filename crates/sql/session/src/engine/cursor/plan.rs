@@ -30,6 +30,22 @@ pub(in crate::engine) struct CursorPlan {
 }
 
 impl CursorPlan {
+    /// For a statement that is no query.
+    pub(in crate::engine) fn of_fields(fields: Fields) -> Self {
+        Self {
+            values: (0..fields.len()).collect(),
+            fields,
+            ..Self::default()
+        }
+    }
+
+    /// Appends the keys of the rows of a query to its columns.
+    pub(in crate::engine) fn of_query(query: &mut Query, binder: &mut Binder<'_>) -> Self {
+        let mut cursor = Self::of_fields(fields_of(&query.columns));
+        cursor.keys = Arc::new(RowKeys::add_to(query, binder));
+        cursor
+    }
+
     /// Checks the options against the query, and appends the keys of its rows to its columns.
     /// `columns`: those before any value was replaced by a name.
     pub(in crate::engine) fn new(

@@ -6,22 +6,19 @@
 //! table hands no unread cursor on: nobody there has chosen to run it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
-use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, Prepared, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::plan::check_declaration;
-use super::{
-    Caller, CountedRows, Cursor, CursorPlan, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State,
-};
+use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
 use crate::engine::replay::NoReplay;
-use crate::engine::routines::{Embedded, Results, RoutineStatement, Spi, Unread};
+use crate::engine::routines::{CursorResult, Embedded, RoutineStatement, Spi};
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
 pub(in crate::engine) struct DefinerCall {
@@ -101,27 +98,22 @@ impl State {
 }
 
 impl Spi {
-    /// The rows for a cursor, or the query that will give them.
-    pub(crate) async fn cursor_rows(
+    pub(in crate::engine) async fn cursor_rows(
         &self,
         query: &Embedded,
         variables: &dyn Variables,
-    ) -> SqlResult<(Results, Option<Unread>)> {
-        query.is_for_cursor.store(true, Ordering::Relaxed);
+    ) -> SqlResult<CursorResult> {
         let env = self.env()?;
         let is_within_definer = self.level().host.cursors.lock().is_definer(&env.context.user);
-        if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
-            return Ok((results, Some(unread)));
-        }
-        Ok((self.run(query, variables, None).await?, None))
+        self.cursor_result(query, variables, is_within_definer).await
     }
 
     /// Makes a cursor of the results of a query, and returns its name.
-    pub(crate) fn add_cursor(
+    pub(in crate::engine) fn add_cursor(
         &self,
         name: Option<String>,
         prepared: &Prepared,
-        (results, unread): (Results, Option<Unread>),
+        CursorResult { plan, rows, unread }: CursorResult,
         is_scrollable: bool,
         declare: Option<&ast::Declare>,
     ) -> SqlResult<String> {
@@ -146,20 +138,12 @@ impl Spi {
             let what = format!("cursor \"{name}\" already in use");
             return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
         }
-        let Results {
-            columns,
-            rows,
-            keys,
-            held,
-            count: _,
-        } = results;
-        let fields = columns.unwrap_or_default();
         let rows = CursorRows {
             source: unread.map_or(Source::Exhausted(None), Source::Unread),
-            count: rows.len(),
-            kept: CountedRows { rows, held },
+            count: rows.rows.len(),
+            kept: rows,
             keeping: Keeping::All,
-            width: fields.len(),
+            width: plan.fields.len(),
         };
         let column = |(name, ty): &(String, _)| ResultColumn {
             name: name.clone(),
@@ -168,13 +152,8 @@ impl Spi {
         };
         let query = CursorQuery {
             declaration,
-            columns: fields.iter().map(column).collect(),
-            plan: CursorPlan {
-                values: (0..fields.len()).collect(),
-                fields,
-                keys: keys.unwrap_or_default(),
-                ..CursorPlan::default()
-            },
+            columns: plan.fields.iter().map(column).collect(),
+            plan,
             planned_for: Caller::Routine,
             rows: Some(rows).into(),
         };

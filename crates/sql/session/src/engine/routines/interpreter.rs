@@ -1,21 +1,21 @@
-//! Lends a call of a routine to the interpreter of PL/pgSQL.
+//! What the body of a routine may ask of its call.
 
-use std::any::Any;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures::TryFutureExt;
 use meridian_sql_binder::{Binder, Shape, Variables};
-use meridian_sql_executor::Rows;
-use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_executor::{ExecutionContext, Rows};
+use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_parser::ast::Direction;
-use meridian_sql_plpgsql::{self as plpgsql, CallStack, Collected, Fetched};
+use meridian_sql_plpgsql::{self as plpgsql, CachedBody, CallStack, Collected, Fetched, Statement as _};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::{Datum, Oid, SqlResult, Type};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::statements::Unread;
-use super::{Embedded, Results, Spi, Subtransaction};
+use super::embedded::require_same_fields;
+use super::statements::Reading;
+use super::{Embedded, Spi, Subtransaction};
 use crate::engine::cursor::Caller;
 use crate::engine::frame::Frame;
 
@@ -23,39 +23,51 @@ impl plpgsql::Spi for Spi {
     type Statement = Embedded;
     type Frame = Frame;
     type Subtransaction = Subtransaction;
-    type CursorRows = (Results, Option<Unread>);
 
     fn env(&self) -> SqlResult<Arc<Env>> {
-        self.env()
+        Ok(self.present()?.env)
     }
 
-    fn frame(&self) -> SqlResult<Self::Frame> {
-        self.frame()
+    fn frame(&self) -> SqlResult<Frame> {
+        static NONE: LazyLock<Embedded> =
+            LazyLock::new(|| Embedded::new("".into(), meridian_sql_parser::ast::Statement::Checkpoint));
+        Ok(self.frame_for(&NONE.prepared, self.present()?))
     }
 
     fn hold(&self) -> Held {
-        self.hold()
+        self.level().run.memory.hold()
     }
 
     fn call_stack(&self) -> &CallStack<Self> {
-        self.call_stack()
+        &self.calls
     }
 
     fn notice(&self, notice: Notice) {
-        self.notice(notice);
+        let level = |name: &str| {
+            let levels = ["debug", "log", "notice", "warning", "error", "info"];
+            levels
+                .iter()
+                .position(|level| name.to_ascii_lowercase().starts_with(level))
+        };
+        let least = self
+            .base
+            .current_setting("client_min_messages")
+            .unwrap_or_default();
+        if !self.level().run.is_repeated && level(notice.severity) >= level(&least) {
+            self.base.objects.notify(notice);
+        }
     }
 
     fn check_result(&self, shape: &Shape) -> SqlResult<()> {
-        self.check_result(shape)
+        let now = self.level().host.pending.lock().catalog.clone();
+        match Arc::ptr_eq(&now, &self.first_catalog) || self.level().host.is_changing() {
+            true => Ok(()),
+            false => require_same_fields(&self.first_catalog, &now, [shape], "returning a value"),
+        }
     }
 
-    fn compiled<T: Any + Send + Sync>(
-        &self,
-        routine: &Arc<Routine>,
-        key: &[Oid],
-        compile: impl FnOnce() -> SqlResult<T>,
-    ) -> SqlResult<Arc<T>> {
-        self.compiled(routine, key, compile)
+    fn cached_body(&self, routine: &Arc<Routine>, key: &[Oid]) -> SqlResult<Arc<CachedBody<Self>>> {
+        Ok(self.compiled(routine, key)?.plpgsql.clone())
     }
 
     fn cast(&self, value: Datum, from: Type, to: Type) -> impl Future<Output = SqlResult<Datum>> {
@@ -70,45 +82,42 @@ impl plpgsql::Spi for Spi {
         self.value(statement, variables)
     }
 
-    fn run(
+    async fn run(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
         limit: Option<usize>,
-    ) -> impl Future<Output = SqlResult<Collected>> {
-        self.run(statement, variables, limit)
-            .map_ok(Results::into_collected)
+    ) -> SqlResult<Collected> {
+        let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
+        opened.collect(self.hold(), limit.unwrap_or(usize::MAX)).await
     }
 
-    fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> impl Future<Output = SqlResult<u64>> {
-        self.drain(statement, variables)
+    async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
+        let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
+        let returned = ExecutionContext::drain(opened.rows).await?;
+        Ok(opened.changed.unwrap_or(returned))
     }
 
-    fn open(
+    async fn open(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-    ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> {
-        self.open(statement, variables)
-            .map_ok(|opened| (opened.columns.unwrap_or_default(), opened.rows))
+    ) -> SqlResult<(Fields, Rows<'static>)> {
+        let (opened, _) = self.begin(statement, variables, Reading::Streaming).await?;
+        Ok((opened.columns.unwrap_or_default(), opened.rows))
     }
 
-    fn cursor_rows(
-        &self,
-        statement: &Embedded,
-        variables: &dyn Variables,
-    ) -> impl Future<Output = SqlResult<Self::CursorRows>> {
-        self.cursor_rows(statement, variables)
-    }
-
-    fn add_cursor(
+    async fn open_cursor(
         &self,
         name: Option<String>,
         query: &Embedded,
-        rows: Self::CursorRows,
+        variables: &dyn Variables,
         is_scrollable: bool,
+        place: fn(SqlError, &str) -> SqlError,
     ) -> SqlResult<String> {
-        self.add_cursor(name, &query.prepared, rows, is_scrollable, None)
+        let result = self.cursor_rows(query, variables).await;
+        let result = result.map_err(|error| place(error, query.text()))?;
+        self.add_cursor(name, &query.prepared, result, is_scrollable, None)
     }
 
     fn fetch(&self, name: &str, direction: Direction) -> impl Future<Output = SqlResult<Fetched>> {
@@ -153,13 +162,5 @@ impl plpgsql::Spi for Spi {
 impl plpgsql::Frame for Frame {
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a> {
         self.binder(text)
-    }
-
-    fn catalog(&self) -> &Catalog {
-        &self.env.catalog
-    }
-
-    fn search_path(&self) -> &[Oid] {
-        &self.search_path
     }
 }

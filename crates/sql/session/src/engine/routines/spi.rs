@@ -4,34 +4,29 @@
 //! SET in a body is a request, like a call of `set_config()`. Each statement runs with the requests
 //! so far, and the session applies them at the end.
 
-use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
 use futures::future::BoxFuture;
-use meridian_sql_binder::Shape;
 use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_optimizer::optimize_expr;
-use meridian_sql_plpgsql::CallStack;
-use meridian_sql_types::memory::Held;
-use meridian_sql_types::session::Notice;
+use meridian_sql_plpgsql::{CachedBody, CallStack};
 use meridian_sql_types::settings::SettingRequest;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
-use super::RoutineRuntime;
 use super::detached::Sandbox;
-use super::embedded::require_same_fields;
 use super::transactions::Control;
+use super::{Embedded, RoutineRuntime};
 use crate::engine::client::search_path_of;
 use crate::engine::cursor::DefinerCall;
 use crate::engine::frame::Frame;
@@ -44,7 +39,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
     level: Mutex<Arc<Level>>,
-    calls: Arc<CallStack<Self>>,
+    pub(super) calls: Arc<CallStack<Self>>,
     /// If it may end transactions.
     pub(super) control: Option<Arc<Control>>,
     /// How many of its blocks with handlers are running.
@@ -56,7 +51,7 @@ pub(crate) struct Spi {
     /// The catalog with which it began, and which gave its variables their fields.
     pub(super) first_catalog: Arc<Catalog>,
     /// The context in which it began. Later ones share its requests and objects.
-    base: Arc<Context>,
+    pub(super) base: Arc<Context>,
     /// If it has a user or settings of its own: the caller's context, and the names of those.
     caller: Option<(Arc<Context>, Vec<String>)>,
     definer: Option<DefinerCall>,
@@ -81,14 +76,21 @@ pub(super) struct Present {
     requests: Vec<SettingRequest>,
 }
 
-/// A routine, the types of its parameters in a call, and the type of its compiled body.
-type BodyKey = (Oid, Vec<Oid>, TypeId);
-type Compiled = (Weak<Routine>, Arc<dyn Any + Send + Sync>);
+/// A routine, and the types of its parameters in a call.
+type BodyKey = (Oid, Vec<Oid>);
+
+/// The body of a routine, which its first call compiles.
+#[derive(Default)]
+pub(super) struct Compiled {
+    routine: Weak<Routine>,
+    pub(super) sql: OnceLock<Vec<Embedded>>,
+    pub(super) plpgsql: Arc<CachedBody<Spi>>,
+}
 
 /// What a session keeps for its routines.
 #[derive(Default)]
 pub(super) struct Kept {
-    bodies: Mutex<HashMap<BodyKey, Compiled>>,
+    bodies: Mutex<HashMap<BodyKey, Arc<Compiled>>>,
     /// The length of the texts that were compiled since `bodies` was empty.
     body_bytes: AtomicUsize,
     pub(super) sandboxes: Mutex<Vec<Sandbox>>,
@@ -237,50 +239,9 @@ impl Spi {
         })
     }
 
-    /// The catalog and the settings as its statements have left them.
-    pub(crate) fn env(&self) -> SqlResult<Arc<Env>> {
-        Ok(self.present()?.env)
-    }
-
-    /// Refuses a result whose type has got other fields than the caller knows.
-    pub(crate) fn check_result(&self, shape: &Shape) -> SqlResult<()> {
-        let now = self.level().host.pending.lock().catalog.clone();
-        match Arc::ptr_eq(&now, &self.first_catalog) || self.level().host.is_changing() {
-            true => Ok(()),
-            false => require_same_fields(&self.first_catalog, &now, [shape], "returning a value"),
-        }
-    }
-
     /// What has been set since the call or the client's statement began.
     pub(crate) fn requests(&self) -> &Mutex<Vec<SettingRequest>> {
         &self.base.requests
-    }
-
-    /// Starts to account for memory of the body.
-    pub(crate) fn hold(&self) -> Held {
-        self.level().run.memory.hold()
-    }
-
-    /// The bodies that are running.
-    pub(crate) fn call_stack(&self) -> &CallStack<Self> {
-        &self.calls
-    }
-
-    /// Tells the client something, unless this is a replay or `client_min_messages` is higher.
-    pub(crate) fn notice(&self, notice: Notice) {
-        let level = |name: &str| {
-            let levels = ["debug", "log", "notice", "warning", "error", "info"];
-            levels
-                .iter()
-                .position(|level| name.to_ascii_lowercase().starts_with(level))
-        };
-        let least = self
-            .base
-            .current_setting("client_min_messages")
-            .unwrap_or_default();
-        if !self.level().run.is_repeated && level(notice.severity) >= level(&least) {
-            self.base.objects.notify(notice);
-        }
     }
 
     /// Converts a value by an assignment cast, or else through its text.
@@ -327,29 +288,27 @@ impl Spi {
     }
 
     /// The compiled body of a routine, which the session caches. `key`: what else it depends on.
-    pub(crate) fn compiled<T: Any + Send + Sync>(
-        &self,
-        routine: &Arc<Routine>,
-        key: &[Oid],
-        compile: impl FnOnce() -> SqlResult<T>,
-    ) -> SqlResult<Arc<T>> {
+    pub(super) fn compiled(&self, routine: &Arc<Routine>, key: &[Oid]) -> SqlResult<Arc<Compiled>> {
         let Kept {
             bodies, body_bytes, ..
         } = Kept::of(&self.base)?;
-        let key = (routine.oid, key.to_vec(), TypeId::of::<T>());
-        let known = bodies.lock().get(&key).cloned();
-        let known = known.filter(|(of, _)| std::ptr::eq(of.as_ptr(), Arc::as_ptr(routine)));
-        if let Some(body) = known.and_then(|(_, body)| body.downcast().ok()) {
-            return Ok(body);
-        }
-        let body = Arc::new(compile()?);
+        let key = (routine.oid, key.to_vec());
         let mut bodies = bodies.lock();
+        if let Some(known) = bodies.get(&key)
+            && std::ptr::eq(known.routine.as_ptr(), Arc::as_ptr(routine))
+        {
+            return Ok(known.clone());
+        }
+        let body = Arc::new(Compiled {
+            routine: Arc::downgrade(routine),
+            ..Compiled::default()
+        });
         let earlier_bytes = body_bytes.fetch_add(routine.body.len(), Ordering::Relaxed);
         if bodies.len() >= MAX_BODIES || earlier_bytes > MAX_BODY_BYTES {
             body_bytes.store(routine.body.len(), Ordering::Relaxed);
             bodies.clear();
         }
-        bodies.insert(key, (Arc::downgrade(routine), body.clone()));
+        bodies.insert(key, body.clone());
         Ok(body)
     }
 }

@@ -8,7 +8,7 @@ use meridian_sql_executor::Output;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::{Callee, Fields, Row};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
-use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
 use meridian_sql_types::types::cast::CastContext;
@@ -16,6 +16,7 @@ use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::spi::apply_settings;
+use super::statements::Reading;
 use super::{Embedded, Spi};
 use crate::engine::client::search_path_of;
 use crate::engine::plans::Plannable;
@@ -143,7 +144,11 @@ pub(super) async fn call(
     out: &mut Output,
 ) -> SqlResult<()> {
     let routine = &callee.routine;
-    let all = spi.compiled(routine, &callee.parameters, || statements(routine))?;
+    let compiled = spi.compiled(routine, &callee.parameters)?;
+    let all = match compiled.sql.get() {
+        Some(all) => all,
+        None => statements(routine).map(|all| compiled.sql.get_or_init(|| all))?,
+    };
     let inputs = Inputs::new(callee, args);
     let is_void = callee.result == Oid::VOID;
     let (others, last) = all.split_at(all.len().saturating_sub(usize::from(!is_void)));
@@ -183,7 +188,10 @@ pub(super) async fn call(
         out.send(vec![vec![value]]).await;
         return Ok(());
     }
-    let mut opened = spi.open(last, &inputs).await.map_err(at_end)?;
+    let (mut opened, _) = spi
+        .begin(last, &inputs, Reading::Streaming)
+        .await
+        .map_err(at_end)?;
     let form = form_of(opened.columns.as_ref())?;
     let columns = opened.columns.unwrap_or_default();
     while let Some(rows) = opened.rows.try_next().await.map_err(at_end)? {

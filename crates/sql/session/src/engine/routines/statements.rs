@@ -1,15 +1,15 @@
 //! Runs the statements of a body.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, LazyLock};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::{ExecutionContext, Rows};
+use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::{Env, Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
-use meridian_sql_plpgsql::{Collected, Statement as _};
+use meridian_sql_plpgsql::{Collected, Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
@@ -18,7 +18,7 @@ use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 use super::embedded::Planned;
 use super::spi::Present;
 use super::{Embedded, Spi};
-use crate::engine::cursor::{CountedRows, RowKeys};
+use crate::engine::cursor::{CountedRows, CursorPlan};
 use crate::engine::frame::Frame;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
@@ -33,32 +33,16 @@ pub(crate) struct Opened {
     pub(crate) changed: Option<u64>,
 }
 
-/// A statement that has ended.
-pub(crate) struct Results {
-    /// `None`: it is of a kind that returns no rows.
-    pub(crate) columns: Option<Fields>,
-    pub(crate) rows: Vec<Row>,
-    /// How many rows it has changed, or else returned.
-    pub(crate) count: u64,
-    /// For a cursor, the hidden columns at the end of each row.
-    pub(in crate::engine) keys: Option<Arc<RowKeys>>,
-    pub(in crate::engine) held: Held,
-}
-
-impl Results {
-    pub(super) fn into_collected(self) -> Collected {
-        Collected {
-            columns: self.columns,
-            rows: self.rows,
-            count: self.count,
-            held: self.held,
-        }
-    }
+/// The rows for a cursor, or the query that will give them.
+pub(in crate::engine) struct CursorResult {
+    pub(in crate::engine) plan: CursorPlan,
+    pub(in crate::engine) rows: CountedRows,
+    pub(in crate::engine) unread: Option<Unread>,
 }
 
 /// How a body reads the rows of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reading {
+pub(super) enum Reading {
     /// Before it goes on.
     Eagerly,
     /// The same, as the value of an expression.
@@ -81,19 +65,14 @@ impl Unread {
             rows: frame.open(&planned.statement).await?,
             changed: None,
         };
-        let Results { rows, held, .. } = opened.collect(None, frame.run.memory.hold(), usize::MAX).await?;
+        let Collected { rows, held, .. } = opened.collect(frame.run.memory.hold(), usize::MAX).await?;
         Ok(CountedRows { rows, held })
     }
 }
 
 impl Opened {
     /// Reads at most so many rows.
-    async fn collect(
-        mut self,
-        planned: Option<Arc<Planned>>,
-        mut held: Held,
-        limit: usize,
-    ) -> SqlResult<Results> {
+    pub(super) async fn collect(mut self, mut held: Held, limit: usize) -> SqlResult<Collected> {
         let mut rows = Vec::new();
         while rows.len() < limit
             && let Some(mut batch) = self.rows.try_next().await?
@@ -102,11 +81,10 @@ impl Opened {
             held.add_rows(&batch)?;
             rows.append(&mut batch);
         }
-        Ok(Results {
+        Ok(Collected {
             columns: self.columns,
             count: self.changed.unwrap_or(rows.len() as u64),
             rows,
-            keys: planned.and_then(|planned| planned.statement.properties.keys.clone()),
             held,
         })
     }
@@ -134,13 +112,6 @@ impl Opened {
 }
 
 impl Spi {
-    /// A frame for binding names and evaluating expressions.
-    pub(crate) fn frame(&self) -> SqlResult<Frame> {
-        static NONE: LazyLock<Embedded> =
-            LazyLock::new(|| Embedded::new("".into(), meridian_sql_parser::ast::Statement::Checkpoint));
-        Ok(self.frame_for(&NONE.prepared, self.present()?))
-    }
-
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
         let level = self.level();
         let mut run = level.run.for_statement(self.is_volatile);
@@ -160,56 +131,38 @@ impl Spi {
         }
     }
 
-    /// Runs a statement. A query stops after `limit` rows.
-    pub(crate) async fn run(
+    /// Runs the query of a cursor. With `may_defer` a plain query is only planned.
+    pub(in crate::engine) async fn cursor_result(
         &self,
-        statement: &Embedded,
+        query: &Embedded,
         variables: &dyn Variables,
-        limit: Option<usize>,
-    ) -> SqlResult<Results> {
-        let (opened, planned) = self.begin(statement, variables, Reading::Eagerly).await?;
-        opened
-            .collect(planned, self.hold(), limit.unwrap_or(usize::MAX))
-            .await
-    }
-
-    /// Plans a query without running it. Its results have no rows. `None`: it is not a plain query.
-    pub(in crate::engine) async fn unread(
-        &self,
-        statement: &Embedded,
-        variables: &dyn Variables,
-    ) -> SqlResult<Option<(Results, Unread)>> {
-        let body = statement.tree().and_then(Plannable::of);
-        let Some(body) = body.filter(|body| matches!(body, Plannable::Dml(Dml::Query(_)))) else {
-            return Ok(None);
-        };
-        let (planned, frame) = self.planned(statement, body, variables).await?;
-        let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
-        if plan.writes() || properties.permanent_write.is_some() || properties.command != Command::Select {
-            return Ok(None);
+        may_defer: bool,
+    ) -> SqlResult<CursorResult> {
+        query.is_for_cursor.store(true, Ordering::Relaxed);
+        if may_defer && let Some(body @ Plannable::Dml(Dml::Query(_))) = query.tree().and_then(Plannable::of)
+        {
+            let (planned, frame) = self.planned(query, body, variables).await?;
+            let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
+            if !plan.writes() && properties.permanent_write.is_none() {
+                frame.run.freeze()?;
+                frame.run.opened_by.get_or_init(|| frame.env.context.user.clone());
+                return Ok(CursorResult {
+                    plan: properties.cursor.clone().unwrap_or_default(),
+                    rows: CountedRows::new(self.hold()),
+                    unread: Some(Unread(planned, frame)),
+                });
+            }
         }
-        frame.run.freeze()?;
-        frame.run.opened_by.get_or_init(|| frame.env.context.user.clone());
-        let results = Results {
-            columns: planned.columns.clone(),
-            rows: Vec::new(),
-            count: 0,
-            keys: planned.statement.properties.keys.clone(),
-            held: self.hold(),
-        };
-        Ok(Some((results, Unread(planned, frame))))
-    }
-
-    /// Runs a statement to its end without keeping its rows. Returns [`Results::count`].
-    pub(crate) async fn drain(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<u64> {
-        let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
-        let returned = ExecutionContext::drain(opened.rows).await?;
-        Ok(opened.changed.unwrap_or(returned))
-    }
-
-    /// Begins a statement whose rows show no later writes, whenever they are read.
-    pub(crate) async fn open(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
-        Ok(self.begin(statement, variables, Reading::Streaming).await?.0)
+        let (opened, planned) = self.begin(query, variables, Reading::Eagerly).await?;
+        let Collected {
+            columns, rows, held, ..
+        } = opened.collect(self.hold(), usize::MAX).await?;
+        let plan = planned.and_then(|planned| planned.statement.properties.cursor.clone());
+        Ok(CursorResult {
+            plan: plan.unwrap_or_else(|| CursorPlan::of_fields(columns.unwrap_or_default())),
+            rows: CountedRows { rows, held },
+            unread: None,
+        })
     }
 
     /// The value of a query with one column and at most one row.
@@ -253,7 +206,7 @@ impl Spi {
         Ok((found.unwrap_or_default(), shape.clone()))
     }
 
-    async fn begin(
+    pub(super) async fn begin(
         &self,
         statement: &Embedded,
         variables: &dyn Variables,

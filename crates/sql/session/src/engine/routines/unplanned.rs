@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use meridian_sql_binder::Variables;
 use meridian_sql_ddl::Ddl;
 use meridian_sql_parser::ast::{self, Statement as Tree};
-use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 

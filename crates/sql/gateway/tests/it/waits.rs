@@ -10,6 +10,7 @@ mod migrations;
 mod read_committed;
 mod release;
 mod rights;
+mod routines;
 mod rows;
 mod schema_locks;
 pub mod script;

@@ -80,6 +80,8 @@ pub(super) struct Cursor {
     position: usize,
     /// The mark of the moves when it was opened, if that was in this run of the transaction.
     moves: Option<usize>,
+    /// Its tables stay in use until the transaction ends that has opened it.
+    uses_tables: bool,
 }
 
 /// The part of a cursor that no restart of a statement changes back.
@@ -153,6 +155,7 @@ impl Cursors {
             query: Arc::new(query),
             origin,
             position: 0,
+            uses_tables: true,
             moves: Some(state.moves.mark()),
         };
         state.names.extend(taken.map(|taken| (name.to_owned(), taken)));
@@ -202,6 +205,7 @@ impl Cursors {
     pub(super) fn end_transaction(&self, is_committed: bool) {
         let kept = self.lock().kept;
         self.retain(|_, cursor| {
+            cursor.uses_tables = false;
             let is_holdable = cursor.query.declaration.is_holdable;
             // A cursor that has failed has lost its rows.
             if is_committed && is_holdable && cursor.query.rows.lock().is_some() {
@@ -299,6 +303,7 @@ impl Cursors {
             origin,
             position,
             moves,
+            uses_tables: _,
         } = self.get(name)?;
         if !matches!(origin, Origin::Routine(_)) {
             self.forbid_replay(NoReplay::Used("WHERE CURRENT OF"));

@@ -210,22 +210,20 @@ impl Cursors {
         after: &Catalog,
         command: &str,
     ) -> SqlResult<()> {
-        let needs_unused_table = matches!(
-            ddl,
-            ast::Ddl::Drop(_)
-                | ast::Ddl::Truncate(_)
-                | ast::Ddl::AlterTable(_)
-                | ast::Ddl::CreateIndex(_)
-                | ast::Ddl::Refresh(_)
-        );
+        let needs_unused_table = match ddl {
+            ast::Ddl::AlterTable(alter) => !matches!(
+                alter.actions[..],
+                [ast::TableAction::RenameColumn { .. } | ast::TableAction::RenameConstraint { .. }]
+            ),
+            ast::Ddl::Drop(_) | ast::Ddl::Truncate(_) | ast::Ddl::CreateIndex(_) | ast::Ddl::Refresh(_) => {
+                true
+            }
+            _ => false,
+        };
         if !needs_unused_table {
             return Ok(());
         }
-        for (name, cursor) in self
-            .all()
-            .iter()
-            .filter(|(_, cursor)| cursor.origin != Origin::Held)
-        {
+        for (name, cursor) in self.all().iter().filter(|(_, cursor)| cursor.uses_tables) {
             if let Some(table) =
                 changed_tables(before, after).find(|table| cursor.query.plan.tables.contains(&table.oid))
             {

@@ -43,6 +43,11 @@ impl CursorPlan {
     pub(in crate::engine) fn of_query(query: &mut Query, binder: &mut Binder<'_>) -> Self {
         let mut cursor = Self::of_fields(fields_of(&query.columns));
         cursor.keys = Arc::new(RowKeys::add_to(query, binder));
+        query.plan.visit(&mut |operator| {
+            if let Plan::Scan(table, _) = operator {
+                cursor.tables.push(table.oid);
+            }
+        });
         cursor
     }
 
@@ -65,17 +70,11 @@ impl CursorPlan {
             })
         });
         let values = values.collect();
-        let keys = RowKeys::add_to(query, binder);
+        let Self { keys, tables, .. } = Self::of_query(query, binder);
         let locked = match declare.query.locking.is_empty() || !keys.is_locking {
             true => Vec::new(),
             false => keys.tables.clone(),
         };
-        let mut tables = Vec::new();
-        query.plan.visit(&mut |operator| {
-            if let Plan::Scan(table, _) = operator {
-                tables.push(table.oid);
-            }
-        });
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
         query.plan.visit_exprs(&mut |node| {
@@ -89,7 +88,7 @@ impl CursorPlan {
             is_volatile: is_volatile && !keys.is_locking,
             tables,
             locked,
-            keys: Arc::new(keys),
+            keys,
         })
     }
 }

@@ -1,0 +1,19 @@
+//! The cursors, prepared statements and settings that routines share with their session.
+
+use super::script::read_committed;
+
+#[tokio::test]
+async fn the_cursor_of_a_routine_keeps_its_table_in_use() {
+    let script = "
+        a: CREATE TABLE x AS SELECT 1 AS v
+        a: CREATE PROCEDURE open_k() LANGUAGE plpgsql AS $$ DECLARE k CURSOR FOR TABLE x; BEGIN OPEN k; END $$
+        a: CALL open_k(); DROP TABLE x => error 55006
+        a: CALL open_k(); ALTER TABLE x ADD w int => error 55006
+        a: DO $$ BEGIN CALL open_k(); TRUNCATE x; END $$ => error 55006
+        a: ALTER PROCEDURE open_k SECURITY DEFINER; CALL open_k(); TRUNCATE x => error 55006
+        a: CALL open_k(); ALTER TABLE x RENAME v TO w; FETCH k; CLOSE k; ALTER TABLE x ADD y int => 1
+        a: DO $$ DECLARE k CURSOR FOR TABLE x; BEGIN FOR r IN k LOOP RETURN; END LOOP; END $$; ALTER TABLE x DROP y
+        a: DO $$ DECLARE k CURSOR FOR TABLE x; BEGIN FOR r IN k LOOP COMMIT; DROP TABLE x; END LOOP; END $$
+        a: TABLE x => error 42P01";
+    read_committed(script).await;
+}

@@ -132,15 +132,9 @@ impl EngineSession {
         let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) else {
             return Ok(StatementStart(None));
         };
-        // A routine that uses a held cursor or a prepared statement rules a replay out, and a block
-        // cannot restart instead.
-        let objects = &self.context.objects;
-        let has_prepared = || objects.statements().values().any(|named| named.is_from_sql);
-        let may_forbid_replay = open.is_unused()
-            && !self.block.is_autocommit()
-            && (!self.cursors.all().is_empty() || has_prepared());
-        // Without earlier statements a replay only begins the transaction again.
-        if open.is_unused() && !self.has_portals() && !may_forbid_replay {
+        // Without earlier statements a replay only begins the transaction again. A routine may rule
+        // that out, and then only an autocommit statement can restart instead.
+        if open.is_unused() && !self.has_portals() && self.block.is_autocommit() {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;

@@ -17,3 +17,15 @@ async fn the_cursor_of_a_routine_keeps_its_table_in_use() {
         a: TABLE x => error 42P01";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn the_first_statement_of_a_block_restarts_with_its_own_prepared_statement() {
+    let script = "
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: BEGIN; DO $$ BEGIN PREPARE bump AS UPDATE t SET n = n + 1 WHERE id = 1; \
+            EXECUTE 'EXECUTE bump'; END $$ => waits
+        b: COMMIT
+        a resumes
+        a: EXECUTE bump; COMMIT; SELECT n FROM t WHERE id = 1 => 102";
+    read_committed(script).await;
+}

@@ -36,6 +36,8 @@ pub(super) struct OpenPortal {
     pub(super) failure: Option<SqlError>,
     /// Counts rows that are kept beyond one batch: prefetched ones, and those of FETCH.
     pub(super) held: Option<Held>,
+    /// Whether a read computes one more row than it returns, to find the end early.
+    pub(super) looks_ahead: bool,
 }
 
 impl OpenPortal {
@@ -50,6 +52,7 @@ impl OpenPortal {
             has_ended: false,
             failure: None,
             held: None,
+            looks_ahead: true,
         }
     }
 
@@ -71,8 +74,9 @@ impl OpenPortal {
     pub(super) async fn read(&mut self, limit: usize) -> SqlResult<Batch> {
         let mut has_ended = self.has_ended && self.failure.is_none();
         let mut bytes = 0;
+        let wanted = limit.saturating_add(self.looks_ahead.into());
         while !has_ended
-            && (self.ready.is_empty() || limit > 0 && self.ready.len() <= limit && bytes < BATCH_BYTES)
+            && (self.ready.is_empty() || limit > 0 && self.ready.len() < wanted && bytes < BATCH_BYTES)
         {
             match self.next().await? {
                 Some(rows) => {

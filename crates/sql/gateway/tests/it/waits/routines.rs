@@ -29,3 +29,14 @@ async fn the_first_statement_of_a_block_restarts_with_its_own_prepared_statement
         a: EXECUTE bump; COMMIT; SELECT n FROM t WHERE id = 1 => 102";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_cursor_calls_a_volatile_function_only_for_the_fetched_rows() {
+    let script = "
+        a: CREATE SEQUENCE s; CREATE FUNCTION f() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('s'); END $$
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE k CURSOR FOR SELECT f() FROM t
+        a: FETCH k; SELECT currval('s'); FETCH 2 k; SELECT currval('s') => 1 1 2 3 3
+        a: DECLARE l CURSOR FOR SELECT nextval('s') FROM t; FETCH l; SELECT currval('s') => 4 4
+        a: FETCH k; FETCH k; COMMIT; SELECT currval('s') => 5 5";
+    read_committed(script).await;
+}

@@ -57,7 +57,8 @@ impl EngineSession {
             created_at: self.context.statement_time,
         };
         let source = self.portals.remove(&portal.0);
-        let source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
+        let mut source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
+        source.looks_ahead = !plan.has_effects;
         let held = || self.engine.memory_in(&self.context.memory).hold();
         let rows = CursorRows {
             source: Source::Portal(Box::new(source), LockedRows::new(plan.locked.clone(), held())),

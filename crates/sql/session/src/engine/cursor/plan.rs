@@ -23,6 +23,8 @@ pub(in crate::engine) struct CursorPlan {
     pub(super) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(super) is_volatile: bool,
+    /// Whether it calls any volatile function, also a built-in one.
+    pub(super) has_effects: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
     pub(super) locked: Vec<KeyedTable>,
@@ -77,7 +79,9 @@ impl CursorPlan {
         };
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
+        let mut has_effects = false;
         query.plan.visit_exprs(&mut |node| {
+            has_effects |= node.own_volatility() == Volatility::Volatile;
             is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
                 if callee.routine.volatility == Volatility::Volatile);
         });
@@ -86,6 +90,7 @@ impl CursorPlan {
             values,
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
+            has_effects,
             tables,
             locked,
             keys,

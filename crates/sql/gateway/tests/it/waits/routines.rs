@@ -40,3 +40,26 @@ async fn a_cursor_calls_a_volatile_function_only_for_the_fetched_rows() {
         a: FETCH k; FETCH k; COMMIT; SELECT currval('s') => 5 5";
     read_committed(script).await;
 }
+
+/// As in PostgreSQL, a variable keeps the type that it had in the first call of the session.
+#[tokio::test]
+async fn the_statements_of_a_body_follow_the_search_path() {
+    let script = "
+        a: CREATE SCHEMA p; CREATE DOMAIN p.d AS int; CREATE TABLE p.x AS SELECT 'p' AS v; CREATE FUNCTION p.g() RETURNS int RETURN 7
+        a: CREATE SCHEMA q; CREATE DOMAIN q.d AS text; CREATE TABLE q.x AS SELECT 'q' AS v; CREATE FUNCTION q.g() RETURNS int RETURN 8
+        a: SET search_path = public, p
+        a: CREATE FUNCTION f(path text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE y d := '01'; z int; BEGIN \
+            IF path <> '' THEN EXECUTE 'SET search_path = ' || path; END IF; \
+            z := g(); RETURN concat_ws('/', y, (TABLE x), z, '02'::d); END $$
+        a: SELECT f(''); SET search_path = public, q; SELECT f(''); SELECT f('p') => 1/p/7/2 1/q/8/02 1/p/7/2
+        b: SET search_path = public, q; SELECT f('') => 01/q/8/02";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn show_has_the_same_columns_in_a_routine() {
+    let script = r#"
+        a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW ALL' INTO r; ASSERT r.setting = current_setting(r.name); END $$
+        a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW datestyle' INTO r; ASSERT r."DateStyle" LIKE 'ISO%'; END $$"#;
+    read_committed(script).await;
+}

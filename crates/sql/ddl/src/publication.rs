@@ -317,9 +317,12 @@ impl Ddl<'_> {
 
     /// The tables whose events the statement has changed.
     pub(super) fn republished_tables(&self) -> Vec<&Table> {
-        let tables = self.catalog.tables();
-        let changed = tables.filter(|table| !self.catalog.publishes_like(&self.before, table));
-        changed.collect()
+        let old = self.before.publications();
+        let new = self.catalog.publications();
+        let is_changed = |found: &&Publication| !old.contains(found) || !new.contains(found);
+        let mut tables = self.catalog.tables_in(old.iter().chain(new).filter(is_changed));
+        tables.retain(|table| !self.catalog.publishes_like(&self.before, table));
+        tables
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::catalog::{Database, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::tally::DatabaseTally;
 use meridian_sql_types::{Oid, SqlResult};
@@ -35,11 +35,11 @@ pub trait DatabaseStatistics: Send + Sync {
     /// What this node has committed and the store does not account for, by storage ids.
     fn unreported(&self) -> Vec<(u32, Vec<Commit>)>;
 
-    /// The rows of all tables. `unreported`: the commits of all nodes, by storage ids.
+    /// The rows of these tables. `unreported`: the commits of all nodes, by storage ids.
     fn row_estimates<'a>(
         &'a self,
         run: &'a ExecutionContext,
-        catalog: &'a Catalog,
+        tables: Vec<&'a Table>,
         unreported: &'a BTreeMap<u32, Vec<Commit>>,
     ) -> BoxFuture<'a, SqlResult<BTreeMap<Oid, RowEstimate>>>;
 

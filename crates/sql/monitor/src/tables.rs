@@ -1,13 +1,13 @@
 //! The counts of databases, tables and indexes, summed over all nodes, and their resets.
 
-use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::system::Scope;
 use meridian_sql_types::tally::{DatabaseCounts, RelationTotals};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::database::{Commit, DatabaseStatistics};
 use super::{Monitor, Question, ask, tell};
+
+/// A question about more relations asks for all, so that it stays short.
+const MAX_NAMED: usize = 100;
 
 /// The statistics of the databases that a node has opened. They end with their engines.
 #[derive(Default)]
@@ -81,6 +84,8 @@ impl Question for OfDatabases {
 #[derive(Serialize, Deserialize)]
 pub(super) struct OfRelations {
     database: Oid,
+    /// The wanted OIDs and storage ids. A node of an earlier release answers for all.
+    only: Option<BTreeSet<u32>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -104,6 +109,10 @@ impl Question for OfRelations {
             answer.relations.extend(relations);
             answer.reset = answer.reset.max(reset);
             answer.unreported.extend(statistics.unreported());
+        }
+        if let Some(only) = &self.only {
+            answer.relations.retain(|(oid, _)| only.contains(&oid.0));
+            answer.unreported.retain(|(storage, _)| only.contains(storage));
         }
         answer
     }
@@ -181,14 +190,15 @@ pub(crate) enum Detail {
     Rows,
 }
 
-/// Those of all relations of the current database.
-pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>);
+/// The figures of the relations in a scope.
+pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>, Scope);
 
 impl RelationFigures {
-    /// They are computed once for a statement, which may ask for each row of `pg_class`.
+    /// A statement may ask for each row of `pg_class`, so its second scope gathers all relations.
     pub(crate) fn gather<'a>(
         run: &'a ExecutionContext,
         env: &'a Env,
+        scope: &'a Scope,
         detail: Detail,
     ) -> BoxFuture<'a, SqlResult<Arc<Self>>> {
         Box::pin(async move {
@@ -201,41 +211,54 @@ impl RelationFigures {
                 .answers
                 .get(&key)
                 .map(|known| known.0.clone());
-            if let Some(known) = known.and_then(|known| known.downcast::<Self>().ok()) {
-                return Ok(known);
-            }
-            let (figures, mut held) = (
-                Arc::new(Self::compute(run, env, detail).await?),
-                run.memory.hold(),
-            );
+            let figures = Arc::new(match known.and_then(|known| known.downcast::<Self>().ok()) {
+                Some(known) if known.1 == Scope::ALL || known.1 == *scope => return Ok(known),
+                Some(known) => {
+                    let mut all = Self::compute(run, env, &Scope::ALL, detail).await?;
+                    // The figures that the statement has seen stay the same.
+                    all.0.extend(&known.0);
+                    all
+                }
+                None => Self::compute(run, env, scope, detail).await?,
+            });
+            let mut held = run.memory.hold();
             held.add(figures.0.len() * size_of::<(Oid, Figures)>())?;
-            let kept: Arc<dyn Any + Send + Sync> = figures.clone();
-            run.statistics_snapshot().answers.insert(key, (kept, held));
+            run.statistics_snapshot()
+                .answers
+                .insert(key, (figures.clone(), held));
             Ok(figures)
         })
     }
 
-    async fn compute(run: &ExecutionContext, env: &Env, detail: Detail) -> SqlResult<Self> {
+    async fn compute(run: &ExecutionContext, env: &Env, scope: &Scope, detail: Detail) -> SqlResult<Self> {
         let (catalog, database) = (&env.catalog, env.catalog.database.oid());
+        let tables = Vec::from_iter(scope.tables(catalog));
+        let mut all = BTreeMap::new();
+        for table in &tables {
+            let oids = table.indexes.iter().map(|index| index.oid).chain([table.oid]);
+            all.extend(oids.map(|oid| (oid, Figures::default())));
+        }
+        let storages = tables.iter().map(|table| table.storage);
+        let is_narrow = *scope != Scope::ALL && all.len() <= MAX_NAMED;
+        let only = is_narrow.then(|| all.keys().map(|oid| oid.0).chain(storages).collect());
         // Before the samples are read: a node forgets the commits that a new one has seen.
-        let answers = ask(run, env, &OfRelations { database }).await?;
-        let (mut all, mut reset) = (BTreeMap::<Oid, Figures>::new(), None);
+        let answers = ask(run, env, &OfRelations { database, only }).await?;
+        let mut reset = None;
         let mut unreported = BTreeMap::<u32, Vec<Commit>>::new();
         for (_, node) in answers.iter() {
             reset = node.reset.max(reset);
             for (oid, totals) in &node.relations {
-                all.entry(*oid).or_default().totals += *totals;
+                all.entry(*oid).and_modify(|figures| figures.totals += *totals);
             }
             for (storage, commits) in &node.unreported {
                 unreported.entry(*storage).or_default().extend(commits);
             }
         }
-        all.retain(|oid, _| catalog.table(*oid).is_some() || catalog.index(*oid).is_some());
         if detail == Detail::Counts {
-            return Ok(Self(all));
+            return Ok(Self(all, scope.clone()));
         }
         let statistics = statistics_of(run, env)?;
-        for (oid, rows) in statistics.row_estimates(run, catalog, &unreported).await? {
+        for (oid, rows) in statistics.row_estimates(run, tables, &unreported).await? {
             let figures = all.entry(oid).or_default();
             (figures.live, figures.modified) = (rows.live, rows.modified);
             // If no node knows of the sample, its node has stopped, and its kind is unknown.
@@ -250,7 +273,7 @@ impl RelationFigures {
                 totals.autoanalyzes.last = rows.sampled;
             }
         }
-        Ok(Self(all))
+        Ok(Self(all, scope.clone()))
     }
 
     pub(crate) fn of(&self, relation: Oid) -> Figures {

@@ -4,7 +4,7 @@ use meridian_sql_executor::{add_labels, may_read, may_read_columns};
 use meridian_sql_ir::catalog::{PG_CATALOG, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::statistics::{ColumnStatistics, TableStatistics};
-use meridian_sql_ir::system::Relation;
+use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, Type};
@@ -12,14 +12,14 @@ use meridian_sql_types::{Datum, Oid, Type};
 use crate::classes::{Entry, Source};
 use crate::declare::column::text_array::TYPE as TEXT_ARRAY;
 use crate::declare::{NULL, relation};
-use crate::indexes;
+use crate::{indexes, keys};
 
 /// `relpages` counts in these, although the store has no pages.
 const PAGE_BYTES: f64 = 8_192.0;
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
-    PG_CATALOG.pg_stats = 12053;
-    |env| for found in all(env);
+    PG_CATALOG.pg_stats = 12053, keys = &[keys::name("tablename")];
+    |env, scope| for found in all(env, scope);
     schemaname: name = env.catalog.schema_name(found.table.schema),
     tablename: name = found.relation,
     attname: name = &found.name,
@@ -47,10 +47,10 @@ struct Distribution<'a> {
 }
 
 /// Samples hold values of rows, so only those who may read all of a column see them.
-fn all(env: &Env) -> Vec<Distribution<'_>> {
+fn all<'a>(env: &'a Env, scope: &Scope) -> Vec<Distribution<'a>> {
     let mut all = Vec::new();
-    for (oid, sample) in &env.catalog.statistics {
-        let Some(table) = env.catalog.table(*oid) else {
+    for table in scope.tables(&env.catalog) {
+        let Some(sample) = env.catalog.statistics.get(&table.oid) else {
             continue;
         };
         let readable = table

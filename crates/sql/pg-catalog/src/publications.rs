@@ -110,11 +110,10 @@ fn members(catalog: &Catalog, class: Oid) -> Vec<Member> {
 /// Each table with each publication that includes it.
 fn included(catalog: &Catalog) -> Vec<(&Publication, &Table)> {
     let mut all = Vec::new();
-    for table in catalog.tables() {
-        let publications = catalog.publications_of(table).into_iter();
-        all.extend(publications.map(|publication| (publication, table)));
+    for publication in catalog.publications() {
+        let tables = catalog.tables_in([publication]).into_iter();
+        all.extend(tables.map(|table| (publication, table)));
     }
-    all.sort_by_key(|(publication, _)| publication.oid);
     all
 }
 

@@ -63,7 +63,11 @@ impl Ddl<'_> {
     /// How the objects of the current database name a role.
     fn uses_here(&self, name: &str) -> Vec<String> {
         let (env, mut lines) = (self.env(), Vec::new());
-        for object in self.catalog.objects().filter(|object| is_use(object, name)) {
+        for object in self
+            .catalog
+            .objects_naming(name)
+            .filter(|object| is_use(object, name))
+        {
             let (described, count) = (Target::Object(object.oid()).describe(&env), lines.len());
             let defaults = object.lists().1.iter();
             let defaults = defaults.filter(|default| default.owner == name || default.granted.to == name);
@@ -131,7 +135,7 @@ impl Ddl<'_> {
     pub(super) async fn rename_uses(&mut self, old: &str, new: &str, roles: &Roles) -> SqlResult<()> {
         self.catalog.surveys.insert(Survey::Role(old.to_owned()));
         self.touch().await?;
-        let here = self.catalog.objects().filter(|object| object.names(old));
+        let here = self.catalog.objects_naming(old);
         for oid in here.map(|object| object.oid()).collect::<Vec<Oid>>() {
             self.change(oid, |object| object.rename_role(old, new));
         }

@@ -178,6 +178,25 @@ const ABOUT_ONE_OBJECT: &str = "
     GRANT SELECT ON t TO PUBLIC
     COMMENT ON TABLE t IS 'a'
     ANALYZE t
+    SELECT * FROM pg_stats WHERE schemaname = 'public' AND tablename = 't'
+    SELECT * FROM pg_stat_user_tables WHERE relname = 't'
+    SELECT * FROM pg_stat_user_indexes WHERE relid = 't'::regclass
+    CREATE ROLE carol
+    ALTER ROLE carol RENAME TO dave
+    DROP ROLE dave
+    CREATE PUBLICATION pub FOR TABLE t
+    ALTER PUBLICATION pub ADD TABLES IN SCHEMA z
+    TABLE pg_publication_tables
+    DROP PUBLICATION pub
+    CREATE FUNCTION label(humour) RETURNS text RETURN 'a'
+    CREATE OPERATOR !! (rightarg = humour, function = label)
+    CREATE CAST (humour AS text) WITH FUNCTION label
+    ALTER TYPE humour RENAME VALUE 'sad' TO 'low'
+    ALTER OPERATOR !! (NONE, humour) SET SCHEMA z
+    DROP OPERATOR z.!! (NONE, humour)
+    DROP CAST (humour AS text)
+    CREATE EXTENSION hstore
+    ALTER EXTENSION hstore UPDATE
     SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)
     SELECT * FROM pg_class WHERE oid = 't'::regclass
     SELECT *, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 't'::regclass
@@ -277,6 +296,10 @@ async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
         CREATE FUNCTION near(int, int) RETURNS bool RETURN true;
         CREATE OPERATOR <~> (leftarg = int, rightarg = int, function = near);
         CREATE DOMAIN d AS int CHECK (VALUE <~> 1);
+        CREATE FUNCTION size(pair) RETURNS int RETURN 1; CREATE CAST (pair AS int) WITH FUNCTION size AS IMPLICIT;
+        CREATE FUNCTION feel(int) RETURNS s.mood RETURN 'ok'::s.mood; CREATE CAST (int AS s.mood) WITH FUNCTION feel AS IMPLICIT;
+        CREATE FUNCTION is_ok(s.mood) RETURNS bool RETURN true; CREATE OPERATOR !! (rightarg = s.mood, function = is_ok);
+        CREATE VIEW source AS SELECT near(make(), 1); CREATE VIEW target AS SELECT !! 1 AS b;
         CREATE TABLE literals (a oid DEFAULT 'i'::regclass, b oid DEFAULT 'd[]'::regtype, c text DEFAULT '{}'::s.spans);
         CREATE POLICY p ON literals USING (EXISTS (TABLE v));
         CREATE PROCEDURE fill() BEGIN ATOMIC INSERT INTO checked VALUES (1); END"#;

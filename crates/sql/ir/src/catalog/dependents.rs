@@ -9,6 +9,7 @@ use std::sync::Arc;
 use meridian_sql_types::Oid;
 
 use super::contents::Search;
+use super::operators_and_casts::Notation;
 use super::terms::{Term, word, words};
 use super::{Catalog, FIRST_OID, Object, Table, UserType};
 
@@ -26,6 +27,7 @@ impl Catalog {
                 return self.objects().collect();
             };
             terms.extend(mentions);
+            pending.extend(self.converted_types(carrier));
             terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
             let types = std::iter::once(oid).chain(carrier.stored_array());
             pending.extend(types.map(Term::UsesType).flat_map(search));
@@ -40,14 +42,27 @@ impl Catalog {
         objects.filter_map(|object| object.as_table())
     }
 
+    /// For a cast, the objects that define its types. Whatever uses it has values of them.
+    fn converted_types(&self, object: &Object) -> Vec<Oid> {
+        let cast = object.as_routine().filter(|found| found.as_cast().is_some());
+        let types = cast.into_iter().flat_map(|cast| cast.types());
+        types.filter_map(|ty| Some(self.type_object(ty)?.oid())).collect()
+    }
+
     /// Words of which a definition has one if it names this object or a part of it. `None`: it
-    /// needs no word, as for a cast, an operator, or the members of an extension.
+    /// needs no word, as for a cast between built-in types or the members of an extension.
     fn mentions(&self, object: &Object) -> Option<Vec<Term>> {
         if object.oid().0 < FIRST_OID || object.as_schema().is_some_and(|it| !it.extensions.is_empty()) {
             return None;
         }
         let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);
-        let mut names = vec![object.name()];
+        let mut names = match object.as_routine().and_then(|found| found.notation.as_ref()) {
+            // A stored definition reaches a user's operator only as `OPERATOR(schema.symbol)`.
+            Some(Notation::Operator(_)) => vec!["operator"],
+            Some(Notation::Cast(_)) if self.converted_types(object).is_empty() => return None,
+            Some(Notation::Cast(_)) => Vec::new(),
+            None => vec![object.name()],
+        };
         names.extend(
             indexes
                 .map(|index| index.name.as_str())

@@ -233,6 +233,15 @@ impl Owned for Database {
 }
 
 impl Catalog {
+    /// The objects that name a role, in the order of their OIDs.
+    pub fn objects_naming(&self, role: &str) -> impl Iterator<Item = &Object> + use<'_> {
+        let terms = [Term::Owner(role.to_owned()), Term::Role(role.to_owned())];
+        let listed = terms.into_iter().flat_map(|term| self.find(term));
+        let mut found = Vec::from_iter(listed.filter(|object| object.names(role)));
+        found.sort_by_key(|object| object.oid());
+        found.into_iter().map(AsRef::as_ref)
+    }
+
     /// The owners of its objects and databases. Not all are users or roles: an owner may have been
     /// removed, or have connected before the cluster had users.
     pub fn owners(&self) -> impl Iterator<Item = &str> {

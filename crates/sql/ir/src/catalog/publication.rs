@@ -2,6 +2,8 @@
 //!
 //! They belong to no schema, so the descriptor of `pg_catalog` holds those of a database.
 
+use std::collections::BTreeSet;
+
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -105,8 +107,23 @@ impl Catalog {
     /// The tables that the publication with this name includes.
     pub fn published_tables(&self, name: &str) -> SqlResult<Vec<&Table>> {
         let publication = self.publication(name).ok_or_else(|| unknown_publication(name))?;
-        let covered = self.tables().filter(|table| publication.covers(table));
-        Ok(covered.filter(|table| self.is_publishable(table)).collect())
+        Ok(self.tables_in([publication]))
+    }
+
+    /// The tables that any of these publications includes, in the order of their OIDs.
+    pub fn tables_in<'p>(&self, publications: impl IntoIterator<Item = &'p Publication>) -> Vec<&Table> {
+        let mut oids = BTreeSet::new();
+        for publication in publications {
+            if publication.has_all_tables {
+                oids.extend(self.tables().map(|table| table.oid));
+            }
+            for (member, _) in &publication.members {
+                oids.insert(*member);
+                oids.extend(self.objects_in(*member).map(|object| object.oid()));
+            }
+        }
+        let tables = oids.into_iter().filter_map(|oid| self.table(oid));
+        tables.filter(|table| self.is_publishable(table)).collect()
     }
 
     /// Whether the writers of a table record the same events under both catalogs.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use meridian_sql_types::Oid;
 use meridian_sql_types::types::text::truncate_name;
 
+use super::owned::Owned;
 use super::routine::Support;
 use super::{FIRST_OID, Index, Object, Trigger, TypeDefinition};
 
@@ -26,6 +27,8 @@ pub(super) enum Term {
     /// Its value is the schema.
     Extension(String),
     Owner(String),
+    /// Any other role that the descriptor names.
+    Role(String),
     InSchema(Oid),
     Storage(u32),
     /// An object whose OID a field of the descriptor holds.
@@ -58,6 +61,8 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
     let constraint = |name: &str| Term::Constraint(name.to_owned(), schema);
     let mut entries = BTreeSet::new();
     let mut terms = vec![Term::Owner(object.owner().to_owned()), Term::InSchema(schema)];
+    let others = object.roles().filter(|role| *role != object.owner());
+    terms.extend(others.map(|role| Term::Role(role.to_owned())));
     let mut types = Vec::from_iter(object.used_types());
     let mut uses = Vec::from_iter(object.triggers().iter().flat_map(Trigger::named_objects));
     match object {

@@ -3,6 +3,7 @@
 use futures::future::{BoxFuture, ready};
 use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare, void};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::system::Scope;
 use meridian_sql_pg_catalog::arguments::oid_at;
 use meridian_sql_types::tally::DatabaseCounts;
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -133,7 +134,13 @@ fn of_relation<'a>(
     detail: Detail,
     figure: fn(Figures) -> Datum,
 ) -> Call<'a> {
-    Box::pin(async move { Ok(figure(RelationFigures::gather(run, env, detail).await?.of(oid))) })
+    Box::pin(async move {
+        Ok(figure(
+            RelationFigures::gather(run, env, &Scope::ALL, detail)
+                .await?
+                .of(oid),
+        ))
+    })
 }
 
 fn of_database<'a>(

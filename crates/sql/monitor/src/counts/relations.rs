@@ -37,7 +37,7 @@ macro_rules! table_view {
     ($name:ident = $oid:literal, $is_shown:expr) => {
         relation! {
             PG_CATALOG.$name = $oid, keys = &[keys::oid("relid"), keys::name("relname")];
-            async |run, env, scope| let all = RelationFigures::gather(run, env, Detail::Rows).await?;
+            async |run, env, scope| let all = RelationFigures::gather(run, env, scope, Detail::Rows).await?;
             for (table, Figures { totals, live, modified }, sums) in tables(env, scope, &all, $is_shown);
             relid: oid = table.oid,
             schemaname: name = env.catalog.schema_name(table.schema),
@@ -76,7 +76,7 @@ macro_rules! index_view {
                     keys::name("indexrelname"),
                     keys::name("relname"),
                 ];
-            async |run, env, scope| let all = RelationFigures::gather(run, env, Detail::Counts).await?;
+            async |run, env, scope| let all = RelationFigures::gather(run, env, scope, Detail::Counts).await?;
             for (table, index) in indexes::all(env, scope);
             relid: oid = table.oid,
             indexrelid: oid = index.oid,

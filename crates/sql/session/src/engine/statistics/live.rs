@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_monitor::database::{Commit, Range, RowEstimate};
@@ -46,15 +46,14 @@ fn rows_of(table: &Table) -> Range {
 }
 
 impl Statistics {
-    /// For all tables of a catalog. `unreported`: the commits of all processes, by storage ids.
+    /// `unreported`: the commits of all processes, by storage ids.
     pub(in crate::engine) async fn estimate_rows(
         &self,
         run: &ExecutionContext,
-        catalog: &Catalog,
+        mut tables: Vec<&Table>,
         unreported: &BTreeMap<u32, Vec<Commit>>,
     ) -> SqlResult<BTreeMap<Oid, RowEstimate>> {
         let txn = self.snapshot().await?;
-        let mut tables: Vec<&Table> = catalog.tables().collect();
         tables.sort_by_key(|table| table.storage);
         let (mut estimates, mut unsampled) = (BTreeMap::new(), Vec::new());
         for tables in tables.chunks(CHUNK) {

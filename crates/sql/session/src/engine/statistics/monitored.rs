@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::catalog::{Database, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_monitor::database::{Commit, DatabaseStatistics, Range, RowEstimate};
 use meridian_sql_types::tally::DatabaseTally;
@@ -25,10 +25,10 @@ impl DatabaseStatistics for Statistics {
     fn row_estimates<'a>(
         &'a self,
         run: &'a ExecutionContext,
-        catalog: &'a Catalog,
+        tables: Vec<&'a Table>,
         unreported: &'a BTreeMap<u32, Vec<Commit>>,
     ) -> BoxFuture<'a, SqlResult<BTreeMap<Oid, RowEstimate>>> {
-        Box::pin(self.estimate_rows(run, catalog, unreported))
+        Box::pin(self.estimate_rows(run, tables, unreported))
     }
 
     fn size_of_ranges<'a>(

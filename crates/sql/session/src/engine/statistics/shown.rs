@@ -7,7 +7,7 @@ use meridian_sql_ir::catalog::{Column, Table};
 use meridian_sql_ir::expr::{Env, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{Plan, Query};
-use meridian_sql_ir::plan::{self, KeyTest, SystemScan};
+use meridian_sql_ir::plan::{self, KeyTest};
 use meridian_sql_ir::system::{Scope, Wanted};
 use meridian_sql_types::SqlResult;
 
@@ -19,21 +19,23 @@ use crate::engine::Frame;
 const CHUNK: usize = 1_000;
 
 /// How much of the statistics a statement shows.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) enum Shown {
     Nothing,
     /// It names `pg_class` once.
     SizesOfOneScan,
     Sizes,
+    /// It names `pg_stats` once, and no sizes.
+    DistributionsOfOneScan,
     Distributions,
 }
 
 impl Shown {
     /// Most queries of `pg_class` do not ask for sizes, and must not wait for them.
     pub(in crate::engine) fn by(query: &mut Query) -> Self {
-        let (mut shown, mut sizes) = (Self::Nothing, Vec::new());
+        let (mut scans_of_stats, mut sizes) = (0, Vec::new());
         query.plan.visit(&mut |operator| match operator {
-            Plan::System(relation, _) if relation.name == "pg_stats" => shown = Self::Distributions,
+            Plan::System(relation, _) if relation.name == "pg_stats" => scans_of_stats += 1,
             Plan::System(relation, ids) if relation.name == "pg_class" => {
                 let columns = relation.columns.iter().zip(ids);
                 let columns = columns.filter(|((name, _), _)| matches!(*name, "reltuples" | "relpages"));
@@ -41,8 +43,8 @@ impl Shown {
             }
             _ => {}
         });
-        if sizes.is_empty() {
-            return shown;
+        if sizes.is_empty() && scans_of_stats == 0 {
+            return Self::Nothing;
         }
         let mut mentions = query
             .columns
@@ -53,11 +55,13 @@ impl Shown {
             .plan
             .rename_columns(&mut |id| mentions += usize::from(sizes.contains(id)));
         // Each is mentioned once where it is defined.
-        shown.max(match sizes.len() {
-            defined if mentions <= defined => Self::Nothing,
-            2 => Self::SizesOfOneScan,
-            _ => Self::Sizes,
-        })
+        match (scans_of_stats, mentions > sizes.len()) {
+            (0, false) => Self::Nothing,
+            (0, true) if sizes.len() == 2 => Self::SizesOfOneScan,
+            (0, true) => Self::Sizes,
+            (1, false) => Self::DistributionsOfOneScan,
+            _ => Self::Distributions,
+        }
     }
 
     /// The environment of a frame, with these statistics in its catalog.
@@ -65,15 +69,17 @@ impl Shown {
         let (mut env, mut held) = ((*frame.env).clone(), frame.run.memory.hold());
         let shown = &mut Arc::make_mut(&mut env.catalog).statistics;
         let txn = frame.statistics.shared.snapshot().await?;
-        let scope = match (self, &class_scans(plan)[..]) {
-            (Self::SizesOfOneScan, [scan]) => known_scope(scan, &frame.env),
+        let scope = match self {
+            Self::SizesOfOneScan => known_scope(plan, "pg_class", &frame.env),
+            Self::DistributionsOfOneScan => known_scope(plan, "pg_stats", &frame.env),
             _ => None,
         };
         let tables: Vec<&Table> = scope.unwrap_or(Scope::ALL).tables(&frame.env.catalog).collect();
         for tables in tables.chunks(CHUNK) {
             for (table, summary) in tables.iter().zip(summaries(&*txn, tables).await?) {
                 let is_readable = |column: &Column| may_read_columns(table, &[column.id], &frame.env);
-                let needs_all = self == Self::Distributions && table.visible().any(is_readable)
+                let needs_all = matches!(self, Self::Distributions | Self::DistributionsOfOneScan)
+                    && table.visible().any(is_readable)
                     || table.indexes.iter().any(|index| index.predicate.is_some());
                 let found = match (frame.statistics.analyzed(table), summary) {
                     (None, Some(summary)) if needs_all => {
@@ -93,23 +99,19 @@ impl Shown {
     }
 }
 
-/// The scans of `pg_class` in a plan.
-fn class_scans(plan: &plan::Plan) -> Vec<&SystemScan> {
+/// The objects that the only scan of a relation will read, if that is known before it runs.
+fn known_scope(plan: &plan::Plan, relation: &str, env: &Env) -> Option<Scope> {
     let (mut pending, mut scans) = (vec![plan], Vec::new());
     while let Some(next) = pending.pop() {
         if let plan::Plan::System(scan) = next
-            && scan.relation.name == "pg_class"
+            && scan.relation.name == relation
         {
             scans.push(scan);
         }
         next.for_each_input(&mut |input| pending.push(input));
         pending.extend(next.subplans().into_iter().map(|subquery| &*subquery.plan));
     }
-    scans
-}
-
-/// The objects that a scan will read, if that is known before it runs.
-fn known_scope(scan: &SystemScan, env: &Env) -> Option<Scope> {
+    let [scan] = scans[..] else { return None };
     let lookup = scan
         .lookup
         .as_ref()

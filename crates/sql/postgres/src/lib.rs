@@ -56,7 +56,7 @@ use meridian_sql_types::session::{Refusal, Session};
 
 pub use listener::{Listener, Pipes};
 use scheduler::Scheduler;
-pub use server::{Limits, serve, serve_and_drain, serve_within};
+pub use server::{Limits, serve_and_drain};
 
 /// Decides who may connect, and opens their sessions.
 pub trait Gate: Send + Sync {

@@ -12,7 +12,6 @@ use meridian_sql_types::session::Refusal;
 use meridian_tls::NodeTls;
 use ring::hmac;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
@@ -80,29 +79,8 @@ pub(crate) struct Server {
     shutdown: Shutdown,
 }
 
-/// Serves PostgreSQL's protocol until `shutdown`. Then clients get the error 57P01.
-pub async fn serve(
-    socket: TcpListener,
-    gate: Arc<dyn Gate>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> io::Result<()> {
-    serve_within(Limits::default(), socket, gate, tls, shutdown).await
-}
-
-/// Like [`serve`], with other limits.
-pub fn serve_within(
-    limits: Limits,
-    socket: TcpListener,
-    gate: Arc<dyn Gate>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, io::Result<()>> {
-    serve_and_drain(limits, Duration::ZERO, socket, gate, tls, shutdown)
-}
-
-/// Like [`serve_within`], but after `shutdown` open transactions have the time `drain` to end. New
-/// sessions are refused with 57P03, and each session ends with 57P01 once it is outside of a
+/// Serves PostgreSQL's protocol. After `shutdown`, open transactions have the time `drain` to end.
+/// New sessions are refused with 57P03, and each session ends with 57P01 once it is outside of a
 /// transaction. Statements can still be cancelled.
 pub fn serve_and_drain(
     limits: Limits,

@@ -210,7 +210,9 @@ async fn an_upsert_does_not_keep_the_rows_that_it_updates() {
         ..Options::default()
     };
     let gate = OpenGate(Engine::new(Arc::new(store), Arc::new(|| 0), options));
-    tokio::spawn(meridian_postgres::serve(
+    tokio::spawn(meridian_postgres::serve_and_drain(
+        Default::default(),
+        std::time::Duration::ZERO,
         socket,
         Arc::new(gate),
         None,

@@ -104,7 +104,9 @@ impl Cluster {
             let engine = Engine::new(store, Arc::new(|| 1), options);
             let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-            tokio::spawn(meridian_postgres::serve(
+            tokio::spawn(meridian_postgres::serve_and_drain(
+                Default::default(),
+                std::time::Duration::ZERO,
                 socket,
                 Arc::new(OpenGate(engine.clone())),
                 None,

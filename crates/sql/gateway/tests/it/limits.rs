@@ -252,7 +252,14 @@ async fn clients_that_disappear_leave_nothing() {
     let engine = Engine::new(store, Arc::new(|| 0), Options::default());
     let gate = Arc::new(OpenGate(engine.clone()));
     let stop = CancellationToken::new();
-    tokio::spawn(meridian_postgres::serve(socket, gate, None, stop.clone()));
+    tokio::spawn(meridian_postgres::serve_and_drain(
+        Default::default(),
+        std::time::Duration::ZERO,
+        socket,
+        gate,
+        None,
+        stop.clone(),
+    ));
     let server = Server::at(address, cluster, stop);
     let client = server.connect().await;
     let create = "CREATE SEQUENCE s; CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)";

@@ -76,7 +76,14 @@ impl Publisher {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
         let gate = Arc::new(OpenGate(engine.clone()));
-        tokio::spawn(meridian_postgres::serve(socket, gate, None, stop.clone()));
+        tokio::spawn(meridian_postgres::serve_and_drain(
+            Default::default(),
+            std::time::Duration::ZERO,
+            socket,
+            gate,
+            None,
+            stop.clone(),
+        ));
         let server = Server::at(address, cluster, stop);
         let session = server.connect().await;
         rows(&session, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;

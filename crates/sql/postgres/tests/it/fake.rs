@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending, ready};
-use meridian_postgres::{Gate, Limits, serve_within};
+use meridian_postgres::{Gate, Limits, serve_and_drain};
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::session::{
     Batch, CopyFormat, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
@@ -112,7 +112,14 @@ impl Running {
             log: log.clone(),
         });
         let shutdown = CancellationToken::new();
-        let ended = tokio::spawn(serve_within(limits, socket, gate, tls, shutdown.clone()));
+        let ended = tokio::spawn(serve_and_drain(
+            limits,
+            std::time::Duration::ZERO,
+            socket,
+            gate,
+            tls,
+            shutdown.clone(),
+        ));
         Self {
             address,
             log,

@@ -1,6 +1,7 @@
 //! The cursors, prepared statements and settings that routines share with their session.
 
-use super::script::read_committed;
+use super::script::{Sessions, read_committed};
+use crate::nodes::answer;
 
 #[tokio::test]
 async fn the_cursor_of_a_routine_keeps_its_table_in_use() {
@@ -62,4 +63,21 @@ async fn show_has_the_same_columns_in_a_routine() {
         a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW ALL' INTO r; ASSERT r.setting = current_setting(r.name); END $$
         a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW datestyle' INTO r; ASSERT r."DateStyle" LIKE 'ISO%'; END $$"#;
     read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_first_statement_of_a_block_restarts_with_a_statement_of_the_protocol() {
+    let mut sessions = Sessions::read_committed().await;
+    let a = sessions.client("a");
+    let _kept = a.prepare("UPDATE t SET n = n + 1 WHERE id = 1").await.unwrap();
+    let name = answer(a, "SELECT name FROM pg_prepared_statements").await;
+    let script = format!(
+        "
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: BEGIN; DO $$ BEGIN EXECUTE 'EXECUTE {name}'; END $$ => waits
+        b: COMMIT
+        a resumes
+        a: COMMIT; SELECT n FROM t WHERE id = 1 => 101"
+    );
+    sessions.run(&script).await;
 }

@@ -11,6 +11,7 @@ use meridian_sql_monitor::contention_stats::key_values;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlError};
 
+use super::frame::env_of;
 use super::transaction::TransactionState;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
@@ -44,12 +45,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
             None => "Another transaction has changed the schema.",
         });
     };
-    let env = Env {
-        context: context.clone(),
-        catalog: catalog.clone(),
-        params: Arc::new([]),
-        outer: Vec::new(),
-    };
+    let env = env_of(context.clone(), catalog.clone());
     let name = &table.name;
     let (start, end) = keys::lock_markers(table.storage);
     let is_version = key == keys::table_version(table.storage);

@@ -234,10 +234,11 @@ impl EngineSession {
         let nested = frame
             .nest_for(&frame.prepared.statement.text, body, destination)
             .await?;
-        if nested.columns.is_empty() && body.command() != Command::Select {
+        if nested.planned.columns.is_empty() && body.command() != Command::Select {
             return Err(SqlError::unsupported("COPY of a statement without RETURNING"));
         }
         let (names, types): (Vec<String>, Vec<Type>) = nested
+            .planned
             .columns
             .iter()
             .map(|column| (column.name.clone(), column.ty))
@@ -252,7 +253,7 @@ impl EngineSession {
             },
         )?;
         let rows = nested.rows_for(destination)?;
-        if nested.properties.writes {
+        if nested.planned.properties.writes {
             self.read_ahead_of_write().await;
         }
         self.forbid_replay(NoReplay::Used("COPY TO"));

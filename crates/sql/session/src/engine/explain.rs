@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{Effects, ExecutionContext};
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::session::Prepared;
@@ -24,7 +24,7 @@ use self::output::Explained;
 use super::client::EngineSession;
 use super::commit::Committed;
 use super::conflict_queue::Contender;
-use super::frame::{Frame, Nested};
+use super::frame::{Frame, Nested, env_of};
 use super::replay::NoReplay;
 
 /// Larger plans are not described unless the client asks for it, and longer texts are truncated.
@@ -84,7 +84,7 @@ impl EngineSession {
                 self.apply_requested_settings()?;
                 if is_alone {
                     // A cancellation would tell the client that its writes are rolled back.
-                    if !nested.properties.writes {
+                    if !nested.planned.properties.writes {
                         self.is_committing.store(false, Ordering::Relaxed);
                     }
                     explained.hops = frame.run.txn.hops();
@@ -134,12 +134,7 @@ async fn timed_plan(
 /// What EXPLAIN without options shows. That has no expressions, and so none of their constants.
 pub(super) fn plain_text(plan: &Plan, context: Arc<Context>, catalog: Arc<Catalog>) -> Option<String> {
     spare_operators(plan, PLAIN_OPERATORS)?;
-    let env = Env {
-        params: Vec::<Datum>::new().into(),
-        context,
-        catalog,
-        outer: Vec::new(),
-    };
+    let env = env_of(context, catalog);
     let explained = Explained {
         root: Some(tree::describe(plan, &env, None, false)),
         ..Explained::default()
@@ -173,7 +168,7 @@ fn rows(mut explained: Explained, nested: &Nested, options: Options) -> Vec<Row>
         explained.triggers = measures.triggers();
     }
     explained.root = Some(tree::describe(
-        &nested.plan,
+        &nested.planned.plan,
         env,
         run.measures.as_ref(),
         options.is_verbose,
@@ -197,14 +192,7 @@ async fn plan(frame: &Frame, text: &str, statement: &ast::Statement, options: Op
         ast::Ddl::CreateTableAs(create) | ast::Ddl::CreateMaterializedView(create)
             if !options.is_analyzed =>
         {
-            match &create.source {
-                ast::TableSource::Query(query) => frame.nest_query(text, query).await,
-                ast::TableSource::Execute(execute) => {
-                    frame
-                        .nest(text, &ast::Statement::Execute(Box::new(execute.clone())))
-                        .await
-                }
-            }
+            frame.nest_source(text, &create.source).await
         }
         ast::Ddl::Refresh(_) => {
             Err(SqlError::unsupported("EXPLAIN of REFRESH").hint("Explain its query alone."))

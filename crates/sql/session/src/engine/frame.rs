@@ -13,13 +13,13 @@ use meridian_sql_ddl::{self as ddl, NestedQuery};
 use meridian_sql_executor::{ExecutionContext, Measures, Rows, produce};
 use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
-use meridian_sql_ir::plan::{Plan, QueryColumn};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::modes::read_only;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
@@ -49,9 +49,7 @@ pub(crate) struct Frame {
 /// A statement inside another one, ready to run.
 pub(crate) struct Nested {
     pub(crate) frame: Frame,
-    pub(crate) plan: Arc<Plan>,
-    pub(crate) columns: Vec<QueryColumn>,
-    pub(super) properties: Properties,
+    pub(super) planned: StatementPlan,
 }
 
 impl Frame {
@@ -89,11 +87,14 @@ impl Frame {
 
     /// Plans DML, DECLARE or EXECUTE as a part of this statement.
     pub(crate) async fn nest(&self, text: &str, statement: &ast::Statement) -> SqlResult<Nested> {
-        let ast::Statement::Execute(execute) = statement else {
-            return self
-                .nest_for(text, plannable(Some(statement))?, Destination::Engine)
-                .await;
-        };
+        if let ast::Statement::Execute(execute) = statement {
+            return self.nest_prepared(text, execute).await;
+        }
+        let body = plannable(Some(statement))?;
+        self.nest_for(text, body, Destination::Engine).await
+    }
+
+    async fn nest_prepared(&self, text: &str, execute: &ast::Execute) -> SqlResult<Nested> {
         let frame = self.enter_prepared(text, execute).await?;
         let statement = frame.prepared.statement.clone();
         frame
@@ -105,10 +106,15 @@ impl Frame {
             .await
     }
 
-    /// Plans a query as a part of this statement.
-    pub(crate) async fn nest_query(&self, text: &str, query: &ast::Query) -> SqlResult<Nested> {
-        self.nest_for(text, Plannable::Query(query), Destination::Engine)
-            .await
+    /// Plans the query of CREATE TABLE AS as a part of this statement.
+    pub(super) async fn nest_source(&self, text: &str, source: &ast::TableSource) -> SqlResult<Nested> {
+        match source {
+            ast::TableSource::Query(query) => {
+                self.nest_for(text, Plannable::Query(query), Destination::Engine)
+                    .await
+            }
+            ast::TableSource::Execute(execute) => self.nest_prepared(text, execute).await,
+        }
     }
 
     pub(super) async fn nest_for(
@@ -121,20 +127,9 @@ impl Frame {
     }
 
     async fn into_nested(mut self, text: &str, body: Plannable<'_>, to: Destination) -> SqlResult<Nested> {
-        let StatementPlan {
-            plan,
-            columns,
-            properties,
-            assumptions: _,
-            parameters: _,
-        } = Box::pin(self.plan(text, body, to)).await?;
-        self.env = self.env_for(&plan, &properties).await?;
-        Ok(Nested {
-            frame: self,
-            plan,
-            columns,
-            properties,
-        })
+        let planned = Box::pin(self.plan(text, body, to)).await?;
+        self.env = self.env_for(&planned.plan, &planned.properties).await?;
+        Ok(Nested { frame: self, planned })
     }
 
     /// The frame of the statement that EXECUTE names, with the arguments as its parameters.
@@ -292,16 +287,7 @@ impl ddl::Frame for Frame {
         text: &'a str,
         source: &'a ast::TableSource,
     ) -> BoxFuture<'a, SqlResult<NestedQuery>> {
-        Box::pin(async move {
-            let nested = match source {
-                ast::TableSource::Query(query) => self.nest_query(text, query).await?,
-                ast::TableSource::Execute(execute) => {
-                    let execute = ast::Statement::Execute(Box::new(execute.clone()));
-                    self.nest(text, &execute).await?
-                }
-            };
-            Ok(nested.into_query())
-        })
+        Box::pin(async move { Ok(self.nest_source(text, source).await?.into_query()) })
     }
 
     fn plan_view<'a>(&'a self, view: &'a View, env: Arc<Env>) -> BoxFuture<'a, SqlResult<NestedQuery>> {
@@ -322,8 +308,8 @@ impl Nested {
         NestedQuery {
             run: self.frame.run,
             env: self.frame.env,
-            plan: self.plan,
-            columns: self.columns,
+            plan: self.planned.plan,
+            columns: self.planned.columns,
         }
     }
 
@@ -333,8 +319,10 @@ impl Nested {
     }
 
     pub(super) fn rows_for(&self, to: Destination) -> SqlResult<Rows<'static>> {
-        self.frame.check_access_mode(&self.properties)?;
-        Ok(self.frame.stream(self.plan.clone(), self.frame.env.clone(), to))
+        self.frame.check_access_mode(&self.planned.properties)?;
+        Ok(self
+            .frame
+            .stream(self.planned.plan.clone(), self.frame.env.clone(), to))
     }
 
     /// Lets its run count what the operators do.
@@ -342,6 +330,16 @@ impl Nested {
         let mut run = self.frame.run.nested();
         run.measures = Some(Measures::default());
         self.frame.run = Arc::new(run);
+    }
+}
+
+/// The environment of expressions without parameters.
+pub(super) fn env_of(context: Arc<Context>, catalog: Arc<Catalog>) -> Env {
+    Env {
+        context,
+        catalog,
+        params: Arc::default(),
+        outer: Vec::new(),
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
-use meridian_sql_ir::store::Begin;
 use meridian_sql_jobs::Kind;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -16,7 +15,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::startup::Startup;
-use super::transaction::TransactionState;
+use super::transaction::{TransactionState, only_reading};
 use super::{Engine, Engines};
 
 impl EngineSession {
@@ -199,11 +198,7 @@ impl Engine {
         let Some(record) = self.directory.0.record().filter(|record| !record.is_followed()) else {
             return Ok(());
         };
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let txn = self.store.begin(begin).await?;
+        let txn = self.store.begin(only_reading()).await?;
         let found = txn.get(vec![record.key()], false).await;
         txn.rollback().await;
         let known = self.directory.0.roles().version();

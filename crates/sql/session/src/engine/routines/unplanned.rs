@@ -172,14 +172,15 @@ impl RoutineStatement<'_> {
 
     pub(in crate::engine) async fn execute_named(&mut self, tree: &Tree) -> SqlResult<&'static str> {
         let nested = self.frame.nest(&self.frame.prepared.statement.text, tree).await?;
-        if nested.properties.cursor.is_some() {
+        if nested.planned.properties.cursor.is_some() {
             return Err(SqlError::unsupported("a prepared DECLARE in a function"));
         }
         let Frame { run, env, .. } = &nested.frame;
-        let is_query = nested.properties.command == Command::Select;
+        let is_query = nested.planned.properties.command == Command::Select;
         *self.result = Opened {
             rows: run.buffered(nested.rows()?, env).await?,
-            columns: (is_query || !nested.columns.is_empty()).then(|| fields_of(&nested.columns)),
+            columns: (is_query || !nested.planned.columns.is_empty())
+                .then(|| fields_of(&nested.planned.columns)),
             changed: None,
         };
         Ok("EXECUTE")

@@ -11,13 +11,14 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{Effects, rest_of_key};
 use meridian_sql_ir::catalog::{Index, Job, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{KeyValue, Scan, Transaction};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::pages::Checker;
 use super::report::{Finding, Place, Report, Verdict, is_transient};
 use super::rules::Rules;
-use crate::engine::transaction::TransactionState;
+use crate::engine::frame::env_of;
+use crate::engine::transaction::{TransactionState, only_reading};
 use crate::engine::{Engine, Engines};
 
 /// The limit of rows or entries in a page.
@@ -229,11 +230,7 @@ impl Engine {
     }
 
     async fn open_to_verify(&self) -> SqlResult<TransactionState> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        self.open(begin).await
+        self.open(only_reading()).await
     }
 
     /// For binding definitions and showing keys. No function of a user runs in it.
@@ -243,12 +240,7 @@ impl Engine {
             memory: self.budget.clone(),
             ..Context::default()
         };
-        Env {
-            context: Arc::new(context),
-            catalog: open.catalog.clone(),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        }
+        env_of(Arc::new(context), open.catalog.clone())
     }
 
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {

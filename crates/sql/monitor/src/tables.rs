@@ -233,14 +233,16 @@ impl RelationFigures {
     async fn compute(run: &ExecutionContext, env: &Env, scope: &Scope, detail: Detail) -> SqlResult<Self> {
         let (catalog, database) = (&env.catalog, env.catalog.database.oid());
         let tables = Vec::from_iter(scope.tables(catalog));
-        let mut all = BTreeMap::new();
+        let mut all = BTreeMap::<Oid, Figures>::new();
         for table in &tables {
             let oids = table.indexes.iter().map(|index| index.oid).chain([table.oid]);
             all.extend(oids.map(|oid| (oid, Figures::default())));
         }
-        let storages = tables.iter().map(|table| table.storage);
         let is_narrow = *scope != Scope::ALL && all.len() <= MAX_NAMED;
-        let only = is_narrow.then(|| all.keys().map(|oid| oid.0).chain(storages).collect());
+        let only = is_narrow.then(|| {
+            let storages = tables.iter().map(|table| table.storage);
+            all.keys().map(|oid| oid.0).chain(storages).collect()
+        });
         // Before the samples are read: a node forgets the commits that a new one has seen.
         let answers = ask(run, env, &OfRelations { database, only }).await?;
         let mut reset = None;

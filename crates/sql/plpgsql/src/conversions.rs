@@ -60,7 +60,7 @@ impl<S: Spi> Locals<'_, S> {
     pub(super) fn type_with_modifier(&self, ty: Type) -> SqlResult<String> {
         let frame = self.spi.frame()?;
         let binder = frame.binder("");
-        Ok(deparse::format_type(binder.catalog, binder.search_path, ty))
+        Ok(deparse::format_type(binder.catalog, &binder.search_path, ty))
     }
 
     /// A record of values that have the types of these fields.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use meridian_sql_binder::Variables;
 use meridian_sql_ddl::Ddl;
 use meridian_sql_parser::ast::{self, Statement as Tree};
@@ -67,7 +68,8 @@ impl Spi {
                 SqlError::new(state::INSUFFICIENT_PRIVILEGE, what).hint("Run it in a statement of its own.")
             );
         }
-        let host = &self.level().host;
+        let level = self.level();
+        let host = &*level.host;
         if matches!(tree, Tree::Prepare(_) | Tree::Execute(_) | Tree::Deallocate(_)) {
             let reason = "a prepared statement in a routine";
             if frame.run.is_repeated {
@@ -77,20 +79,32 @@ impl Spi {
             host.cursors.forbid_replay(NoReplay::Used(reason));
         }
         let mut result = Opened::done();
-        let mut issuer = Issuer::Routine(RoutineStatement {
+        let issued = RoutineStatement {
             spi: self,
             host,
             frame: &frame,
             variables,
             verb: &verb,
             result: &mut result,
-        });
-        issuer.run_utility(&statement.prepared, tree, Vec::new()).await?;
+        };
+        issued.run(tree).await?;
         Ok(result)
     }
 }
 
-impl RoutineStatement<'_> {
+impl<'a> RoutineStatement<'a> {
+    /// The box keeps the futures of the client's statements out of the type of each routine's.
+    fn run(self, tree: &'a Tree) -> BoxFuture<'a, SqlResult<()>> {
+        let frame = self.frame;
+        Box::pin(async move {
+            let mut issuer = Issuer::Routine(self);
+            issuer
+                .run_utility(&frame.prepared, tree, Vec::new())
+                .await
+                .map(drop)
+        })
+    }
+
     /// Runs DDL with this command name, and returns its tag.
     pub(in crate::engine) async fn change_schema(
         &mut self,

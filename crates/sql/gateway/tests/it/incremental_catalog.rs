@@ -181,9 +181,6 @@ const ABOUT_ONE_OBJECT: &str = "
     SELECT * FROM pg_stats WHERE schemaname = 'public' AND tablename = 't'
     SELECT * FROM pg_stat_user_tables WHERE relname = 't'
     SELECT * FROM pg_stat_user_indexes WHERE relid = 't'::regclass
-    CREATE ROLE carol
-    ALTER ROLE carol RENAME TO dave
-    DROP ROLE dave
     CREATE PUBLICATION pub FOR TABLE t
     ALTER PUBLICATION pub ADD TABLES IN SCHEMA z
     TABLE pg_publication_tables
@@ -327,4 +324,23 @@ async fn a_new_schema_hides_the_type_of_a_variable() {
         run(session, "SELECT f()").await,
         run(session, "SELECT '01'").await
     );
+}
+
+/// DROP ROLE and RENAME make this search. These engines have no record of roles for them to change.
+#[tokio::test]
+async fn the_search_for_the_uses_of_a_role_visits_no_other_objects() {
+    let cluster = FakeCluster::new();
+    let session = &mut node(&cluster);
+    let uses = "CREATE TABLE a (n int); GRANT SELECT (n) ON a TO bob;
+        CREATE TABLE b (n int); ALTER TABLE b OWNER TO bob";
+    run(session, uses).await;
+    let mut counts = BTreeSet::new();
+    for number in 0..3 {
+        run(session, &format!("CREATE TABLE t{number} (n int)")).await;
+        let catalog = load(&store(&cluster), &Arc::default()).await;
+        let (found, basis) = Basis::of_call(&catalog, || catalog.objects_naming("bob").count());
+        assert_eq!(found, 2);
+        counts.insert(basis.visits());
+    }
+    assert_eq!(counts.len(), 1, "{counts:?}");
 }

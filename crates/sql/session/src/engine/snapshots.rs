@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, keys};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -21,7 +21,7 @@ use super::block::Mark;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
 use super::replay::NoReplay;
-use super::transaction::{Concurrency, TransactionState};
+use super::transaction::{Concurrency, TransactionState, only_reading};
 
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
@@ -45,11 +45,7 @@ impl Engine {
         &self,
         likely: &Arc<Catalog>,
     ) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let txn = self.store.begin(begin).await?;
+        let txn = self.store.begin(only_reading()).await?;
         let catalog = self.load_catalog(&*txn, likely).await?;
         Ok((
             catalog,
@@ -132,15 +128,9 @@ impl EngineSession {
         let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) else {
             return Ok(StatementStart(None));
         };
-        // A routine that uses a held cursor or a prepared statement rules a replay out, and a block
-        // cannot restart instead.
-        let objects = &self.context.objects;
-        let has_prepared = || objects.statements().values().any(|named| named.is_from_sql);
-        let may_forbid_replay = open.is_unused()
-            && !self.block.is_autocommit()
-            && (!self.cursors.all().is_empty() || has_prepared());
-        // Without earlier statements a replay only begins the transaction again.
-        if open.is_unused() && !self.has_portals() && !may_forbid_replay {
+        // Without earlier statements a replay only begins the transaction again. A routine may rule
+        // that out, and then only an autocommit statement can restart instead.
+        if open.is_unused() && !self.has_portals() && self.block.is_autocommit() {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;

@@ -57,7 +57,8 @@ impl EngineSession {
             created_at: self.context.statement_time,
         };
         let source = self.portals.remove(&portal.0);
-        let source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
+        let mut source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
+        source.looks_ahead = !plan.has_effects;
         let held = || self.engine.memory_in(&self.context.memory).hold();
         let rows = CursorRows {
             source: Source::Portal(Box::new(source), LockedRows::new(plan.locked.clone(), held())),
@@ -210,22 +211,20 @@ impl Cursors {
         after: &Catalog,
         command: &str,
     ) -> SqlResult<()> {
-        let needs_unused_table = matches!(
-            ddl,
-            ast::Ddl::Drop(_)
-                | ast::Ddl::Truncate(_)
-                | ast::Ddl::AlterTable(_)
-                | ast::Ddl::CreateIndex(_)
-                | ast::Ddl::Refresh(_)
-        );
+        let needs_unused_table = match ddl {
+            ast::Ddl::AlterTable(alter) => !matches!(
+                alter.actions[..],
+                [ast::TableAction::RenameColumn { .. } | ast::TableAction::RenameConstraint { .. }]
+            ),
+            ast::Ddl::Drop(_) | ast::Ddl::Truncate(_) | ast::Ddl::CreateIndex(_) | ast::Ddl::Refresh(_) => {
+                true
+            }
+            _ => false,
+        };
         if !needs_unused_table {
             return Ok(());
         }
-        for (name, cursor) in self
-            .all()
-            .iter()
-            .filter(|(_, cursor)| cursor.origin != Origin::Held)
-        {
+        for (name, cursor) in self.all().iter().filter(|(_, cursor)| cursor.uses_tables) {
             if let Some(table) =
                 changed_tables(before, after).find(|table| cursor.query.plan.tables.contains(&table.oid))
             {

@@ -23,6 +23,8 @@ pub(in crate::engine) struct CursorPlan {
     pub(super) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(super) is_volatile: bool,
+    /// Whether it calls any volatile function, also a built-in one.
+    pub(super) has_effects: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
     pub(super) locked: Vec<KeyedTable>,
@@ -30,6 +32,27 @@ pub(in crate::engine) struct CursorPlan {
 }
 
 impl CursorPlan {
+    /// For a statement that is no query.
+    pub(in crate::engine) fn of_fields(fields: Fields) -> Self {
+        Self {
+            values: (0..fields.len()).collect(),
+            fields,
+            ..Self::default()
+        }
+    }
+
+    /// Appends the keys of the rows of a query to its columns.
+    pub(in crate::engine) fn of_query(query: &mut Query, binder: &mut Binder<'_>) -> Self {
+        let mut cursor = Self::of_fields(fields_of(&query.columns));
+        cursor.keys = Arc::new(RowKeys::add_to(query, binder));
+        query.plan.visit(&mut |operator| {
+            if let Plan::Scan(table, _) = operator {
+                cursor.tables.push(table.oid);
+            }
+        });
+        cursor
+    }
+
     /// Checks the options against the query, and appends the keys of its rows to its columns.
     /// `columns`: those before any value was replaced by a name.
     pub(in crate::engine) fn new(
@@ -49,20 +72,16 @@ impl CursorPlan {
             })
         });
         let values = values.collect();
-        let keys = RowKeys::add_to(query, binder);
+        let Self { keys, tables, .. } = Self::of_query(query, binder);
         let locked = match declare.query.locking.is_empty() || !keys.is_locking {
             true => Vec::new(),
             false => keys.tables.clone(),
         };
-        let mut tables = Vec::new();
-        query.plan.visit(&mut |operator| {
-            if let Plan::Scan(table, _) = operator {
-                tables.push(table.oid);
-            }
-        });
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
+        let mut has_effects = false;
         query.plan.visit_exprs(&mut |node| {
+            has_effects |= node.own_volatility() == Volatility::Volatile;
             is_volatile |= matches!(&node.kind, Kind::Routine { callee, .. }
                 if callee.routine.volatility == Volatility::Volatile);
         });
@@ -71,9 +90,10 @@ impl CursorPlan {
             values,
             is_scrollable,
             is_volatile: is_volatile && !keys.is_locking,
+            has_effects,
             tables,
             locked,
-            keys: Arc::new(keys),
+            keys,
         })
     }
 }

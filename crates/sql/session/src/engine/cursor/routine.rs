@@ -6,22 +6,19 @@
 //! table hands no unread cursor on: nobody there has chosen to run it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
-use meridian_sql_plpgsql::Statement as _;
+use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CursorDeclaration, ResultColumn};
+use meridian_sql_types::session::{CursorDeclaration, Prepared, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::plan::check_declaration;
-use super::{
-    Caller, CountedRows, Cursor, CursorPlan, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State,
-};
+use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
 use crate::engine::replay::NoReplay;
-use crate::engine::routines::{Embedded, Results, Spi, Unread};
+use crate::engine::routines::{CursorResult, Embedded, RoutineStatement, Spi};
 
 /// Lasts while a `SECURITY DEFINER` routine runs.
 pub(in crate::engine) struct DefinerCall {
@@ -101,27 +98,22 @@ impl State {
 }
 
 impl Spi {
-    /// The rows for a cursor, or the query that will give them.
-    pub(crate) async fn cursor_rows(
+    pub(in crate::engine) async fn cursor_rows(
         &self,
         query: &Embedded,
         variables: &dyn Variables,
-    ) -> SqlResult<(Results, Option<Unread>)> {
-        query.is_for_cursor.store(true, Ordering::Relaxed);
+    ) -> SqlResult<CursorResult> {
         let env = self.env()?;
         let is_within_definer = self.level().host.cursors.lock().is_definer(&env.context.user);
-        if is_within_definer && let Some((results, unread)) = self.unread(query, variables).await? {
-            return Ok((results, Some(unread)));
-        }
-        Ok((self.run(query, variables, None).await?, None))
+        self.cursor_result(query, variables, is_within_definer).await
     }
 
     /// Makes a cursor of the results of a query, and returns its name.
-    pub(crate) fn add_cursor(
+    pub(in crate::engine) fn add_cursor(
         &self,
         name: Option<String>,
-        query: &Embedded,
-        (results, unread): (Results, Option<Unread>),
+        prepared: &Prepared,
+        CursorResult { plan, rows, unread }: CursorResult,
         is_scrollable: bool,
         declare: Option<&ast::Declare>,
     ) -> SqlResult<String> {
@@ -131,7 +123,7 @@ impl Spi {
         let number = cursors.lock().count;
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", number + 1));
         let declaration = CursorDeclaration {
-            statement: query.prepared.statement.clone(),
+            statement: prepared.statement.clone(),
             is_holdable: declare.is_some_and(|declare| declare.hold),
             is_binary: declare.is_some_and(|declare| declare.binary),
             is_scrollable,
@@ -146,20 +138,12 @@ impl Spi {
             let what = format!("cursor \"{name}\" already in use");
             return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
         }
-        let Results {
-            columns,
-            rows,
-            keys,
-            held,
-            count: _,
-        } = results;
-        let fields = columns.unwrap_or_default();
         let rows = CursorRows {
             source: unread.map_or(Source::Exhausted(None), Source::Unread),
-            count: rows.len(),
-            kept: CountedRows { rows, held },
+            count: rows.rows.len(),
+            kept: rows,
             keeping: Keeping::All,
-            width: fields.len(),
+            width: plan.fields.len(),
         };
         let column = |(name, ty): &(String, _)| ResultColumn {
             name: name.clone(),
@@ -168,13 +152,8 @@ impl Spi {
         };
         let query = CursorQuery {
             declaration,
-            columns: fields.iter().map(column).collect(),
-            plan: CursorPlan {
-                values: (0..fields.len()).collect(),
-                fields,
-                keys: keys.unwrap_or_default(),
-                ..CursorPlan::default()
-            },
+            columns: plan.fields.iter().map(column).collect(),
+            plan,
             planned_for: Caller::Routine,
             rows: Some(rows).into(),
         };
@@ -184,31 +163,8 @@ impl Spi {
         Ok(name)
     }
 
-    pub(in crate::engine) async fn declare(
-        &self,
-        statement: &Embedded,
-        declare: &ast::Declare,
-        variables: &dyn Variables,
-    ) -> SqlResult<()> {
-        let ctes = declare.query.with.as_ref().map_or(&[][..], |with| &with.ctes[..]);
-        let writes = ctes.iter().any(|cte| !matches!(cte.body, ast::Dml::Query(_)));
-        check_declaration(declare, writes)?;
-        let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
-        let query = Embedded::new(statement.text().into(), tree);
-        let rows = self.cursor_rows(&query, variables).await?;
-        let name = Some(declare.name.value.clone());
-        self.add_cursor(
-            name,
-            statement,
-            rows,
-            declare.scroll != Some(false),
-            Some(declare),
-        )
-        .map(drop)
-    }
-
     /// Moves a cursor. Returns its columns, the rows unless it is MOVE, and their number.
-    pub(crate) async fn fetch(
+    pub(crate) async fn fetch_rows(
         &self,
         name: &str,
         direction: Direction,
@@ -229,5 +185,22 @@ impl Spi {
                 .collect();
         }
         Ok((query.plan.fields.clone(), result.rows, count as u64))
+    }
+}
+
+impl RoutineStatement<'_> {
+    pub(in crate::engine) async fn declare(&mut self, declare: &ast::Declare) -> SqlResult<&'static str> {
+        let ctes = declare.query.with.as_ref().map_or(&[][..], |with| &with.ctes[..]);
+        let writes = ctes.iter().any(|cte| !matches!(cte.body, ast::Dml::Query(_)));
+        check_declaration(declare, writes)?;
+        let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
+        let prepared = &self.frame.prepared;
+        let query = Embedded::new(prepared.statement.text.clone(), tree);
+        let rows = self.spi.cursor_rows(&query, self.variables).await?;
+        let name = Some(declare.name.value.clone());
+        let is_scrollable = declare.scroll != Some(false);
+        self.spi
+            .add_cursor(name, prepared, rows, is_scrollable, Some(declare))?;
+        Ok("DECLARE CURSOR")
     }
 }

@@ -1,0 +1,83 @@
+//! The cursors, prepared statements and settings that routines share with their session.
+
+use super::script::{Sessions, read_committed};
+use crate::nodes::answer;
+
+#[tokio::test]
+async fn the_cursor_of_a_routine_keeps_its_table_in_use() {
+    let script = "
+        a: CREATE TABLE x AS SELECT 1 AS v
+        a: CREATE PROCEDURE open_k() LANGUAGE plpgsql AS $$ DECLARE k CURSOR FOR TABLE x; BEGIN OPEN k; END $$
+        a: CALL open_k(); DROP TABLE x => error 55006
+        a: CALL open_k(); ALTER TABLE x ADD w int => error 55006
+        a: DO $$ BEGIN CALL open_k(); TRUNCATE x; END $$ => error 55006
+        a: ALTER PROCEDURE open_k SECURITY DEFINER; CALL open_k(); TRUNCATE x => error 55006
+        a: CALL open_k(); ALTER TABLE x RENAME v TO w; FETCH k; CLOSE k; ALTER TABLE x ADD y int => 1
+        a: DO $$ DECLARE k CURSOR FOR TABLE x; BEGIN FOR r IN k LOOP RETURN; END LOOP; END $$; ALTER TABLE x DROP y
+        a: DO $$ DECLARE k CURSOR FOR TABLE x; BEGIN FOR r IN k LOOP COMMIT; DROP TABLE x; END LOOP; END $$
+        a: TABLE x => error 42P01";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_first_statement_of_a_block_restarts_with_its_own_prepared_statement() {
+    let script = "
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: BEGIN; DO $$ BEGIN PREPARE bump AS UPDATE t SET n = n + 1 WHERE id = 1; \
+            EXECUTE 'EXECUTE bump'; END $$ => waits
+        b: COMMIT
+        a resumes
+        a: EXECUTE bump; COMMIT; SELECT n FROM t WHERE id = 1 => 102";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_cursor_calls_a_volatile_function_only_for_the_fetched_rows() {
+    let script = "
+        a: CREATE SEQUENCE s; CREATE FUNCTION f() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN RETURN nextval('s'); END $$
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE k CURSOR FOR SELECT f() FROM t
+        a: FETCH k; SELECT currval('s'); FETCH 2 k; SELECT currval('s') => 1 1 2 3 3
+        a: DECLARE l CURSOR FOR SELECT nextval('s') FROM t; FETCH l; SELECT currval('s') => 4 4
+        a: FETCH k; FETCH k; COMMIT; SELECT currval('s') => 5 5";
+    read_committed(script).await;
+}
+
+/// As in PostgreSQL, a variable keeps the type that it had in the first call of the session.
+#[tokio::test]
+async fn the_statements_of_a_body_follow_the_search_path() {
+    let script = "
+        a: CREATE SCHEMA p; CREATE DOMAIN p.d AS int; CREATE TABLE p.x AS SELECT 'p' AS v; CREATE FUNCTION p.g() RETURNS int RETURN 7
+        a: CREATE SCHEMA q; CREATE DOMAIN q.d AS text; CREATE TABLE q.x AS SELECT 'q' AS v; CREATE FUNCTION q.g() RETURNS int RETURN 8
+        a: SET search_path = public, p
+        a: CREATE FUNCTION f(path text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE y d := '01'; z int; BEGIN \
+            IF path <> '' THEN EXECUTE 'SET search_path = ' || path; END IF; \
+            z := g(); RETURN concat_ws('/', y, (TABLE x), z, '02'::d); END $$
+        a: SELECT f(''); SET search_path = public, q; SELECT f(''); SELECT f('p') => 1/p/7/2 1/q/8/02 1/p/7/2
+        b: SET search_path = public, q; SELECT f('') => 01/q/8/02";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn show_has_the_same_columns_in_a_routine() {
+    let script = r#"
+        a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW ALL' INTO r; ASSERT r.setting = current_setting(r.name); END $$
+        a: DO $$ DECLARE r record; BEGIN EXECUTE 'SHOW datestyle' INTO r; ASSERT r."DateStyle" LIKE 'ISO%'; END $$"#;
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_first_statement_of_a_block_restarts_with_a_statement_of_the_protocol() {
+    let mut sessions = Sessions::read_committed().await;
+    let a = sessions.client("a");
+    let _kept = a.prepare("UPDATE t SET n = n + 1 WHERE id = 1").await.unwrap();
+    let name = answer(a, "SELECT name FROM pg_prepared_statements").await;
+    let script = format!(
+        "
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: BEGIN; DO $$ BEGIN EXECUTE 'EXECUTE {name}'; END $$ => waits
+        b: COMMIT
+        a resumes
+        a: COMMIT; SELECT n FROM t WHERE id = 1 => 101"
+    );
+    sessions.run(&script).await;
+}

@@ -32,7 +32,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_rpc::KvError;
-use meridian_types::{Key, KeyRange, Timestamp};
+use meridian_rpc::v1::CheckRequest;
+use meridian_types::{Key, KeyRange, Timestamp, Write};
 
 use crate::client::Client;
 use crate::error::Result;
@@ -168,6 +169,13 @@ impl Resumable {
     /// # Errors
     /// Also those of [`Self::attach`].
     pub async fn commit(&self) -> Result<Committed> {
+        self.commit_with(Vec::new(), Vec::new()).await
+    }
+
+    /// Like [`Self::commit`], after these writes and [checks](Txn::check_since). A query processor
+    /// of this process gets them in one call. It does not buffer the writes if they are the only
+    /// ones, and their keys ascend.
+    pub async fn commit_with(&self, writes: Vec<Write>, checks: Vec<CheckRequest>) -> Result<Committed> {
         let attached = self.attach().await;
         let options = self.shared.lock().commit_options.take();
         let source = self.shared.end();
@@ -176,7 +184,8 @@ impl Resumable {
         if let Some(options) = options {
             source.txn.set_commit_options(*options);
         }
-        source.txn.commit_shared().await
+        let carried = source.txn.carry_or_send((writes, checks)).await?;
+        source.txn.commit_shared(carried).await
     }
 
     /// Rolls back, and waits until the query processor has. Nothing is applied, even after an

@@ -27,10 +27,11 @@ use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    BeginResponse, ExecuteResponse, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
+    BeginResponse, CheckRequest, CommitRequest, ExecuteResponse, SessionHello, SessionOp, SessionReply,
+    SessionRequest, SessionResponse,
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
-use meridian_types::{Timestamp, TxnId, limits};
+use meridian_types::{Timestamp, TxnId, Write, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -82,6 +83,10 @@ pub(crate) fn is_unknown_operation(error: &KvError) -> bool {
 /// Receives the replies to one operation.
 pub(crate) type Answers = mpsc::Sender<Result<Reply, Failure>>;
 
+/// The writes and checks that a commit hands to a query processor of this process. The protocol has
+/// no message for them.
+pub(crate) type Carried = (Vec<Write>, Vec<CheckRequest>);
+
 /// Where replies to an operation go.
 enum ReplyTo {
     /// The only reply.
@@ -99,7 +104,7 @@ pub(crate) struct Session {
     opened: Instant,
     queue: mpsc::Sender<Outgoing>,
     /// Takes the operations instead of `queue`, if the query processor is in this process.
-    local: Option<Inbox<(SessionOp, OwnedSemaphorePermit)>>,
+    local: Option<Inbox<(SessionOp, Carried, OwnedSemaphorePermit)>>,
     room: Arc<Semaphore>,
     /// Limits the operations in flight.
     slots: Arc<Slots>,
@@ -219,6 +224,11 @@ impl Session {
         state.last_txn
     }
 
+    /// Whether its query processor is in this process.
+    pub(crate) fn is_local(&self) -> bool {
+        self.local.is_some()
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.shared.lost.is_cancelled()
     }
@@ -285,7 +295,7 @@ impl Session {
     ) -> Result<PendingReply<'_>, Failure> {
         let (sender, answer) = oneshot::channel();
         let reply_to = Some(ReplyTo::Once(sender));
-        let id = self.submit(admitted, txn, Some(deadline), op, reply_to)?;
+        let id = self.submit(admitted, txn, Some(deadline), op, None, reply_to)?;
         let shared = &self.shared;
         Ok(PendingReply { shared, id, answer })
     }
@@ -313,6 +323,24 @@ impl Session {
         self.send(txn, deadline, op, Some(ReplyTo::Many(answers)))
     }
 
+    /// Like [`Self::stream`], for a commit. Only in a local session can it carry anything.
+    pub(crate) async fn commit(
+        &self,
+        txn: u64,
+        deadline: Instant,
+        request: CommitRequest,
+        carried: Option<Carried>,
+        answers: Answers,
+    ) -> Result<u64, Failure> {
+        assert!(
+            self.is_local() || carried.is_none(),
+            "a remote commit would lose the writes that it carries"
+        );
+        let (op, reply_to) = (Op::Commit(request), Some(ReplyTo::Many(answers)));
+        let admitted = self.admit(Need::of(&op, true), deadline).await?;
+        self.submit(admitted, txn, Some(deadline), op, carried, reply_to)
+    }
+
     /// Sends an operation that has no reply. Waits only while the queue is full.
     pub(crate) fn post(
         &self,
@@ -326,7 +354,7 @@ impl Session {
     /// Sends an operation that has no reply, if the queue has room; returns false if not.
     pub(crate) fn try_post(&self, txn: u64, op: Op) -> bool {
         let admitted = self.try_admit(Need::of(&op, false));
-        admitted.is_some_and(|admitted| self.submit(admitted, txn, None, op, None).is_ok())
+        admitted.is_some_and(|admitted| self.submit(admitted, txn, None, op, None, None).is_ok())
     }
 
     /// Drops all further replies to this operation.
@@ -347,7 +375,7 @@ impl Session {
             consume_budget().await;
         }
         let admitted = self.admit(Need::of(&op, reply_to.is_some()), deadline).await?;
-        self.submit(admitted, txn, Some(deadline), op, reply_to)
+        self.submit(admitted, txn, Some(deadline), op, None, reply_to)
     }
 
     /// Numbers an operation, and gives it to the query processor or the queue.
@@ -357,6 +385,7 @@ impl Session {
         txn: u64,
         deadline: Option<Instant>,
         op: Op,
+        carried: Option<Carried>,
         reply_to: Option<ReplyTo>,
     ) -> Result<u64, Failure> {
         let now = Instant::now();
@@ -384,7 +413,7 @@ impl Session {
         if let Some(local) = &self.local {
             // The reply may arrive during the call, and needs the lock.
             drop(state);
-            local((op, admitted.room));
+            local((op, carried.unwrap_or_default(), admitted.room));
             return Ok(id);
         }
         let outgoing = Outgoing {

@@ -15,7 +15,7 @@ use crate::client::Inner;
 use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::outcome::{Outcome, resolve_commit};
-use crate::session::Failure;
+use crate::session::{Carried, Failure};
 use crate::txn::{OpenTxn, TimeLimit, Txn};
 
 /// A transaction that committed.
@@ -77,11 +77,11 @@ impl Transaction {
     /// error but [`KvError::OutcomeUnknown`] it is certain that nothing was applied. That one holds
     /// the token for [`Client::outcome`](crate::Client::outcome).
     pub async fn commit(self) -> Result<Committed> {
-        self.commit_shared().await
+        self.commit_shared(None).await
     }
 
     /// The same for a transaction that others refer to. It must be dropped afterwards.
-    pub(crate) async fn commit_shared(&self) -> Result<Committed> {
+    pub(crate) async fn commit_shared(&self, carried: Option<Carried>) -> Result<Committed> {
         self.txn.open.check()?;
         // A traced transaction sends its commit all the same, for the measurements in the answer.
         if self.txn.open.read_only && self.txn.open.lock().calls.is_none() {
@@ -99,10 +99,9 @@ impl Transaction {
         let renewals = locker.as_ref().and_then(|locker| locker.holder().mark());
         // The server sends the token, perhaps a turn, and then the result.
         let (answers, mut replies) = mpsc::channel(4);
-        let commit = Op::Commit(request);
         let session = &self.txn.open.session;
         let id = match session
-            .stream(self.txn.open.number, deadline, commit, answers)
+            .commit(self.txn.open.number, deadline, request, carried, answers)
             .await
         {
             Ok(id) => id,

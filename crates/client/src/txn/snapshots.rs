@@ -8,12 +8,13 @@ use bytes::Bytes;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{self, CheckRequest, RefreshRequest};
-use meridian_types::{Key, KeyRange, Timestamp, limits};
+use meridian_types::{Key, KeyRange, Timestamp, Write, limits};
 
 use super::{Txn, check_limit};
 use crate::error::Result;
 use crate::read_ahead::Prefetch;
 use crate::scan::wrong_answer;
+use crate::session::Carried;
 
 impl Txn {
     /// Lets the next read take a new snapshot, at or after `min_start`. Open scans keep theirs.
@@ -35,22 +36,41 @@ impl Txn {
     /// Makes the commit fail if another transaction has written one of these keys or ranges after
     /// `since`. Needs the same as [`Self::refresh`].
     pub async fn check_since(&self, since: Timestamp, keys: Vec<Key>, ranges: Vec<KeyRange>) -> Result<()> {
-        self.check_writable()?;
-        let bounds = |range: &KeyRange| range.start.0.len() + range.end.as_ref().map_or(0, |end| end.0.len());
-        let bytes = keys
-            .iter()
-            .map(|key| key.0.len())
-            .chain(ranges.iter().map(bounds));
-        // A message that is too large would end the whole session.
-        let limit = "bytes of keys to check from earlier snapshots";
-        check_limit(limit, bytes.sum(), limits::MAX_TXN_READ_BYTES)?;
         let ranges = ranges.into_iter().filter(|range| !range.is_empty());
-        let check = Op::Check(CheckRequest {
+        let check = CheckRequest {
             since: since.0,
             keys: keys.into_iter().map(|key| key.0).collect(),
             spans: ranges.map(Into::into).collect(),
-        });
-        self.post(check, "sending keys to check").await
+        };
+        self.send_check(check).await
+    }
+
+    async fn send_check(&self, check: CheckRequest) -> Result<()> {
+        self.check_writable()?;
+        let bounds = check.spans.iter().flat_map(|span| [&span.start, &span.end]);
+        let bytes = check.keys.iter().chain(bounds).map(Bytes::len);
+        // A message that is too large would end the whole session.
+        let limit = "bytes of keys to check from earlier snapshots";
+        check_limit(limit, bytes.sum(), limits::MAX_TXN_READ_BYTES)?;
+        self.post(Op::Check(check), "sending keys to check").await
+    }
+
+    /// Returns the last writes and checks if the commit can carry them. Otherwise it sends them.
+    pub(crate) async fn carry_or_send(&self, (writes, checks): Carried) -> Result<Option<Carried>> {
+        // A read-only transaction sends no commit, so it must refuse them here.
+        if self.open.session.is_local() && !self.open.read_only {
+            return Ok(Some((writes, checks)));
+        }
+        for Write { key, value } in writes {
+            match value {
+                Some(value) => self.put(key, value).await?,
+                None => self.delete(key).await?,
+            }
+        }
+        for check in checks {
+            self.send_check(check).await?;
+        }
+        Ok(None)
     }
 
     /// The values of keys, with the snapshot that the answer states.

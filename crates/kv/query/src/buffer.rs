@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::{KvResult, check_limit};
-use meridian_types::{Key, KeyRange, limits};
+use meridian_types::{Key, KeyRange, Write, limits};
 
 use crate::deleted::DeletedRanges;
 
@@ -74,7 +74,14 @@ struct Savepoint {
     deleted: DeletedRanges,
 }
 
-fn size(key: &Key, value: &Buffered) -> usize {
+/// Refuses a write set that is too large for one transaction.
+pub(crate) fn check_size(keys: usize, bytes: usize) -> KvResult<()> {
+    check_limit("keys written by the transaction", keys, limits::MAX_TXN_KEYS)?;
+    check_limit("bytes written by the transaction", bytes, limits::MAX_TXN_BYTES)
+}
+
+/// The bytes of a write that count against that limit.
+pub(crate) fn size(key: &Key, value: &Buffered) -> usize {
     key.0.len() + value.as_ref().map_or(0, Bytes::len)
 }
 
@@ -94,8 +101,7 @@ impl WriteBuffer {
         let old_size = old.map_or(0, |old| size(&key, old));
         let bytes = self.bytes - old_size + size(&key, &value);
         let keys = self.writes.len() + usize::from(old.is_none());
-        check_limit("keys written by the transaction", keys, limits::MAX_TXN_KEYS)?;
-        check_limit("bytes written by the transaction", bytes, limits::MAX_TXN_BYTES)?;
+        check_size(keys, bytes)?;
         self.keep_for_undo(&key)?;
         self.bytes = bytes;
         self.writes.insert(key, value);
@@ -275,8 +281,9 @@ impl WriteBuffer {
     }
 
     /// The deleted ranges and the writes after them, in key order.
-    pub(crate) fn into_parts(self) -> (Vec<KeyRange>, BTreeMap<Key, Buffered>) {
-        (self.deleted.iter().cloned().collect(), self.writes)
+    pub(crate) fn into_parts(self) -> (Vec<KeyRange>, Vec<Write>) {
+        let writes = self.writes.into_iter().map(|(key, value)| Write { key, value });
+        (self.deleted.iter().cloned().collect(), writes.collect())
     }
 }
 

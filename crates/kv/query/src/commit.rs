@@ -39,7 +39,6 @@ mod resolve;
 mod send;
 mod verdict;
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,7 +56,6 @@ use meridian_types::{
 };
 use tokio::time::Instant;
 
-use crate::buffer::Buffered;
 use crate::plan::Plan;
 use crate::processor::Processor;
 use crate::trace::Span;
@@ -202,6 +200,7 @@ impl Processor {
     pub(crate) async fn prepare_commit(
         &self,
         txn: &Arc<Txn>,
+        carried: Vec<Write>,
         options: CommitOptions,
         deadline: Instant,
     ) -> KvResult<CommitStep> {
@@ -209,14 +208,14 @@ impl Processor {
             txn.start_trace();
         }
         let span = txn.span(Kind::Commit);
-        let CommitStart::Begins(work) = txn.begin_commit()? else {
+        let CommitStart::Begins(work) = txn.begin_commit(carried)? else {
             return Ok(CommitStep::Decided);
         };
         let guard = CommitGuard {
             txn: txn.clone(),
             sent: false,
         };
-        if work.buffer.is_empty() {
+        if work.writes.is_empty() && work.deleted.is_empty() {
             let commit = Timestamp::ZERO;
             // Record the span before the transaction ends, so that its trace is complete.
             drop(span);
@@ -252,7 +251,7 @@ impl Processor {
             .map_err(abort_on_timeout)?;
         let first_start = txn.token().start.min(start);
         let began = Instant::now();
-        let (deleted, writes) = work.buffer.into_parts();
+        let (deleted, writes) = (work.deleted, work.writes);
         let demand = self.disks.demand(&writes, options.take_space_hint(txn));
         let (write_set, written) = encode(writes, &deleted, &CommitBasis::new(start, is_blind));
         if let Some(earlier) = &work.earlier {
@@ -370,7 +369,7 @@ impl Processor {
         options: CommitOptions,
         deadline: Instant,
     ) -> Ending {
-        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, options, deadline).await? {
+        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, Vec::new(), options, deadline).await? {
             self.launch(prepared, deadline).await;
         }
         self.commit_result(txn, deadline).await
@@ -408,14 +407,9 @@ fn first_number(node: &NodeName, start: Timestamp) -> u32 {
 }
 
 /// The payload of the journal entry, and the written keys in their order.
-fn encode(
-    writes: BTreeMap<Key, Buffered>,
-    deleted: &[KeyRange],
-    basis: &CommitBasis,
-) -> (bytes::Bytes, Vec<Key>) {
-    let writes = writes.into_iter().map(|(key, value)| Write { key, value }.into());
+fn encode(writes: Vec<Write>, deleted: &[KeyRange], basis: &CommitBasis) -> (bytes::Bytes, Vec<Key>) {
     let set = WriteSet {
-        writes: writes.collect(),
+        writes: writes.into_iter().map(Into::into).collect(),
         deleted: deleted.iter().cloned().map(DeletedRange::from).collect(),
     };
     let payload = write_set::encode_with(&set, basis);

@@ -20,12 +20,11 @@ use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{KvError, Network};
 use meridian_types::mutation::PATHS;
-use meridian_types::{Key, MemberState, NodeName, RangeMap, Role, StreamId};
+use meridian_types::{Key, MemberState, NodeName, RangeMap, Role, StreamId, Write};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use crate::buffer::Buffered;
 use crate::shards::StorageNode;
 use policy::{Demand, Fit, Purpose, Report, lacking_replicas, lacking_voters};
 
@@ -75,10 +74,10 @@ impl Disks {
     }
 
     /// What these writes ask of the disks. `None` if they certainly fit.
-    pub(crate) fn demand(&self, writes: &BTreeMap<Key, Buffered>, hint: SpaceHint) -> Option<Demand> {
+    pub(crate) fn demand(&self, writes: &[Write], hint: SpaceHint) -> Option<Demand> {
         let sizes = writes
             .iter()
-            .map(|(key, value)| (key.as_ref(), value.as_ref().map(|value| value.len())));
+            .map(|Write { key, value }| (key.as_ref(), value.as_ref().map(|value| value.len())));
         (self.is_tight.load(Relaxed) || hint.deferred_bytes > 0).then(|| Demand::of(sizes, hint))
     }
 

@@ -31,8 +31,11 @@ use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Inbox, Messages};
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse};
+use meridian_rpc::v1::{
+    CheckRequest, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
+};
 use meridian_rpc::{FORMAT_VERSION, KvError};
+use meridian_types::Write;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -94,7 +97,6 @@ pub(crate) fn open(
         table: Table::default(),
         scans: BTreeMap::new(),
         backlog: VecDeque::new(),
-        backlog_room: VecDeque::new(),
         work: Vec::new(),
         in_progress: 0,
         input_ended: false,
@@ -109,6 +111,28 @@ pub(crate) fn open(
     Ok(response)
 }
 
+/// The writes and checks that the commit of a local client carries. A remote client sends each as
+/// an operation.
+type Carried = (Vec<Write>, Vec<CheckRequest>);
+
+/// An operation that has not started yet.
+struct Received {
+    op: SessionOp,
+    carried: Carried,
+    /// The room that it takes in the queue of a local client. This bounds the backlog.
+    room: Option<OwnedSemaphorePermit>,
+}
+
+impl From<SessionOp> for Received {
+    fn from(op: SessionOp) -> Self {
+        Self {
+            op,
+            carried: Carried::default(),
+            room: None,
+        }
+    }
+}
+
 struct Session {
     processor: Arc<Processor>,
     client: Client,
@@ -117,9 +141,7 @@ struct Session {
     /// Open scans by the id of the operation that opened them.
     scans: BTreeMap<u64, ScanSlot>,
     /// Operations received but not started yet. From a stream, at most those of one message.
-    backlog: VecDeque<SessionOp>,
-    /// For a local client, the room that each of them takes in its queue. This bounds the backlog.
-    backlog_room: VecDeque<OwnedSemaphorePermit>,
+    backlog: VecDeque<Received>,
     /// Started operations that nothing polls yet.
     work: Vec<Work>,
     /// How many started operations have not ended.
@@ -153,7 +175,6 @@ impl Session {
         while self.has_room()
             && let Some(op) = self.backlog.pop_front()
         {
-            self.backlog_room.pop_front();
             self.dispatch(op);
         }
         self.processor.figures.busy.record(began.elapsed());

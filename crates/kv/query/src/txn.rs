@@ -24,7 +24,7 @@ use meridian_access::Rights;
 use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
-use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, StreamId, Timestamp, TxnId};
+use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, StreamId, Timestamp, TxnId, Write};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use crate::atomic::Repeatable;
 use crate::begin::Options;
 use crate::budget::Reservation;
-use crate::buffer::{Buffered, ENTRY_OVERHEAD, WriteBuffer, compact};
+use crate::buffer::{Buffered, ENTRY_OVERHEAD, WriteBuffer, check_size, compact, size};
 use crate::earlier::EarlierChecks;
 use crate::read_set::ReadSet;
 use crate::registry::OpenSlot;
@@ -108,7 +108,9 @@ enum Phase {
 
 /// What a transaction needs for its commit.
 pub(crate) struct CommitWork {
-    pub(crate) buffer: WriteBuffer,
+    pub(crate) deleted: Vec<KeyRange>,
+    /// In key order. They apply after `deleted`.
+    pub(crate) writes: Vec<Write>,
     pub(crate) reads: ReadSet,
     /// The last one that it has read.
     pub(crate) snapshot: SnapshotRef,
@@ -372,8 +374,35 @@ impl Txn {
         self.change(|state| state.write_all(keys.into_iter().map(|key| (Key(compact(key)), None))))
     }
 
-    /// Requests the commit.
-    pub(crate) fn begin_commit(&self) -> KvResult<CommitStart> {
+    /// Admits the writes that a commit carries. Returns them if they are the whole write set in key
+    /// order. Otherwise it merges them into the buffer.
+    fn admit_carried(&self, state: &mut TxnState, writes: Vec<Write>) -> KvResult<Option<Vec<Write>>> {
+        self.check(state)?;
+        if writes.is_empty() {
+            return Ok(None);
+        }
+        if self.options.read_only {
+            return Err(KvError::ReadOnly);
+        }
+        let mut bytes = 0;
+        for Write { key, value } in &writes {
+            WriteBuffer::check(&key.0, value.as_ref())?;
+            self.rights.write(&key.0)?;
+            bytes += size(key, value);
+        }
+        if state.buffer.is_empty() && writes.is_sorted_by(|a, b| a.key < b.key) {
+            check_size(writes.len(), bytes)?;
+            state.account(bytes + writes.len() * ENTRY_OVERHEAD)?;
+            return Ok(Some(writes));
+        }
+        for Write { key, value } in writes {
+            state.write(key, value)?;
+        }
+        Ok(None)
+    }
+
+    /// Requests the commit. `carried`: writes that follow the buffered ones.
+    pub(crate) fn begin_commit(&self, carried: Vec<Write>) -> KvResult<CommitStart> {
         let mut state = self.lock();
         match state.phase {
             Phase::Committing => return Ok(CommitStart::Waits),
@@ -390,16 +419,19 @@ impl Txn {
                 let mut deleted = state.buffer.deleted().iter();
                 deleted.try_for_each(|range| self.rights.still_clears(range))
             });
-        if let Some(error) = state.write_error.clone().or(still_allowed.err()) {
-            // A concurrent commit must fail, too.
-            state.write_error = Some(error.clone());
-            drop(state);
-            self.end(Err(error.clone()));
-            return Err(error);
-        }
+        let admitted = self.admit_carried(&mut state, carried);
+        let carried = match admitted.and_then(|carried| still_allowed.map(|()| carried)) {
+            Ok(carried) => carried,
+            Err(error) => {
+                self.end_locked(state, Err(error.clone()));
+                return Err(error);
+            }
+        };
         state.phase = Phase::Committing;
+        let (deleted, buffered) = std::mem::take(&mut state.buffer).into_parts();
         Ok(CommitStart::Begins(CommitWork {
-            buffer: std::mem::take(&mut state.buffer),
+            deleted,
+            writes: carried.unwrap_or(buffered),
             reads: std::mem::take(&mut state.reads),
             snapshot: state.snapshots.current().clone(),
             earlier: state.earlier.take(),

@@ -11,12 +11,13 @@ use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, TryFutureExt};
 use meridian_client::{
     Client, CommitOptions, Error, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable, ScanOptions,
-    Timestamp, Trace, Txn, TxnOptions,
+    Timestamp, Trace, Txn, TxnOptions, Write,
 };
 use meridian_rpc::disk::SpaceHint;
+use meridian_rpc::v1::CheckRequest;
 use meridian_sql::error::state;
 use meridian_sql::store::{
-    self, Begin, Hop, Observer, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+    self, Begin, ChecksSince, Hop, Observer, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
 };
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, limits};
@@ -99,10 +100,16 @@ impl ClientTransaction {
         Ok(found)
     }
 
-    async fn commit_changes(&self) -> SqlResult<()> {
+    async fn commit_changes(&self, writes: Vec<Write>, checks: ChecksSince) -> SqlResult<()> {
+        let checks = checks.into_iter().map(|(since, (keys, ranges))| {
+            let ranges = ranges.into_iter().map(range).filter(|range| !range.is_empty());
+            let spans = ranges.map(Into::into).collect();
+            CheckRequest { since, keys, spans }
+        });
+        let checks = checks.collect();
         // Only until the commit can it be attached.
         let attached = self.observer.get().and_then(|_| self.txn.try_attach());
-        self.txn.commit().await.map_err(error)?;
+        self.txn.commit_with(writes, checks).await.map_err(error)?;
         if let Some((observer, txn)) = self.observer.get().zip(attached) {
             for key in txn.repeated_additions() {
                 observer.repeated(&key.0);
@@ -231,20 +238,7 @@ impl Transaction for ClientTransaction {
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
-        async move {
-            if self.has_ended.swap(true, Relaxed) {
-                return Err(SqlError::new(
-                    state::NO_ACTIVE_SQL_TRANSACTION,
-                    "the transaction has ended",
-                ));
-            }
-            if self.needs_commit.load(Relaxed) {
-                return self.commit_changes().await;
-            }
-            self.txn.end();
-            Ok(())
-        }
-        .boxed()
+        self.commit_with(Vec::new(), ChecksSince::new())
     }
 
     fn rollback(&self) -> BoxFuture<'_, ()> {
@@ -266,21 +260,20 @@ impl Validation for ClientTransaction {
         self.txn.refresh(Timestamp(min_start)).map_err(error).boxed()
     }
 
-    fn check_since(
-        &self,
-        since: u64,
-        keys: Vec<Bytes>,
-        ranges: Vec<(Bytes, Bytes)>,
-    ) -> BoxFuture<'_, SqlResult<()>> {
-        let (keys, ranges) = (keys.into_iter().map(Key), ranges.into_iter().map(range));
+    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            // If the check cannot be sent, the commit must fail.
-            let attached = self.txn.attach().await;
-            let txn = attached.inspect_err(|_| self.needs_commit.store(true, Relaxed))?;
-            txn.check_since(Timestamp(since), keys.collect(), ranges.collect())
-                .await
+            if self.has_ended.swap(true, Relaxed) {
+                return Err(SqlError::new(
+                    state::NO_ACTIVE_SQL_TRANSACTION,
+                    "the transaction has ended",
+                ));
+            }
+            if !writes.is_empty() || self.needs_commit.load(Relaxed) {
+                return self.commit_changes(writes, checks).await;
+            }
+            self.txn.end();
+            Ok(())
         }
-        .map_err(error)
         .boxed()
     }
 

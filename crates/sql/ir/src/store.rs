@@ -3,6 +3,7 @@
 mod observer;
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::interrupt;
 pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId, Write};
 pub use tokio::task::yield_now;
 
 pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
@@ -263,21 +264,19 @@ pub trait Transaction: Send + Sync {
     fn rollback(&self) -> BoxFuture<'_, ()>;
 }
 
+/// For each snapshot, the keys and the ranges that no other transaction may have written after it.
+pub type ChecksSince = BTreeMap<u64, (Vec<Bytes>, Vec<(Bytes, Bytes)>)>;
+
 /// What the commit of a transaction is validated against.
 pub trait Validation: Send + Sync {
     /// The timestamp of the snapshot that was read last. `None`: there was no read, or the cluster
     /// version has neither locks nor the other methods.
     fn snapshot(&self) -> Option<u64>;
     /// Lets the next read take a new snapshot, at or after `min_start`. The commit checks keys only
-    /// from the last snapshot on, unless they are named to [`Self::check_since`].
+    /// from the last snapshot on, unless they are named to [`Self::commit_with`].
     fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>>;
-    /// Lets the commit fail if another transaction has written one of these keys after `since`.
-    fn check_since(
-        &self,
-        since: u64,
-        keys: Vec<Bytes>,
-        ranges: Vec<(Bytes, Bytes)>,
-    ) -> BoxFuture<'_, SqlResult<()>>;
+    /// Like [`Transaction::commit`], after these writes and checks. Ascending keys cost the least.
+    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>>;
     /// A key among these that was written or deleted after `since`, up to the snapshot, with the
     /// timestamp of that write. Storage answers, so `since` may be as old as a pinned snapshot.
     /// `keys` and `ranges` are ascending. Needs [`ClusterVersion::LARGE_TRANSACTIONS`].

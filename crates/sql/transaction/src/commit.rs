@@ -17,16 +17,16 @@ mod progress;
 mod validate;
 mod waits;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
+use meridian_sql_ir::store::{Begin, ChecksSince, CommitOptions, Transaction, Validation};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::Write;
 use meridian_types::mutation::{Rule, is_broken};
 
 pub(crate) use self::outbox::OUTBOX;
@@ -35,14 +35,14 @@ pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
+use crate::Workspace;
 use crate::checks::Checked;
 use crate::layer::{Layer, encode_list, fence_value, folded_by};
 use crate::lease::check_mark;
-use crate::pipeline::send;
+use crate::pipeline::{commit, write};
 use crate::retry::Refusals;
 use crate::snapshot::Snapshot;
 use crate::workspace::{Growth, is_row_key};
-use crate::{Span, Workspace};
 
 /// What a commit needs to know of its session.
 #[derive(Clone, Default)]
@@ -373,21 +373,19 @@ impl Commit {
         );
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
-        for (key, version) in &self.partitioned.writes {
-            send(&*txn, key.clone(), version.value.clone()).await?;
-        }
-        if !self.partitioned.leases.is_empty() {
-            Box::pin(self.publish(&*txn)).await?;
-        }
-        match self.snapshot.timestamp {
-            Some(now) => self.send_checks(validation(&*txn)?, now).await?,
-            None => Box::pin(self.send_plain_checks(&*txn)).await?,
-        }
+        let writes = self.writes()?;
+        let checks = match self.snapshot.timestamp {
+            Some(now) => self.checks_since(now),
+            None => {
+                Box::pin(self.send_plain_checks(&*txn)).await?;
+                ChecksSince::new()
+            }
+        };
         if let Some(validation) = txn.validation() {
             validation.set_commit_options(self.commit_options());
         }
         self.set_may_be_committed(true);
-        let committed = txn.commit().await;
+        let committed = commit(&*txn, writes, checks).await;
         if committed
             .as_ref()
             .is_err_and(|error| error.is_refusal() || error.code == state::DISK_FULL)
@@ -433,29 +431,32 @@ impl Commit {
         }
     }
 
-    /// The writes that keep its leased keys, and show its layer to all.
-    async fn publish(&self, txn: &dyn Transaction) -> SqlResult<()> {
+    /// Its own writes, and those that keep its leased keys and show its layer to all.
+    fn writes(&self) -> SqlResult<Vec<Write>> {
+        let own = self.partitioned.writes.iter();
+        let mut writes: Vec<_> = own
+            .map(|(key, version)| write(key.clone(), version.value.clone()))
+            .collect();
         for lease in &self.partitioned.leases {
             match lease.is_renewed {
-                true => txn.delete(keys::garbage(lease.number)).await?,
+                true => writes.push(write(keys::garbage(lease.number), None)),
                 false => lease.check_time((self.workspace.shared.resources.clock)())?,
             }
         }
-        let Some(staged) = &self.partitioned.staged else {
-            return Ok(());
-        };
-        let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
-        txn.put(keys::layers(), encode_list(&layers)).await?;
-        for storage in &staged.layer.tables {
-            txn.put(keys::fence(*storage), fence_value(staged.layer.number, None))
-                .await?;
+        if let Some(staged) = &self.partitioned.staged {
+            let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
+            writes.push(write(keys::layers(), Some(encode_list(&layers))));
+            let fence = fence_value(staged.layer.number, None);
+            for storage in &staged.layer.tables {
+                writes.push(write(keys::fence(*storage), Some(fence.clone())));
+            }
         }
-        Ok(())
+        Ok(writes)
     }
 
-    /// Has the owners check each key from its own snapshot. This waits for no answer.
-    async fn send_checks(&self, validation: &dyn Validation, now: u64) -> SqlResult<()> {
-        let mut groups: BTreeMap<u64, (Vec<Bytes>, Vec<Span>)> = BTreeMap::new();
+    /// What the owners must check, each key from its own snapshot.
+    fn checks_since(&self, now: u64) -> ChecksSince {
+        let mut groups = ChecksSince::new();
         let mut add = |(start, end): Checked, since: u64| {
             let (keys, spans) = groups.entry(since.min(now)).or_default();
             match end {
@@ -478,13 +479,10 @@ impl Commit {
         }
         // Also if its snapshot has no layers yet: the cluster version may rise before it commits.
         self.footprint.fences().for_each(|fence| add((fence, None), now));
-        for (since, (keys, spans)) in groups {
-            validation.check_since(since, keys, spans).await?;
-        }
-        Ok(())
+        groups
     }
 
-    /// The same for a cluster version whose transactions have one snapshot.
+    /// Sends the checks for a cluster version whose transactions have one snapshot.
     async fn send_plain_checks(&self, txn: &dyn Transaction) -> SqlResult<()> {
         let (mut keys, mut spans) = (self.footprint.fences().collect::<Vec<_>>(), Vec::new());
         for ((start, end), _) in self.checks.iter().cloned() {

@@ -88,7 +88,7 @@ impl Lease {
             txn.put(keys::next_ahead(), next.to_be_bytes().to_vec().into())
                 .await?;
             txn.put(keys::garbage(number), mark_until(expires)).await?;
-            Ok(number)
+            Ok((number, Vec::new()))
         };
         let lease = Arc::new(Self {
             number: persist(&*resources.store, take).await?,

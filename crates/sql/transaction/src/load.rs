@@ -14,7 +14,7 @@ use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
 
 use crate::lease::Lease;
-use crate::pipeline::{Pipeline, persist, send};
+use crate::pipeline::{Pipeline, persist, write};
 use crate::run::hash;
 use crate::{CHUNK_BYTES, Clock, Transactions};
 
@@ -89,16 +89,14 @@ impl Chunks {
         let (store, clock) = (self.store.clone(), self.clock.clone());
         self.committing.start(async move {
             let (chunk, leases, clock) = (&chunk, &leases, &clock);
-            let write = |txn: Arc<dyn Transaction>| async move {
+            let work = |txn: Arc<dyn Transaction>| async move {
                 for lease in leases {
                     lease.keep_marked(&*txn, clock()).await?;
                 }
-                for (key, value) in chunk {
-                    send(&*txn, key.clone(), value.clone()).await?;
-                }
-                Ok(())
+                let writes = chunk.iter().map(|(key, value)| write(key.clone(), value.clone()));
+                Ok(((), writes.collect()))
             };
-            persist(&*store, write).await
+            persist(&*store, work).await
         });
         Ok(())
     }

@@ -5,19 +5,41 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Begin, ChecksSince, Store, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Key, Write};
 
 /// Their exponential backoff adds up to about a minute, in which the cluster replaces a dead node.
 const ATTEMPTS: u32 = 40;
 const LONGEST_PAUSE_MS: u64 = 2_000;
 
-pub(crate) fn send(txn: &dyn Transaction, key: Bytes, value: Option<Bytes>) -> BoxFuture<'_, SqlResult<()>> {
-    match value {
-        Some(value) => txn.put(key, value),
-        None => txn.delete(key),
+/// A write for [`commit`]. `None` deletes the key.
+pub(crate) fn write(key: Bytes, value: Option<Bytes>) -> Write {
+    Write { key: Key(key), value }
+}
+
+/// Commits a transaction with its last writes and checks, in one call if the store allows it.
+pub(crate) fn commit(
+    txn: &dyn Transaction,
+    writes: Vec<Write>,
+    checks: ChecksSince,
+) -> BoxFuture<'_, SqlResult<()>> {
+    if let Some(validation) = txn.validation() {
+        return validation.commit_with(writes, checks);
     }
+    assert!(checks.is_empty(), "this store has no earlier snapshots");
+    Box::pin(commit_key_by_key(txn, writes))
+}
+
+pub(crate) async fn commit_key_by_key(txn: &dyn Transaction, writes: Vec<Write>) -> SqlResult<()> {
+    for Write { key, value } in writes {
+        match value {
+            Some(value) => txn.put(key.0, value).await?,
+            None => txn.delete(key.0).await?,
+        }
+    }
+    txn.commit().await
 }
 
 fn may_pass(error: &SqlError) -> bool {
@@ -32,7 +54,8 @@ fn may_pass(error: &SqlError) -> bool {
 
 /// Runs and commits a transaction until it succeeds. The work must be idempotent: an attempt whose
 /// outcome is unknown is retried. It cannot land after the retry, with which it conflicts.
-pub(crate) async fn persist<T, F: Future<Output = SqlResult<T>>>(
+/// `work` returns its result, and the writes that the commit carries.
+pub(crate) async fn persist<T, F: Future<Output = SqlResult<(T, Vec<Write>)>>>(
     store: &dyn Store,
     work: impl Fn(Arc<dyn Transaction>) -> F,
 ) -> SqlResult<T> {
@@ -40,8 +63,8 @@ pub(crate) async fn persist<T, F: Future<Output = SqlResult<T>>>(
     loop {
         let committed = async {
             let txn: Arc<dyn Transaction> = store.begin(Begin::default()).await?.into();
-            let result = work(txn.clone()).await?;
-            txn.commit().await.map(|()| result)
+            let (result, writes) = work(txn.clone()).await?;
+            commit(&*txn, writes, ChecksSince::new()).await.map(|()| result)
         };
         match committed.await {
             Err(error) if may_pass(&error) && attempt < ATTEMPTS => {

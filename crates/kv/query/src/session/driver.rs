@@ -27,9 +27,9 @@ use meridian_types::mutation::PATHS;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Session;
 use super::ops::Work;
 use super::output::Queued;
+use super::{Carried, Received, Session};
 
 /// A session that its task shares with the tasks of a local client.
 pub(super) struct Driver(Mutex<State>);
@@ -80,18 +80,19 @@ impl Driver {
 
     /// Takes the operations of a local client. It holds the session weakly, so that the stream of
     /// replies ends with the session's task, which fails the client's unanswered operations.
-    pub(super) fn inbox(self: &Arc<Self>) -> Inbox<(SessionOp, OwnedSemaphorePermit)> {
+    pub(super) fn inbox(self: &Arc<Self>) -> Inbox<(SessionOp, Carried, OwnedSemaphorePermit)> {
         tracing::trace!(target: PATHS, path = "local-session");
         let driver = Arc::downgrade(self);
-        Arc::new(move |(op, room)| {
+        Arc::new(move |(op, carried, room)| {
             if let Some(driver) = driver.upgrade() {
-                driver.call(op, room);
+                let room = Some(room);
+                driver.call(Received { op, carried, room });
             }
         })
     }
 
     /// Runs an operation in the caller's task, as far as it gets without waiting.
-    fn call(&self, op: SessionOp, room: OwnedSemaphorePermit) {
+    fn call(&self, received: Received) {
         let mut state = self.lock();
         state.was_called = true;
         let session = &mut state.session;
@@ -99,13 +100,12 @@ impl Driver {
             return;
         }
         // A release must not overtake a request for locks that another thread is polling.
-        let may_run_here = !matches!(op.op, Some(Op::Lock(_)));
+        let may_run_here = !matches!(received.op.op, Some(Op::Lock(_)));
         let of_others = session.work.len();
         if session.backlog.is_empty() && session.has_room() {
-            session.dispatch(op);
+            session.dispatch(received);
         } else {
-            session.backlog.push_back(op);
-            session.backlog_room.push_back(room);
+            session.backlog.push_back(received);
         }
         let mut may_have_missed_wake = false;
         if may_run_here
@@ -186,7 +186,9 @@ impl Driver {
                 }
                 () = poll_fn(|cx| self.lock().poll_handover(cx)) => {}
                 message = input.try_next(), if reads_on => match message {
-                    Ok(Some(request)) => self.lock().session.backlog = request.ops.into(),
+                    Ok(Some(request)) => {
+                        self.lock().session.backlog = request.ops.into_iter().map(Into::into).collect();
+                    }
                     Ok(None) => self.lock().session.input_ended = true,
                     Err(status) => {
                         tracing::debug!(code = ?status.code(), "the session's input broke");

@@ -12,14 +12,14 @@ use meridian_rpc::v1::{
     AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, ExpireResponse,
     LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
 };
-use meridian_types::limits;
+use meridian_types::{Write, limits};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::Session;
 use super::output::{Queued, Sending};
 use super::started::Started;
 use super::table::{CompletedKind, CompletedOp, Place, ScanSlot};
+use super::{Carried, Received, Session};
 use crate::atomic::Atomic;
 use crate::commit::{CommitOptions, CommitStep};
 use crate::figures::Operation;
@@ -41,11 +41,12 @@ pub(super) type Work = BoxFuture<'static, CompletedOp>;
 
 impl Session {
     /// Starts an operation, or queues it behind earlier ones of its transaction.
-    pub(super) fn dispatch(&mut self, op: SessionOp) {
+    pub(super) fn dispatch(&mut self, mut received: Received) {
+        drop(received.room.take());
         let SessionOp {
             id, txn, timeout_ms, ..
-        } = op;
-        match op.op {
+        } = received.op;
+        match received.op.op {
             None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
             Some(Op::Begin(begin)) => {
                 self.end_if_stale(&begin.txn_id);
@@ -77,8 +78,8 @@ impl Session {
                 self.launch(id, leasing);
             }
             Some(Op::ScanNext(next)) => self.scan_next(id, timeout_ms, &next),
-            Some(_) if self.table.may_start(txn, is_exclusive(&op)) => self.start(op),
-            Some(_) => self.table.queue(txn, op),
+            Some(_) if self.table.may_start(txn, is_exclusive(&received.op)) => self.start(received),
+            Some(_) => self.table.queue(txn, received),
         }
     }
 
@@ -203,8 +204,8 @@ impl Session {
                 Op::Get(_) | Op::BatchGet(_) | Op::Scan(_) | Op::FirstChange(_)
             )
         };
-        let next = self.backlog.front().filter(|next| next.txn == number);
-        match (reply, next.and_then(|next| next.op.as_ref())) {
+        let next = self.backlog.front().filter(|next| next.op.txn == number);
+        match (reply, next.and_then(|next| next.op.op.as_ref())) {
             // The client has sent a read without waiting for this reply.
             (Ok(began), Some(op)) if is_read(op) => {
                 self.complete(self.output.send(Queued::new(id, began).interim(true)));
@@ -214,7 +215,7 @@ impl Session {
     }
 
     /// Starts an operation of a transaction whose turn has come.
-    fn start(&mut self, op: SessionOp) {
+    fn start(&mut self, Received { op, carried, .. }: Received) {
         let exclusive = is_exclusive(&op);
         let SessionOp {
             id,
@@ -257,7 +258,7 @@ impl Session {
             }
             Op::Commit(request) => {
                 let place = self.table.on_start(number, exclusive);
-                Ok(self.commit(id, place, txn, request, deadline))
+                Ok(self.commit(id, place, txn, request, carried, deadline))
             }
             read => self.read(id, number, exclusive, read, txn, deadline),
         };
@@ -348,6 +349,7 @@ impl Session {
         place: Place,
         txn: Arc<Txn>,
         request: CommitRequest,
+        (writes, checks): Carried,
         deadline: Instant,
     ) -> Work {
         let waits = self
@@ -360,7 +362,10 @@ impl Session {
         let options = CommitOptions::new(request, turn_wait.is_some()).of(&self.client);
         let op = self.started(id, place, Operation::Commit, None);
         Box::pin(async move {
-            let committed = commit(&op, &txn, options, token_may_wait, deadline).await;
+            for check in checks {
+                pipelined(&txn, txn.check_since(op.processor(), check));
+            }
+            let committed = commit(&op, &txn, writes, options, token_may_wait, deadline).await;
             drop(turn_wait);
             op.finish(CompletedKind::Final, committed).await
         })
@@ -474,13 +479,14 @@ fn pipelined(txn: &Txn, written: KvResult<()>) {
 async fn commit(
     op: &Started,
     txn: &Arc<Txn>,
+    carried: Vec<Write>,
     options: CommitOptions,
     token_may_wait: bool,
     deadline: Instant,
 ) -> KvResult<Reply> {
     let processor = op.processor();
     let (waits_for_turn, has_locker) = (options.waits_for_turn, options.locker().is_some());
-    if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, options, deadline).await? {
+    if let CommitStep::Ready(prepared) = processor.prepare_commit(txn, carried, options, deadline).await? {
         let announced = op.announce(Reply::Committing(prepared.token().into()), token_may_wait);
         if !announced.await {
             // The client does not know the token. Dropping `prepared` rolls the transaction back.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::SessionOp;
 
+use super::Received;
 use crate::scan::Scan;
 use crate::txn::Txn;
 
@@ -20,7 +21,7 @@ pub(super) struct Slot {
     /// Whether one of them is exclusive, so that the others wait.
     exclusive: bool,
     /// Queued operations, in order.
-    waiting: VecDeque<SessionOp>,
+    waiting: VecDeque<Received>,
 }
 
 /// All transactions of a session.
@@ -126,7 +127,7 @@ impl Table {
     }
 
     /// Queues an operation behind those that it waits for.
-    pub(super) fn queue(&mut self, number: u64, op: SessionOp) {
+    pub(super) fn queue(&mut self, number: u64, op: Received) {
         if let Some(slot) = self.slots.get_mut(&number) {
             slot.waiting.push_back(op);
             self.waiting += 1;
@@ -162,10 +163,10 @@ impl Table {
         &mut self,
         number: u64,
         is_exclusive: impl Fn(&SessionOp) -> bool,
-    ) -> Option<SessionOp> {
+    ) -> Option<Received> {
         let slot = self.slots.get_mut(&number)?;
         let next = slot.waiting.front()?;
-        if slot.exclusive || (is_exclusive(next) && slot.running > 0) {
+        if slot.exclusive || (is_exclusive(&next.op) && slot.running > 0) {
             return None;
         }
         self.waiting -= 1;

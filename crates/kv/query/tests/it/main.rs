@@ -4,6 +4,7 @@
 
 mod adjudicator;
 mod atomics;
+mod carried_writes;
 mod cluster;
 mod commits;
 mod limits;

@@ -15,12 +15,12 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
-use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId};
+use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
 use super::{Layer, block_keys, decode_list, encode_list, fence_value, joined};
 use crate::block::{Block, BlockInfo};
-use crate::pipeline::{Pipeline, persist, send};
+use crate::pipeline::{Pipeline, persist, write};
 use crate::{CHUNK_BYTES, Transactions, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
@@ -174,11 +174,11 @@ async fn fold_chunk(
     number: u32,
     directory: &[BlockInfo],
     blocks: Range<usize>,
-) -> SqlResult<()> {
+) -> SqlResult<((), Vec<Write>)> {
     let keys_of = |index: usize| block_keys(number, index, &directory[index]);
     // The read also waits for a storage node that lags.
     let parts = txn.get(blocks.clone().flat_map(keys_of).collect(), false).await?;
-    let (mut parts, mut folded) = (parts.into_iter(), Vec::new());
+    let (mut parts, mut writes) = (parts.into_iter(), Vec::new());
     for index in blocks {
         let Some(stored) = joined(parts.by_ref().take(keys_of(index).count()).collect::<Vec<_>>()) else {
             continue;
@@ -186,31 +186,29 @@ async fn fold_chunk(
         let block = Block::decode(stored, &directory[index])?;
         for position in 0..block.len() {
             let (key, version) = block.entry(position);
-            send(&*txn, key, version.value).await?;
+            writes.push(write(key, version.value));
         }
-        folded.extend(keys_of(index));
+        writes.extend(keys_of(index).map(|key| write(key, None)));
     }
-    for key in folded {
-        txn.delete(key).await?;
-    }
+    writes.sort_by(|a, b| a.key.cmp(&b.key));
     ignore_locks(&*txn);
-    Ok(())
+    Ok(((), writes))
 }
 
-async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<()> {
+async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<Write>)> {
     let mut layers = published(&*txn).await?;
     if !layers.contains(layer) {
-        return Ok(());
+        return Ok(((), Vec::new()));
     }
     layers.retain(|other| other != layer);
-    txn.put(keys::layers(), encode_list(&layers)).await?;
+    let mut writes = vec![write(keys::layers(), Some(encode_list(&layers)))];
     let fence = fence_value(layer.number, txn.validation().and_then(Validation::snapshot));
     for storage in &layer.tables {
-        txn.put(keys::fence(*storage), fence.clone()).await?;
+        writes.push(write(keys::fence(*storage), Some(fence.clone())));
     }
     for key in layer.page_keys() {
-        txn.delete(key).await?;
+        writes.push(write(key, None));
     }
     ignore_locks(&*txn);
-    Ok(())
+    Ok(((), writes))
 }

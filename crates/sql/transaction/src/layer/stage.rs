@@ -11,7 +11,7 @@ use meridian_sql_types::SqlResult;
 use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
-use crate::pipeline::{Pipeline, persist};
+use crate::pipeline::{Pipeline, persist, write};
 use crate::workspace::Growth;
 use crate::{CHUNK_BYTES, Transactions, Workspace};
 
@@ -116,22 +116,20 @@ impl Stager {
         let is_deletion = self.is_deletion;
         self.pipeline.start(async move {
             let (chunk, lease) = (&chunk, &lease);
-            let write = |txn: Arc<dyn Transaction>| async move {
+            let work = |txn: Arc<dyn Transaction>| async move {
                 // The read also waits for a storage node that lags.
                 let mark = txn.get(vec![keys::garbage(lease.number)], false).await?.pop();
                 check_mark(mark.flatten().as_ref())?;
-                for (key, value) in chunk {
-                    txn.put(key.clone(), value.clone()).await?;
-                }
                 if let Some(validation) = txn.validation().filter(|_| is_deletion) {
                     validation.set_commit_options(CommitOptions {
                         is_deletion,
                         ..CommitOptions::default()
                     });
                 }
-                Ok(())
+                let put = |(key, value): &KeyValue| write(key.clone(), Some(value.clone()));
+                Ok(((), chunk.iter().map(put).collect()))
             };
-            persist(&*store, write).await
+            persist(&*store, work).await
         });
         Ok(())
     }

@@ -6,15 +6,16 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    CommitOptions, Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+    ChecksSince, CommitOptions, Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::ClusterVersion;
+use meridian_types::{ClusterVersion, Write};
 
 use super::reads::{Sight, View};
 use super::{Size, Workspace};
 use crate::Span;
 use crate::commit::{Submission, validation};
+use crate::pipeline::commit_key_by_key;
 use crate::retry::{Facts, Next, decide};
 
 #[deny(clippy::missing_trait_methods)]
@@ -146,12 +147,14 @@ impl Validation for Workspace {
         Self::refresh(self, min_start).boxed()
     }
 
-    fn check_since(&self, since: u64, keys: Vec<Bytes>, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
-        keys.into_iter().for_each(|key| self.check_key_since(key, since));
-        ranges
-            .into_iter()
-            .for_each(|span| self.check_span_since(span, since));
-        ready(Ok(())).boxed()
+    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+        for (since, (keys, ranges)) in checks {
+            keys.into_iter().for_each(|key| self.check_key_since(key, since));
+            ranges
+                .into_iter()
+                .for_each(|span| self.check_span_since(span, since));
+        }
+        commit_key_by_key(self, writes).boxed()
     }
 
     fn first_change(

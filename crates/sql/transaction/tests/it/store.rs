@@ -9,11 +9,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, KeyValue, Locker, Pages, Scan, Store, Transaction, Validation,
+    Begin, ChecksSince, CommitOptions, KeyValue, Locker, Pages, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{ClusterVersion, Grant, Lock, LockMode, LockOutcome, LockRequest, LockerId};
+use meridian_types::{ClusterVersion, Grant, Lock, LockMode, LockOutcome, LockRequest, LockerId, Write};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::yield_now;
 
@@ -289,10 +289,16 @@ impl Validation for Txn {
         ready(Ok(())).boxed()
     }
 
-    fn check_since(&self, since: u64, keys: Vec<Bytes>, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
-        let spans = keys.iter().map(point).chain(ranges);
-        self.own().checks.extend(spans.map(|span| (span, since)));
-        ready(Ok(())).boxed()
+    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+        for Write { key, value } in writes {
+            assert!(value.as_ref().map_or(0, Bytes::len) <= meridian_types::limits::MAX_VALUE_BYTES);
+            self.own().writes.insert(key.0, value);
+        }
+        for (since, (keys, ranges)) in checks {
+            let spans = keys.iter().map(point).chain(ranges);
+            self.own().checks.extend(spans.map(|span| (span, since)));
+        }
+        self.commit()
     }
 
     fn first_change(

@@ -11,12 +11,14 @@ use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, Outcome, Pages, ProgramPage,
-    ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
+    Begin, ChecksSince, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, Outcome, Pages,
+    ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{
+    ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId, Write,
+};
 
 /// The part of a store that belongs to one database.
 pub(super) struct DatabaseStore {
@@ -111,6 +113,12 @@ impl DatabaseTransaction {
     }
 }
 
+/// Whether a transaction that sets this key must check that its database still exists.
+fn needs_database(key: &Bytes) -> bool {
+    let is_counter = *key == keys::next_oid() || *key == keys::next_ahead();
+    is_counter || *key == keys::catalog_version() || keys::garbage_storage(key).is_some()
+}
+
 #[deny(clippy::missing_trait_methods)]
 impl Transaction for DatabaseTransaction {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
@@ -183,8 +191,7 @@ impl Transaction for DatabaseTransaction {
 
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            let is_counter = key == keys::next_oid() || key == keys::next_ahead();
-            if is_counter || key == keys::catalog_version() || keys::garbage_storage(&key).is_some() {
+            if needs_database(&key) {
                 self.check_exists().await?;
             }
             let put = self.inner.put(self.outer(&key), value);
@@ -262,18 +269,25 @@ impl Validation for DatabaseTransaction {
         async move { self.inner_validation()?.refresh(min_start).await }.boxed()
     }
 
-    fn check_since(
-        &self,
-        since: u64,
-        keys: Vec<Bytes>,
-        ranges: Vec<(Bytes, Bytes)>,
-    ) -> BoxFuture<'_, SqlResult<()>> {
-        let keys = keys.iter().map(|key| self.outer(key)).collect();
-        let ranges = ranges
-            .iter()
-            .map(|(start, end)| self.outer_range(start, end))
-            .collect();
-        async move { self.inner_validation()?.check_since(since, keys, ranges).await }.boxed()
+    fn commit_with(&self, mut writes: Vec<Write>, mut checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+        async move {
+            let is_checked = |write: &Write| write.value.is_some() && needs_database(&write.key.0);
+            if writes.iter().any(is_checked) {
+                self.check_exists().await?;
+            }
+            for write in &mut writes {
+                write.key.0 = self.outer(&write.key.0);
+            }
+            for (keys, ranges) in checks.values_mut() {
+                keys.iter_mut().for_each(|key| *key = self.outer(key));
+                for range in ranges {
+                    *range = self.outer_range(&range.0, &range.1);
+                }
+            }
+            let committed = self.inner_validation()?.commit_with(writes, checks).await;
+            committed.map_err(|error| self.inner_error(error))
+        }
+        .boxed()
     }
 
     fn first_change(

@@ -153,8 +153,13 @@ impl Transaction for ClientTransaction {
         }
     }
 
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.change(|txn| async move { txn.check_range(range((start, end))).await })
+    fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
+        self.change(|txn| async move {
+            for bounds in ranges {
+                txn.check_range(range(bounds)).await?;
+            }
+            Ok(())
+        })
     }
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
@@ -202,14 +207,6 @@ impl Transaction for ClientTransaction {
 
     fn clear(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
         self.change(|txn| async move { txn.clear_range(range((start, end))).await.map(|()| true) })
-    }
-
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.change(|txn| async move { txn.savepoint(name).await })
-    }
-
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.change(|txn| async move { txn.rollback_to(name).await })
     }
 
     fn count(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {

@@ -177,25 +177,18 @@ pub trait Transaction: Send + Sync {
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move { self.get(vec![key], true).await.map(drop) })
     }
-    /// The same for all keys of a range, also for those that do not exist yet.
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            let scan = Scan {
-                start,
-                end,
-                for_update: true,
-                ..Scan::default()
-            };
-            let mut pages = self.scan(scan).await?;
-            while !pages.next().await?.is_empty() {}
-            Ok(())
-        })
-    }
-    /// The same for many ranges of one table, in a transaction that has written.
+    /// The same for all keys of some ranges of one table, also for those that do not exist yet.
     fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             for (start, end) in ranges {
-                self.check_range(start, end).await?;
+                let scan = Scan {
+                    start,
+                    end,
+                    for_update: true,
+                    ..Scan::default()
+                };
+                let mut pages = self.scan(scan).await?;
+                while !pages.next().await?.is_empty() {}
             }
             Ok(())
         })
@@ -222,10 +215,15 @@ pub trait Transaction: Send + Sync {
     fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async { Ok(false) })
     }
-    /// Sets a savepoint. One with the same name hides an earlier one.
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    /// Sets a savepoint. One with the same name hides an earlier one. Only the transaction of a
+    /// session has savepoints: its workspace keeps them, not the store.
+    fn savepoint(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { Err(SqlError::internal("this transaction has no savepoints")) })
+    }
     /// Undoes the writes since a savepoint, which stays.
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    fn rollback_to(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { Err(SqlError::internal("this transaction has no savepoints")) })
+    }
     /// How many keys a range has. `None`: only a scan can tell.
     fn count(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         Box::pin(async { Ok(None) })
@@ -262,6 +260,13 @@ pub trait Transaction: Send + Sync {
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>>;
     /// Rolls back.
     fn rollback(&self) -> BoxFuture<'_, ()>;
+}
+
+impl dyn Transaction + '_ {
+    /// [`Transaction::check_ranges`] for one range.
+    pub fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.check_ranges(vec![(start, end)])
+    }
 }
 
 /// For each snapshot, the keys and the ranges that no other transaction may have written after it.

@@ -65,14 +65,6 @@ impl Transaction for Rows {
         refused()
     }
 
-    fn savepoint(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
-        refused()
-    }
-
-    fn rollback_to(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
-        refused()
-    }
-
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         refused()
     }

@@ -61,12 +61,6 @@ impl Transaction for Counting<Box<dyn Transaction>> {
     fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.0.delete(key)
     }
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.0.savepoint(name)
-    }
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.0.rollback_to(name)
-    }
     fn validation(&self) -> Option<&dyn Validation> {
         self.0.validation()
     }

@@ -18,7 +18,6 @@ pub struct MemoryStore(Arc<Mutex<Keys>>);
 struct Copy {
     shared: Arc<Mutex<Keys>>,
     own: Mutex<Keys>,
-    savepoints: Mutex<Vec<(String, Keys)>>,
 }
 
 impl Store for MemoryStore {
@@ -26,7 +25,6 @@ impl Store for MemoryStore {
         let copy = Copy {
             shared: self.0.clone(),
             own: Mutex::new(self.0.lock().clone()),
-            savepoints: Mutex::default(),
         };
         async move { Ok(Box::new(copy) as Box<dyn Transaction>) }.boxed()
     }
@@ -64,19 +62,6 @@ impl Transaction for Copy {
 
     fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.own.lock().remove(&key);
-        async { Ok(()) }.boxed()
-    }
-
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        let own = self.own.lock().clone();
-        self.savepoints.lock().push((name, own));
-        async { Ok(()) }.boxed()
-    }
-
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        let savepoints = self.savepoints.lock();
-        let (_, before) = savepoints.iter().rfind(|(known, _)| *known == name).unwrap();
-        self.own.lock().clone_from(before);
         async { Ok(()) }.boxed()
     }
 

@@ -28,10 +28,6 @@ impl Transaction for Workspace {
         ready(self.check_key(key)).boxed()
     }
 
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        ready(self.note_spans(&Sight::All, &[(start, end)], true)).boxed()
-    }
-
     fn check_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
         ready(self.note_spans(&Sight::All, &ranges, true)).boxed()
     }
@@ -204,8 +200,8 @@ impl Transaction for View {
         self.workspace.check_at_commit(key)
     }
 
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.workspace.check_range(start, end)
+    fn check_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {
+        self.workspace.check_ranges(ranges)
     }
 
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
@@ -236,14 +232,6 @@ impl Transaction for View {
     }
 
     fn delete(&self, _key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        only_reads()
-    }
-
-    fn savepoint(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
-        only_reads()
-    }
-
-    fn rollback_to(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
         only_reads()
     }
 

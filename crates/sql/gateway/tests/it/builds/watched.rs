@@ -71,12 +71,6 @@ impl Transaction for WatchedTransaction {
     fn delete(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.inner.delete(key)
     }
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.inner.savepoint(name)
-    }
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.inner.rollback_to(name)
-    }
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         async move {
             self.hold(Moment::Before).await;

@@ -132,11 +132,6 @@ impl Transaction for DatabaseTransaction {
         async move { checked.await.map_err(|error| self.inner_error(error)) }.boxed()
     }
 
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        let (start, end) = self.outer_range(&start, &end);
-        self.inner.check_range(start, end)
-    }
-
     fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
         let outer = ranges.iter().map(|(start, end)| self.outer_range(start, end));
         self.inner.check_ranges(outer.collect())

@@ -67,10 +67,6 @@ impl Transaction for Counted {
         self.inner.check_at_commit(key)
     }
 
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        self.inner.check_range(start, end)
-    }
-
     fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
         self.inner.check_ranges(ranges)
     }

@@ -146,14 +146,6 @@ impl Transaction for NullStore {
         refused()
     }
 
-    fn savepoint(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
-        refused()
-    }
-
-    fn rollback_to(&self, _: String) -> BoxFuture<'_, SqlResult<()>> {
-        refused()
-    }
-
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
         refused()
     }

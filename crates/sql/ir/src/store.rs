@@ -3,6 +3,7 @@
 mod observer;
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::interrupt;
 pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
+use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId, Write};
 pub use tokio::task::yield_now;
 
 pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
@@ -176,25 +177,18 @@ pub trait Transaction: Send + Sync {
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move { self.get(vec![key], true).await.map(drop) })
     }
-    /// The same for all keys of a range, also for those that do not exist yet.
-    fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            let scan = Scan {
-                start,
-                end,
-                for_update: true,
-                ..Scan::default()
-            };
-            let mut pages = self.scan(scan).await?;
-            while !pages.next().await?.is_empty() {}
-            Ok(())
-        })
-    }
-    /// The same for many ranges of one table, in a transaction that has written.
+    /// The same for all keys of some ranges of one table, also for those that do not exist yet.
     fn check_ranges(&self, ranges: Vec<(Bytes, Bytes)>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             for (start, end) in ranges {
-                self.check_range(start, end).await?;
+                let scan = Scan {
+                    start,
+                    end,
+                    for_update: true,
+                    ..Scan::default()
+                };
+                let mut pages = self.scan(scan).await?;
+                while !pages.next().await?.is_empty() {}
             }
             Ok(())
         })
@@ -221,10 +215,15 @@ pub trait Transaction: Send + Sync {
     fn clear(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async { Ok(false) })
     }
-    /// Sets a savepoint. One with the same name hides an earlier one.
-    fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    /// Sets a savepoint. One with the same name hides an earlier one. Only the transaction of a
+    /// session has savepoints: its workspace keeps them, not the store.
+    fn savepoint(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { Err(SqlError::internal("this transaction has no savepoints")) })
+    }
     /// Undoes the writes since a savepoint, which stays.
-    fn rollback_to(&self, name: String) -> BoxFuture<'_, SqlResult<()>>;
+    fn rollback_to(&self, _name: String) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async { Err(SqlError::internal("this transaction has no savepoints")) })
+    }
     /// How many keys a range has. `None`: only a scan can tell.
     fn count(&self, _start: Bytes, _end: Bytes) -> BoxFuture<'_, SqlResult<Option<u64>>> {
         Box::pin(async { Ok(None) })
@@ -263,21 +262,26 @@ pub trait Transaction: Send + Sync {
     fn rollback(&self) -> BoxFuture<'_, ()>;
 }
 
+impl dyn Transaction + '_ {
+    /// [`Transaction::check_ranges`] for one range.
+    pub fn check_range(&self, start: Bytes, end: Bytes) -> BoxFuture<'_, SqlResult<()>> {
+        self.check_ranges(vec![(start, end)])
+    }
+}
+
+/// For each snapshot, the keys and the ranges that no other transaction may have written after it.
+pub type ChecksSince = BTreeMap<u64, (Vec<Bytes>, Vec<(Bytes, Bytes)>)>;
+
 /// What the commit of a transaction is validated against.
 pub trait Validation: Send + Sync {
     /// The timestamp of the snapshot that was read last. `None`: there was no read, or the cluster
     /// version has neither locks nor the other methods.
     fn snapshot(&self) -> Option<u64>;
     /// Lets the next read take a new snapshot, at or after `min_start`. The commit checks keys only
-    /// from the last snapshot on, unless they are named to [`Self::check_since`].
+    /// from the last snapshot on, unless they are named to [`Self::commit_with`].
     fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>>;
-    /// Lets the commit fail if another transaction has written one of these keys after `since`.
-    fn check_since(
-        &self,
-        since: u64,
-        keys: Vec<Bytes>,
-        ranges: Vec<(Bytes, Bytes)>,
-    ) -> BoxFuture<'_, SqlResult<()>>;
+    /// Like [`Transaction::commit`], after these writes and checks. Ascending keys cost the least.
+    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>>;
     /// A key among these that was written or deleted after `since`, up to the snapshot, with the
     /// timestamp of that write. Storage answers, so `since` may be as old as a pinned snapshot.
     /// `keys` and `ranges` are ascending. Needs [`ClusterVersion::LARGE_TRANSACTIONS`].

@@ -196,17 +196,15 @@ impl ExecutionContext {
             return Ok(false);
         };
         let mut has_followed = false;
-        let recorded_at = loop {
-            let now = self.now();
-            match locks.record(named, now).await? {
-                // The commit was slow, and the lease could end before its first renewal.
-                Some(was_expired) if session::is_stale(now, self.now()) => {
+        let claim = loop {
+            match locks.record(named, self.now()).await? {
+                Some((claim, was_expired)) => {
                     has_followed |= was_expired;
-                    continue;
-                }
-                Some(was_expired) => {
-                    has_followed |= was_expired;
-                    break now;
+                    // After a slow commit, the claim could expire before its first renewal.
+                    if session::is_stale(&claim, self.now()) {
+                        continue;
+                    }
+                    break claim;
                 }
                 None if waits => self.wait_for_record(began, env).await?,
                 None => {
@@ -216,7 +214,7 @@ impl ExecutionContext {
             }
             has_followed = true;
         };
-        let mut newest = locks.hold(named, granted, recorded_at, self.since());
+        let mut newest = locks.hold(named, granted, claim, self.since());
         if has_followed {
             // The last holder has not released the lock, so the grant knows nothing of its work.
             newest = newest.max(self.since() + 1);

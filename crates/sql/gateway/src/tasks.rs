@@ -20,8 +20,9 @@ use tracing::Instrument;
 use crate::changes::Journals;
 
 /// The jobs that cover all databases, apart from those of subscriptions.
-const OF_NODE: [Kind; 7] = [
+const OF_NODE: [Kind; 8] = [
     Kind::Databases,
+    Kind::Liveness,
     Kind::Removals,
     Kind::RoleLimits,
     Kind::Roles,
@@ -176,14 +177,13 @@ impl Tasks {
                 Kind::Garbage => engine.drop_abandoned().await.and(engine.collect_garbage().await),
                 Kind::Indexes => engine.continue_building().await,
                 Kind::Layers => engine.fold_layers().await,
-                Kind::Locks => engine.renew_locks().await,
                 Kind::Sessions => engine.keep_sessions().await,
                 Kind::Statistics => engine.refresh_statistics().await,
                 _ => unreachable!("{kind:?} is no job of a database"),
             }
         };
-        // The renewal of a lease must wait neither for a permit nor for a turn.
-        if matches!(kind, Kind::Locks | Kind::Sessions) {
+        // The release of a lock must wait neither for a permit nor for a turn.
+        if kind == Kind::Sessions {
             return work.await;
         }
         let scheduled = async { self.scheduler.spawn(work.in_current_span().boxed()).await };
@@ -193,6 +193,7 @@ impl Tasks {
     async fn work_of_node(&self, job: &Job) -> SqlResult<()> {
         match job.kind {
             Kind::Databases => self.engines.read_all().await.map(drop),
+            Kind::Liveness => self.engines.renew_liveness().await,
             Kind::Removals => self.engines.apply_removals().await,
             Kind::RoleLimits => self.engines.publish_role_sessions().await,
             Kind::Roles => {

@@ -48,6 +48,8 @@ pub enum Feature {
     InfiniteIntervals,
     /// Unpadded and hashed index keys, and collations in the expressions of indexes.
     KeyForms,
+    /// Claims that name the liveness lease of their node.
+    NodeLiveness,
 }
 
 impl Feature {
@@ -71,6 +73,7 @@ impl Feature {
             Self::BuiltInPrivileges | Self::CountedLsns | Self::InfiniteIntervals | Self::KeyForms => {
                 ClusterVersion::V9
             }
+            Self::NodeLiveness => ClusterVersion::NODE_LIVENESS,
         }
     }
 

@@ -12,6 +12,7 @@ pub mod expr;
 pub mod features;
 pub mod function;
 pub mod inverted;
+pub mod liveness;
 pub mod logical;
 pub mod plan;
 pub mod privileges;

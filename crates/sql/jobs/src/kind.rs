@@ -13,15 +13,15 @@ pub enum Kind {
     Indexes,
     /// Folds the layers of large transactions whose node has died.
     Layers,
-    /// Renews the advisory locks of sessions.
-    Locks,
+    /// Renews the node's liveness lease.
+    Liveness,
     /// Takes the privileges of removed users and roles away, if no session has done so.
     Removals,
     /// Stores the number of sessions of roles with a connection limit.
     RoleLimits,
     /// Reads roles and privileges, in case an announcement was lost.
     Roles,
-    /// Renews and releases the other claims of sessions, and publishes their progress.
+    /// Stores and releases the claims of sessions, and publishes their progress.
     Sessions,
     /// Finds the replication slots that have ended or are lost.
     SlotChecks,
@@ -43,10 +43,9 @@ impl Kind {
         match self {
             Self::Databases => ("databases", Some("garbage"), 10),
             Self::Garbage => ("garbage", Some("garbage"), 60),
-            // A builder that does not advance for so long counts as dead.
             Self::Indexes => ("indexes", Some("indexes"), 10),
             Self::Layers => ("layers", Some("layers"), 10),
-            Self::Locks => ("locks", Some("locks"), 1),
+            Self::Liveness => ("liveness", Some("locks"), 1),
             Self::Removals => ("removals", Some("removals"), 5),
             Self::RoleLimits => ("role limits", Some("locks"), 1),
             Self::Roles => ("roles", Some("roles"), 1),
@@ -77,6 +76,6 @@ impl Kind {
 
     /// Whether a commit of any node can give the job work.
     pub(crate) fn follows_commits(self) -> bool {
-        !matches!(self, Self::Locks | Self::WalHead)
+        !matches!(self, Self::Liveness | Self::WalHead)
     }
 }

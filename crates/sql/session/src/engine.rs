@@ -97,14 +97,15 @@ mod users;
 mod utility;
 pub mod verify;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
-use meridian_sql_ir::catalog::{Catalog, Database, Job};
+use meridian_sql_ir::catalog::{Catalog, Database};
+use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
+use meridian_sql_jobs::Kind;
 use meridian_sql_monitor::Monitor;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
@@ -184,6 +185,7 @@ pub struct Engine {
     removals: Arc<Removals>,
     monitor: Arc<Monitor>,
     role_sessions: Arc<RoleSessions>,
+    liveness: Arc<Liveness>,
     catalog: Arc<Mutex<Arc<Catalog>>>,
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
@@ -199,11 +201,7 @@ pub struct Engine {
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
     jobs: jobs::DatabaseJobs,
-    /// The index builds that were running when they were last looked at.
-    builds: Mutex<BTreeMap<Oid, Job>>,
-    /// The advisory locks of all sessions.
-    locks: Mutex<Vec<Weak<SessionLocks>>>,
-    /// Those of sessions that have ended.
+    /// The advisory locks of sessions that have ended.
     left_locks: Arc<Mutex<Vec<LeftLock>>>,
 }
 
@@ -231,18 +229,17 @@ impl Engine {
         directory: SharedDirectory,
         budget: Arc<Budget>,
     ) -> Arc<Self> {
+        let monitor = Monitor::new(
+            options.peers.clone(),
+            &options.version,
+            &options.settings,
+            &clock,
+            &budget,
+        );
+        let renewal = monitor.jobs.of_node(Kind::Liveness);
+        let liveness = Liveness::new(store.clone(), clock.clone(), move || renewal.wake());
         Self::sharing(
-            (
-                Removals::new(store.clone()),
-                Monitor::new(
-                    options.peers.clone(),
-                    &options.version,
-                    &options.settings,
-                    &clock,
-                    &budget,
-                ),
-                Arc::default(),
-            ),
+            (Removals::new(store.clone()), monitor, Arc::default(), liveness),
             0,
             store,
             clock,
@@ -253,7 +250,12 @@ impl Engine {
     }
 
     fn sharing(
-        (removals, monitor, role_sessions): (Arc<Removals>, Arc<Monitor>, Arc<RoleSessions>),
+        (removals, monitor, role_sessions, liveness): (
+            Arc<Removals>,
+            Arc<Monitor>,
+            Arc<RoleSessions>,
+            Arc<Liveness>,
+        ),
         database: u32,
         store: Arc<dyn Store>,
         clock: Clock,
@@ -276,6 +278,7 @@ impl Engine {
             transactions: Transactions::new(Resources {
                 store: store.clone(),
                 clock: clock.clone(),
+                liveness: liveness.clone(),
                 budget: budget.clone(),
                 temp_space: options.temp_space.clone(),
                 database,
@@ -288,6 +291,7 @@ impl Engine {
             removals,
             monitor,
             role_sessions,
+            liveness,
             store,
             clock,
             options,
@@ -301,8 +305,6 @@ impl Engine {
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
             presence: presence::Presence::default(),
-            builds: Mutex::default(),
-            locks: Mutex::default(),
             left_locks: Arc::default(),
         })
     }
@@ -350,51 +352,31 @@ impl Engine {
         context: &meridian_sql_types::Context,
         recorder: Arc<contention_stats::Recorder>,
     ) -> Arc<SessionLocks> {
-        let mut locks = SessionLocks::new(self.store.clone(), context.session_id, self.left_locks.clone());
+        let mut locks = SessionLocks::new(
+            self.store.clone(),
+            self.liveness.clone(),
+            context.session_id,
+            self.left_locks.clone(),
+        );
         locks.backend = Some(context.backend.clone());
         locks.observer = Some(recorder);
-        let locks = Arc::new(locks);
-        let mut all = self.locks.lock();
-        all.push(Arc::downgrade(&locks));
-        // The job also removes ended sessions from the list.
-        self.jobs.locks.wake();
-        locks
+        Arc::new(locks)
     }
 
-    /// Renews the advisory locks of sessions. If it is late, their holders are closed.
-    pub fn renew_locks(&self) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(async move {
-            // Before the locks are listed, because a transaction may take one and end in between.
-            if self.has_open_transaction() {
-                self.jobs.locks.wake();
-            }
-            let sessions: Vec<Arc<SessionLocks>> = {
-                let mut all = self.locks.lock();
-                all.retain(|locks| locks.strong_count() > 0);
-                all.iter().filter_map(Weak::upgrade).collect()
-            };
-            if sessions.iter().any(|locks| !locks.all().is_empty()) {
-                self.jobs.locks.wake();
-            }
-            if !self.left_locks.lock().is_empty() {
-                self.jobs.sessions.wake();
-            }
-            let prolonged = sessions.iter().map(|locks| locks.prolong(|| (self.clock)()));
-            let results = futures::future::join_all(prolonged).await;
-            results.into_iter().collect::<SqlResult<()>>()
-        })
-    }
-
-    /// Renews the other leases of open sessions, releases what ended ones have left, and shows
-    /// other processes what its sessions do.
+    /// Releases what ended sessions have left, and shows other processes what the open ones do.
     pub fn keep_sessions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             if self.has_open_transaction() {
                 self.jobs.wake_for_transaction();
             }
+            // The end of a session with claims is no event.
+            if self.liveness.claim_count() > 0 {
+                self.jobs.sessions.wake();
+            }
             let mut result = release_left(&*self.store, &self.left_locks).await;
-            result = result.and(self.transactions.keep_leases().await);
-            result = result.and(self.show_presence().await);
+            result = result.and(self.transactions.end_leases().await);
+            result = result.and(self.claim_temporary().await);
+            result = result.and(self.show_progress().await);
             result.and(self.publish_sessions().await)
         })
     }

@@ -28,7 +28,9 @@ pub mod syntax;
 pub use meridian_sql_binder as bind;
 pub use meridian_sql_executor as execute;
 pub use meridian_sql_functions as functions;
-pub use meridian_sql_ir::{catalog, events, expr, function, logical, plan, privileges, pushdown, store};
+pub use meridian_sql_ir::{
+    catalog, events, expr, function, liveness, logical, plan, privileges, pushdown, store,
+};
 pub use meridian_sql_jobs as jobs;
 pub use meridian_sql_optimizer as planner;
 pub use meridian_sql_transaction as transaction;

@@ -44,6 +44,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
+pub use meridian_sql_ir::liveness::Clock;
+use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::{Begin, Store};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_types::SqlResult;
@@ -53,9 +55,6 @@ use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
 pub use self::layer::{covers_any, listed_layers};
 pub use self::workspace::{Usage, Workspace};
-
-/// Returns the time: microseconds since 2000-01-01 UTC.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// The first key, and the end, which is exclusive.
 type Span = (Bytes, Bytes);
@@ -86,6 +85,11 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
+    /// The term of the claim on staged keys.
+    pub fn lease_micros(&self) -> i64 {
+        i64::try_from(self.lease_ms.saturating_mul(1_000)).unwrap_or(i64::MAX)
+    }
+
     /// The key limit of a transaction that carries a part of a large one. Other commits of its
     /// range wait while the owner decides it.
     fn chunk_keys(&self) -> usize {
@@ -102,6 +106,8 @@ pub struct Resources {
     pub store: Arc<dyn Store>,
     /// For leases.
     pub clock: Clock,
+    /// Renews the claims on staged keys.
+    pub liveness: Arc<Liveness>,
     /// Counts the write buffers.
     pub budget: Arc<Budget>,
     /// Where they spill. `None`: they stay in memory.
@@ -158,10 +164,9 @@ impl Transactions {
         Box::pin(Workspace::begin(self, budget, begin, expected))
     }
 
-    /// Renews the leases of open transactions, and ends those of others. Must be called every few
-    /// seconds.
-    pub fn keep_leases(&self) -> BoxFuture<'_, SqlResult<()>> {
-        Box::pin(self.leases.keep(&self.resources))
+    /// Hands the staged keys of dropped transactions to the garbage collector.
+    pub fn end_leases(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(self.leases.end_dropped(&self.resources))
     }
 
     /// Folds the layers whose own process has not done so.

@@ -1,19 +1,15 @@
 //! The advisory locks of a session.
 //!
 //! They often protect work outside of the database, so they must outlast the loss of an owner. A
-//! session therefore also records each in the store. Its process renews the record's lease every
-//! few seconds, so the lock of a process that has died ends soon after.
+//! session therefore also records each in the store, as a [`Claim`] of its node: one transaction
+//! writes the holder and the stamp, and conflicts with others that take the lock.
 //!
-//! ```text
-//! take      holder = session, until = now + LEASE     one transaction, which conflicts with others
-//! prolong   until = now + LEASE                       if the holder is still the session
-//! release   neither
-//! ```
 //! A process may stall or be cut off for so long that another session gets the lock. So a session
-//! is terminated when a lease has ended, a second before others may take the lock. That relies on
+//! is terminated when a claim has expired, a second before others may take the lock. That relies on
 //! clocks, so each commit that changes data also checks that the records are still the session's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +18,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures::task::AtomicWaker;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
+use meridian_sql_ir::liveness::{Claim, Liveness, OldRecord, Stamp};
 use meridian_sql_ir::store::{Begin, Observer, Store, Transaction, read_range};
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
@@ -34,15 +31,15 @@ use parking_lot::Mutex;
 use crate::locks::{HeldLocks, Tenure, Waiting, lock_on};
 use crate::slots::Slots;
 
-/// The duration of a lock's lease.
-const LEASE_MICROS: i64 = 7_000_000;
-/// It is renewed when less than this is left.
-const PROLONG_MICROS: i64 = 5_500_000;
+/// The term of a lock's claim.
+const TERM_MICROS: i64 = 7_000_000;
+/// A node with so many claims takes no further lock, because its lease must fit into one value.
+const MAX_CLAIMS: usize = 100_000;
 /// The allowance for clock skew between processes.
 const MARGIN_MICROS: i64 = 2_000_000;
-/// How often a session with locks looks at their leases.
+/// How often a session with locks looks at their claims.
 const WATCH_MS: u64 = 250;
-/// How many records one transaction renews or deletes.
+/// How many records one transaction deletes.
 const CHUNK: usize = 1_000;
 /// How many warnings wait for the client.
 const MAX_WARNINGS: usize = 100;
@@ -73,7 +70,7 @@ impl SessionLock {
         lock_on(keys::advisory(self.name, b'q'), mode)
     }
 
-    /// The keys of its record: the holder, and the end of the lease.
+    /// The keys of its record: the holder, and the stamp.
     fn record_keys(self, owner: &[u8]) -> [Bytes; 2] {
         match self.is_shared {
             true => [b's', b't'].map(|part| [&keys::advisory(self.name, part), owner].concat().into()),
@@ -87,6 +84,7 @@ pub struct SessionLocks {
     /// Those on replication slots.
     pub slots: Slots,
     store: Arc<dyn Store>,
+    liveness: Arc<Liveness>,
     session: u64,
     /// Learns what the locks and commits of the session meet.
     pub observer: Option<Arc<dyn Observer>>,
@@ -106,10 +104,10 @@ pub struct SessionLocks {
     left: Arc<Mutex<Vec<LeftLock>>>,
 }
 
-/// How often a session has taken a lock, and until when it has it.
+/// How often a session has taken a lock, and what keeps it.
 struct Held {
     count: u64,
-    until: i64,
+    claim: Claim,
     /// The snapshot of the statement that took it.
     snapshot: u64,
     at_owner: HeldLocks,
@@ -128,27 +126,23 @@ pub struct LeftLock {
     lock: SessionLock,
 }
 
-/// Whether a lease that ends at this time has certainly expired.
-fn has_expired(until: Option<&Bytes>, now: i64) -> bool {
-    let until = until.and_then(|until| until.as_ref().try_into().ok());
-    until.map_or(0, i64::from_be_bytes).saturating_add(MARGIN_MICROS) < now
-}
-
-/// Whether half of a lease that began at this time has passed.
-pub(super) fn is_stale(began: i64, now: i64) -> bool {
-    now.saturating_sub(began) > LEASE_MICROS / 2
-}
-
-fn lease(now: i64) -> Bytes {
-    now.saturating_add(LEASE_MICROS).to_be_bytes().to_vec().into()
+/// Whether a claim has been without a renewal for half of its term.
+pub(super) fn is_stale(claim: &Claim, now: i64) -> bool {
+    claim.silence(now) > TERM_MICROS / 2
 }
 
 impl SessionLocks {
     /// For a new session. `left`: where its locks go when it ends.
-    pub fn new(store: Arc<dyn Store>, session: u64, left: Arc<Mutex<Vec<LeftLock>>>) -> Self {
+    pub fn new(
+        store: Arc<dyn Store>,
+        liveness: Arc<Liveness>,
+        session: u64,
+        left: Arc<Mutex<Vec<LeftLock>>>,
+    ) -> Self {
         Self {
             slots: Slots::new(store.clone(), session),
             store,
+            liveness,
             session,
             observer: None,
             backend: None,
@@ -193,10 +187,11 @@ impl SessionLocks {
         holder
     }
 
-    /// Terminates the session and fails, if the lease of one of its locks has ended.
+    /// Terminates the session and fails, if the claim of one of its locks has expired.
     pub fn check_leases(&self, now: impl FnOnce() -> i64) -> SqlResult<()> {
-        let first_end = self.held.lock().values().map(|held| held.until).min();
-        if first_end.is_none_or(|until| now() <= until.saturating_add(MARGIN_MICROS / 2)) {
+        let now = LazyCell::new(now);
+        let is_safe = |held: &Held| held.claim.silence(*now) <= TERM_MICROS + MARGIN_MICROS / 2;
+        if self.held.lock().values().all(is_safe) {
             return Ok(());
         }
         let what = "terminating connection because it has lost an advisory lock";
@@ -281,11 +276,17 @@ impl SessionLocks {
         granted.at_owner.release_all().await;
     }
 
-    /// Keeps a lock that was recorded at `now`. Returns the newest write of an earlier holder.
-    pub(super) fn hold(&self, named: SessionLock, granted: UnrecordedLock, now: i64, snapshot: u64) -> u64 {
+    /// Keeps a lock that is recorded. Returns the newest write of an earlier holder.
+    pub(super) fn hold(
+        &self,
+        named: SessionLock,
+        granted: UnrecordedLock,
+        claim: Claim,
+        snapshot: u64,
+    ) -> u64 {
         let held = Held {
             count: 1,
-            until: now.saturating_add(LEASE_MICROS),
+            claim,
             snapshot,
             at_owner: granted.at_owner,
         };
@@ -299,37 +300,35 @@ impl SessionLocks {
         }
     }
 
-    /// The keys of the expired records that are in the way. `None`: one has not expired.
+    /// The keys and stamps of the expired records in the way. `None`: one has not expired.
     async fn obstacles(
         &self,
         txn: &dyn Transaction,
         named: SessionLock,
         now: i64,
-    ) -> SqlResult<Option<Vec<Bytes>>> {
+    ) -> SqlResult<Option<Vec<([Bytes; 2], Stamp)>>> {
         let [exclusive, shared] = [false, true].map(|is_shared| SessionLock { is_shared, ..named });
         let part = |part| keys::advisory(named.name, part);
-        let (mut expired, record) = (Vec::new(), exclusive.record_keys(&[]));
-        if let [Some(holder), until] = txn.get(record.to_vec(), false).await?.as_slice()
+        let (mut others, record) = (Vec::new(), exclusive.record_keys(&[]));
+        if let [Some(holder), stamp] = txn.get(record.to_vec(), false).await?.as_slice()
             && **holder != self.owner
         {
-            if !has_expired(until.as_ref(), now) {
+            others.push((record, Stamp::decode(stamp.as_deref().unwrap_or_default())));
+        }
+        if !named.is_shared {
+            for (key, stamp) in read_range(txn, (part(b't'), part(b'u'))).await? {
+                let holder = key.get(part(b't').len()..).unwrap_or_default();
+                if *holder != self.owner {
+                    others.push((shared.record_keys(holder), Stamp::decode(&stamp)));
+                }
+            }
+        }
+        for (_, stamp) in &others {
+            if !stamp.has_expired(txn, TERM_MICROS, now - MARGIN_MICROS).await? {
                 return Ok(None);
             }
-            expired.extend(record);
         }
-        if named.is_shared {
-            return Ok(Some(expired));
-        }
-        for (key, until) in read_range(txn, (part(b't'), part(b'u'))).await? {
-            let holder = key.get(part(b't').len()..).unwrap_or_default();
-            if *holder != self.owner {
-                if !has_expired(Some(&until), now) {
-                    return Ok(None);
-                }
-                expired.extend(shared.record_keys(holder));
-            }
-        }
-        Ok(Some(expired))
+        Ok(Some(others))
     }
 
     /// Whether no other session has a record that excludes this lock.
@@ -338,9 +337,16 @@ impl SessionLocks {
         Ok(self.obstacles(&*txn, named, now).await?.is_some())
     }
 
-    /// Writes the record of a lock, and returns whether it has replaced an expired one. `None`: the
-    /// lock is not free.
-    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<bool>> {
+    /// Writes the record of a lock, and returns its claim and whether it has replaced an expired
+    /// one. `None`: the lock is not free.
+    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<(Claim, bool)>> {
+        if self.liveness.claim_count() >= MAX_CLAIMS {
+            return Err(SqlError::new(
+                state::OUT_OF_MEMORY,
+                "too many session advisory locks on this server",
+            )
+            .hint("Release some, or use pg_advisory_xact_lock."));
+        }
         let part = |part| keys::advisory(named.name, part);
         let mut begin = Begin::default();
         loop {
@@ -349,19 +355,28 @@ impl SessionLocks {
                 return Ok(None);
             };
             let was_expired = !expired.is_empty();
-            for key in expired {
-                txn.delete(key).await?;
+            for (record, stamp) in expired {
+                stamp.revoke(&*txn).await?;
+                for key in record {
+                    txn.delete(key).await?;
+                }
             }
             match named.is_shared {
                 true => txn.check_at_commit(part(b'h')).await?,
                 false => txn.check_range(part(b's'), part(b't')).await?,
             }
-            let [holder, until] = named.record_keys(&self.owner);
-            txn.put(holder, self.owner.to_vec().into()).await?;
-            txn.put(until, lease(now)).await?;
+            let [holder, stamp] = named.record_keys(&self.owner);
+            let owner = Bytes::copy_from_slice(&self.owner);
+            let claim = self.liveness.claim(&*txn, TERM_MICROS);
+            txn.put(holder.clone(), owner.clone()).await?;
+            txn.put(stamp.clone(), claim.stamp.encode()).await?;
+            let record = OldRecord {
+                holder: Some((holder, owner)),
+                ..OldRecord::new(&self.store, stamp)
+            };
             match txn.commit().await {
                 Err(error) if error.is_refusal() => begin = Begin::after(&error),
-                result => return result.map(|()| Some(was_expired)),
+                result => return result.map(|()| Some((claim.or_renewing(record), was_expired))),
             }
         }
     }
@@ -383,7 +398,7 @@ impl SessionLocks {
             return Ok(false);
         };
         // The record goes first, so that the next in the queue finds none.
-        change_records(&*self.store, &[(self.owner, named)], None).await?;
+        delete_records(&*self.store, &[(self.owner, named)]).await?;
         if snapshot > 0 && released.snapshot == snapshot {
             let waiting = Waiting {
                 wait: TRY,
@@ -408,39 +423,8 @@ impl SessionLocks {
     pub async fn release_all(&self) -> SqlResult<()> {
         let locks = std::mem::take(&mut *self.held.lock());
         let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
-        change_records(&*self.store, &records, None).await?;
+        delete_records(&*self.store, &records).await?;
         futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
-        Ok(())
-    }
-
-    /// Renews the leases that would expire soon.
-    pub async fn prolong(&self, clock: impl Fn() -> i64) -> SqlResult<()> {
-        if self.check_leases(&clock).is_err() {
-            return Ok(());
-        }
-        let now = clock();
-        let (due, ends): (Vec<_>, Vec<_>) = {
-            let held = self.held.lock();
-            let due = held.iter().filter(|(_, held)| held.until < now + PROLONG_MICROS);
-            due.map(|(named, held)| ((self.owner, *named), held.until))
-                .unzip()
-        };
-        let taken = change_records(&*self.store, &due, Some(lease(now))).await?;
-        // The lock of a transaction passes an expired record without replacing it.
-        if self.check_leases(&clock).is_err() {
-            return Ok(());
-        }
-        let mut held = self.held.lock();
-        for ((_, named), end) in due.into_iter().zip(ends) {
-            // With another end, the session has released the lock meanwhile and taken it again.
-            if let Some(held) = held.get_mut(&named).filter(|held| held.until == end) {
-                held.until = if taken.contains(&named) {
-                    i64::MIN
-                } else {
-                    now.saturating_add(LEASE_MICROS)
-                };
-            }
-        }
         Ok(())
     }
 }
@@ -454,14 +438,8 @@ impl Drop for SessionLocks {
     }
 }
 
-/// Gives records a new lease, or deletes them. Returns those that another session has taken, and
-/// leaves them alone.
-async fn change_records(
-    store: &dyn Store,
-    records: &[(Owner, SessionLock)],
-    lease: Option<Bytes>,
-) -> SqlResult<BTreeSet<SessionLock>> {
-    let mut taken = BTreeSet::new();
+/// Deletes records, except those that another session has taken.
+async fn delete_records(store: &dyn Store, records: &[(Owner, SessionLock)]) -> SqlResult<()> {
     for chunk in records.chunks(CHUNK) {
         let keys: Vec<[Bytes; 2]> = chunk
             .iter()
@@ -472,14 +450,10 @@ async fn change_records(
             let txn = store.begin(begin).await?;
             // Taking a record over writes both of its keys, so that conflicts with this.
             let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
-            for (((owner, named), [holder, until]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
-                match &lease {
-                    _ if found.as_deref() != Some(&owner[..]) => _ = taken.insert(*named),
-                    Some(lease) => txn.put(until.clone(), lease.clone()).await?,
-                    None => {
-                        txn.delete(holder.clone()).await?;
-                        txn.delete(until.clone()).await?;
-                    }
+            for (((owner, _), [holder, stamp]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
+                if found.as_deref() == Some(&owner[..]) {
+                    txn.delete(holder.clone()).await?;
+                    txn.delete(stamp.clone()).await?;
                 }
             }
             match txn.commit().await {
@@ -488,25 +462,12 @@ async fn change_records(
             }
         }
     }
-    Ok(taken)
+    Ok(())
 }
 
-/// Releases the locks of sessions that have ended. After an error, they expire with their leases.
+/// Releases the locks of sessions that have ended. After an error, their claims expire.
 pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
     let left = std::mem::take(&mut *left.lock());
     let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();
-    change_records(store, &records, None).await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn locks_end_after_their_lease() {
-        let until = lease(100);
-        assert!(!has_expired(Some(&until), 0));
-        assert!(!has_expired(Some(&until), 100 + LEASE_MICROS + MARGIN_MICROS));
-        assert!(has_expired(Some(&until), 101 + LEASE_MICROS + MARGIN_MICROS));
-    }
+    delete_records(store, &records).await
 }

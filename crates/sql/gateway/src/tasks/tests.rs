@@ -1,6 +1,8 @@
 //! The real jobs in simulated time, over a store in memory.
 #![allow(clippy::unwrap_used)]
 
+mod claims;
+
 use std::future::pending;
 use std::task::Waker;
 

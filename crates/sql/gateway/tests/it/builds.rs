@@ -22,12 +22,12 @@ use watched::{Moment, WatchedStore};
 /// All keys of the rows and entries of SQL begin with these bytes.
 const ENTRIES: &[u8] = &[0xff, b'S', b't'];
 
-fn engine(store: impl Store + 'static) -> Arc<Engine> {
+fn engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     let options = Options {
         index_rows: 7,
         ..Options::default()
     };
-    Engine::new(Arc::new(store), Arc::new(|| 0), options)
+    Engine::new(Arc::new(store), Arc::new(move || minute * 60_000_000), options)
 }
 
 async fn run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Vec<Datum>>> {
@@ -154,7 +154,7 @@ async fn entries(cluster: &FakeCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u
 async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool {
     let cluster = FakeCluster::new();
     let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
-    let writing = engine(store());
+    let writing = engine(store(), 0);
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c text);
         INSERT INTO t SELECT n, n, n % 5, 'old' FROM generate_series(0, 40) n";
@@ -168,12 +168,13 @@ async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool
         keeps_unique,
     };
     let running = "SELECT 1 FROM pg_stat_progress_create_index";
+    let mut minute = 0;
     while !run(&mut user, running).await.unwrap().is_empty() {
-        // Another process, which takes over at its second poll.
+        // Another process, for which the claim of the last one has expired.
+        minute += 1;
         let (watched, mut held) = WatchedStore::new(store());
-        let builder = engine(watched);
+        let builder = engine(watched, minute);
         let work = async {
-            builder.continue_building().await.unwrap();
             builder.continue_building().await.unwrap();
         };
         let on_held = async |moment: Moment| {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::SinkExt;
 use meridian_client::KvError;
 use meridian_client::fake::Fault;
-use meridian_sql::engine::{Engine, Options};
+use meridian_sql::engine::{Engine, Engines, Options};
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::{Client, NoTls};
@@ -140,17 +140,20 @@ async fn temporary_tables_go_with_their_process() {
         .await
         .unwrap();
     let tables = async || answer(&client, "SELECT count(*) FROM pg_class WHERE relname = 'mine'").await;
-    // The owner stands still after five minutes. It beats once more just after a failed drop.
+    let node = Engines::new(owner.clone());
+    // The owner stands still after five minutes. It renews once more just after a failed drop.
     for minute in 1..=10 {
         seconds.store(60 * minute, Ordering::Relaxed);
         if minute <= 5 {
             owner.keep_sessions().await.unwrap();
+            node.renew_liveness().await.unwrap();
             owner.drop_abandoned().await.unwrap();
         }
         if minute == 7 {
             server.fake().inject([Fault::Refuse(KvError::invalid("refused"))]);
             other.drop_abandoned().await.unwrap_err();
             owner.keep_sessions().await.unwrap();
+            node.renew_liveness().await.unwrap();
         } else {
             other.drop_abandoned().await.unwrap();
         }

@@ -11,6 +11,7 @@ use meridian_sql::Context;
 use meridian_sql::conninfo::Conninfo;
 use meridian_sql::execute::SessionLocks;
 use meridian_sql::execute::slots::{NewSlot, PLUGIN};
+use meridian_sql::liveness::Liveness;
 use meridian_sql::publisher::Publisher;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
@@ -37,7 +38,9 @@ async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
     let cluster = FakeCluster::new();
     let client = cluster.client_with(Builder::default().changes_tables());
     let store = Arc::new(ClientStore::new(client));
-    let [a, b] = [1, 2].map(|session| SessionLocks::new(store.clone(), session, Arc::default()));
+    let liveness = Liveness::new(store.clone(), Arc::new(|| 0), || ());
+    let [a, b] =
+        [1, 2].map(|session| SessionLocks::new(store.clone(), liveness.clone(), session, Arc::default()));
     let new = NewSlot {
         name: "s",
         plugin: PLUGIN,

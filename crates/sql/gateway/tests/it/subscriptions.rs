@@ -5,6 +5,7 @@ mod publisher;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use meridian_sql::execute::TempSpace;
 use meridian_sql::publisher::Subscriber;
 use meridian_sql::session::Session;
 use meridian_sql::store::{Begin, Store, read_range};
-use meridian_sql::transaction::Thresholds;
+use meridian_sql::transaction::{Clock, Thresholds};
 use meridian_sql_gateway::ClientStore;
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
@@ -274,6 +275,10 @@ impl Subscriber for Process {
 
 /// An engine whose clock stands at this minute, so that the leases of earlier ones have expired.
 fn engine(cluster: &FakeCluster, id: &'static str, minute: i64) -> Arc<Engine> {
+    engine_with(cluster, id, Arc::new(move || minute * 60_000_000))
+}
+
+fn engine_with(cluster: &FakeCluster, id: &'static str, clock: Clock) -> Arc<Engine> {
     let options = Options {
         subscriber: Some(Arc::new(Process(id))),
         temp_space: Some(TempSpace::in_memory(16 << 20)),
@@ -285,7 +290,7 @@ fn engine(cluster: &FakeCluster, id: &'static str, minute: i64) -> Arc<Engine> {
         load_rows: 2,
         ..Options::default()
     };
-    Engine::new(store(cluster), Arc::new(move || minute * 60_000_000), options)
+    Engine::new(store(cluster), clock, options)
 }
 
 async fn run(engine: &Arc<Engine>, text: &str) {
@@ -301,6 +306,34 @@ async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
     let engines = Engines::new(engine);
     let due = engines.due_subscriptions().await.unwrap().unwrap().pop();
     due.map(|due| tokio::spawn(due.work))
+}
+
+#[tokio::test]
+async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
+    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
+    let (cluster, client) = (server.fake(), server.connect().await);
+    rows(&client, TABLES).await;
+    let minute = Arc::new(AtomicI64::new(0));
+    let shown = minute.clone();
+    let own = engine_with(cluster, "one", Arc::new(move || shown.load(SeqCst) * 60_000_000));
+    run(&own, &publisher.subscription("copy_data")).await;
+    let node = Engines::new(own);
+    let mut work = node.due_subscriptions().await.unwrap().unwrap().remove(0).work;
+    // The worker stands still after its copy.
+    tokio::select! {
+        ended = &mut work => panic!("{ended:?}"),
+        () = eventually(&client, "SELECT count(*) FROM f", "4") => {}
+    }
+    let is_due = async |minute| {
+        let other = Engines::new(engine(cluster, "one", minute));
+        !other.due_subscriptions().await.unwrap().unwrap().is_empty()
+    };
+    minute.store(1, SeqCst);
+    node.renew_liveness().await.unwrap();
+    assert!(!is_due(1).await && is_due(2).await);
+    drop(work);
+    node.renew_liveness().await.unwrap();
+    assert!(is_due(1).await);
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, keys};
 use crate::acl::Protected;
+use crate::liveness::{ClaimId, Stamp};
 use crate::store::{Transaction, read_range};
 
 /// What computing the entry of a row commonly fails with. Other codes are reported as 22000.
@@ -33,6 +34,9 @@ pub struct Job {
     /// Who builds: a random number for each run. 0: nobody yet.
     #[serde(default)]
     pub builder: u64,
+    /// The builder's claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<ClaimId>,
     /// The key of the last row whose entry exists. Empty at the beginning.
     #[serde(default)]
     pub position: Vec<u8>,
@@ -76,6 +80,9 @@ pub enum JobState {
 }
 
 impl Job {
+    /// The term of a builder's claim. Each step begins a new one.
+    pub const TERM_MICROS: i64 = 10_000_000;
+
     /// A job that nobody has begun.
     pub fn new(index: Oid, table: Oid, name: String, now: i64) -> Self {
         Self {
@@ -84,6 +91,7 @@ impl Job {
             name,
             state: JobState::Running,
             builder: 0,
+            claim: None,
             position: Vec::new(),
             rows_done: 0,
             rows_total: 0,
@@ -92,6 +100,15 @@ impl Job {
             began: now,
             changed: now,
         }
+    }
+
+    /// Whether any builder may take the job.
+    pub async fn is_vacant(&self, txn: &dyn Transaction, now: i64) -> SqlResult<bool> {
+        let stamp = Stamp {
+            until: self.changed.saturating_add(Self::TERM_MICROS),
+            id: self.claim,
+        };
+        Ok(self.builder == 0 || stamp.has_expired(txn, Self::TERM_MICROS, now).await?)
     }
 
     /// Whether a user may know of it. It tells the number of rows, and its error shows values.

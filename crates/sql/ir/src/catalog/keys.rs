@@ -9,8 +9,9 @@
 //! PREFIX 'c' 0 0 (two bytes)              the layers: large transactions that are not folded yet
 //! PREFIX 'c' oid                          the descriptor of an object
 //! PREFIX 'd' number …                     everything in such a database: its keys without PREFIX
+//! PREFIX 'd' 0xfffffffb 0 node            the liveness lease of a SQL node
 //! PREFIX 'd' 0xfffffffc 0 database name   a subscription
-//! PREFIX 'd' 0xfffffffc 1 oid             the status and the lease of its worker
+//! PREFIX 'd' 0xfffffffc 1 oid             the status and the claim of its worker
 //! PREFIX 'd' 0xfffffffc 2 oid             its position
 //! PREFIX 'd' 0xfffffffc 3 oid table       a table that it has copied
 //! PREFIX 'd' 0xfffffffd 0 name            a replication slot
@@ -26,7 +27,7 @@
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
 //! PREFIX 's' oid 'r'                      its last restart
 //! PREFIX 'g' storage                      rows to be deleted: those of a dropped or truncated table. With a
-//!                                         time as its value: only then
+//!                                         stamp as its value: only when that has expired
 //! PREFIX 'i' storage index                entries to be deleted: those of a dropped index
 //! PREFIX 'j' index                        the job that builds an index
 //! PREFIX 'k' storage                      rows that are not to be deleted in spite of such a mark
@@ -34,12 +35,12 @@
 //! PREFIX 'l' kind number 'm' marker       deleted by transactions with the shared lock
 //! PREFIX 'l' kind number 'q'              never written: sessions queue for this key
 //! PREFIX 'l' kind number 's' session      a session that holds the shared lock
-//! PREFIX 'l' kind number 't' session      until when that one holds it
-//! PREFIX 'l' kind number 'u'              until when 'h' holds it, unless that is renewed
+//! PREFIX 'l' kind number 't' session      the stamp of that session's claim
+//! PREFIX 'l' kind number 'u'              the stamp of the claim of 'h'
 //! PREFIX 'l' kind number 'x'              deleted by transactions with this lock, so that they conflict
 //! PREFIX 'l' 2 process                    how many sessions a process has, under a connection limit
 //! PREFIX 'l' 3 process                    the progress of its long statements
-//! PREFIX 'l' 4 schema                     changes while the session with this temporary schema lives
+//! PREFIX 'l' 4 schema                     the stamp of the claim on a temporary schema
 //! PREFIX 'l' 5 identifier modes           never written: locked while a snapshot is exported
 //! PREFIX 'l' 6                            the snapshot up to which notifications are deleted
 //! PREFIX 'l' 6 lane number                notifications of one transaction
@@ -154,6 +155,17 @@ pub fn role_settings(role: &str) -> Bytes {
 /// The prefix of the keys under which processes count the sessions of a role.
 pub fn role_sessions(role: &str) -> Vec<u8> {
     [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
+}
+
+/// The liveness lease of a SQL node.
+pub fn liveness_lease(node: u64) -> Bytes {
+    [&liveness_leases().0[..], &node.to_be_bytes()].concat().into()
+}
+
+/// The range of all such leases.
+pub fn liveness_leases() -> (Bytes, Bytes) {
+    let with = |byte: u8| [&within_database(u32::MAX - 4)[..], &[byte]].concat().into();
+    (with(0), with(1))
 }
 
 /// Whether a key belongs to no single database.

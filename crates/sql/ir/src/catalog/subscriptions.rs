@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | [`Subscription`] | statements | |
 //! | [`Position`], [`Copied`] | the worker | in the transactions that write the rows |
-//! | [`Status`] | the worker | every second |
+//! | [`Status`] | the worker | at most every second |
 //!
 //! So the work of a subscription never conflicts with a statement that changes it. All are stored
 //! as JSON: new fields need a default.
@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::keys;
+use crate::liveness::{ClaimId, Stamp};
 use crate::store::{Transaction, read_range};
 
 /// The definition of a subscription.
@@ -76,13 +77,16 @@ pub struct Copied {
     pub rows: u64,
 }
 
-/// The lease of a worker, and what it shows. Correctness depends on none of this.
+/// The claim of a worker, and what it shows. Correctness depends on none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// A random number for each worker. 0: there is none.
     pub worker: u64,
     /// No other worker begins before this time.
     pub until: i64,
+    /// The worker's claim, which prolongs that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<ClaimId>,
     /// The last LSN that the publisher has sent.
     pub received: u64,
     /// When it has sent its last message, and when that has arrived.
@@ -140,18 +144,36 @@ impl Subscription {
     }
 }
 
+impl Status {
+    /// The term of a worker's claim.
+    pub const TERM_MICROS: i64 = 10_000_000;
+
+    /// Reads the status of a subscription, with the expiry of its claim as `until`.
+    pub async fn load(txn: &dyn Transaction, subscription: Oid) -> SqlResult<Self> {
+        let mut status: Self = load(txn, keys::subscription_status(subscription))
+            .await?
+            .unwrap_or_default();
+        let stamp = Stamp {
+            until: status.until,
+            id: status.claim,
+        };
+        status.until = stamp.expiry(txn, Self::TERM_MICROS).await?;
+        Ok(status)
+    }
+}
+
 impl SubscriptionState {
     /// Those of all databases.
     pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
         let mut all = Vec::new();
         for subscription in load_range::<Subscription>(txn, keys::subscriptions(None)).await? {
             let position = load(txn, keys::subscription_position(subscription.oid)).await?;
-            let status = load(txn, keys::subscription_status(subscription.oid)).await?;
+            let status = Status::load(txn, subscription.oid).await?;
             let copies = subscription.copies(txn).await?;
             all.push(Self {
                 subscription,
                 position: position.unwrap_or_default(),
-                status: status.unwrap_or_default(),
+                status,
                 copies,
             });
         }

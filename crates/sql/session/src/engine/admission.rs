@@ -2,16 +2,16 @@
 //! LIMIT.
 //!
 //! The limit is for the whole cluster. While a database has one, each process stores how many
-//! sessions it has there, with a lease, and admits one more in a transaction that reads all counts.
-//! The count of a process that has died ends with its lease.
+//! sessions it has there, as a claim, and admits one more in a transaction that reads all counts.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -19,8 +19,8 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::startup::Startup;
 use super::{Engine, EngineSession};
 
-/// How long a count holds. It is renewed after a third of that.
-const LEASE_MICROS: i64 = 30_000_000;
+/// The term of a count's claim.
+const TERM_MICROS: i64 = 30_000_000;
 /// How often a session is tried while other processes admit theirs.
 const ATTEMPTS: usize = 100;
 
@@ -33,13 +33,16 @@ pub(super) struct Published {
     /// Its key, with a random number. `None` until it has stored one.
     key: Option<Bytes>,
     count: u64,
-    until: i64,
+    claim: Option<Claim>,
+    /// Whether a failed commit may have replaced the count and its claim.
+    is_in_doubt: bool,
 }
 
 impl Published {
-    /// Whether the count has changed, or its lease needs to be renewed.
+    /// Whether the count has changed, or others may have deleted it as expired.
     pub(super) fn is_due(&self, count: u64, now: i64) -> bool {
-        count != self.count || (count > 0 && self.until - now < LEASE_MICROS / 3 * 2)
+        let has_lapsed = |claim: &Claim| claim.silence(now) > TERM_MICROS / 2;
+        count != self.count || self.is_in_doubt || self.claim.as_ref().is_some_and(has_lapsed)
     }
 
     /// Whether a count is stored.
@@ -47,30 +50,43 @@ impl Published {
         self.count > 0
     }
 
+    /// Stores a count, whatever the limit is.
+    pub(super) async fn update(&mut self, engine: &Engine, prefix: &[u8], count: u64) -> SqlResult<()> {
+        let txn = engine.store.begin(Begin::default()).await?;
+        // The claim needs the cluster version, which comes with the first read.
+        txn.get(vec![Bytes::copy_from_slice(prefix)], false).await?;
+        self.store(engine, &*txn, prefix, count).await
+    }
+
     /// Stores a count under a key that begins like this, and commits.
-    pub(super) async fn store(
+    async fn store(
         &mut self,
+        engine: &Engine,
         txn: &dyn Transaction,
         prefix: &[u8],
         count: u64,
-        now: i64,
     ) -> SqlResult<()> {
         let new_key = || {
             let [high, low] = [(); 2].map(|()| meridian_sql_types::random::identifier().to_be_bytes());
             [prefix, &high, &low].concat().into()
         };
         let key = self.key.get_or_insert_with(new_key).clone();
-        let until = now.saturating_add(LEASE_MICROS);
-        if count == 0 {
-            txn.delete(key).await?;
+        let claim = (count > 0).then(|| engine.liveness.claim(txn, TERM_MICROS));
+        if let Some(claim) = &claim {
+            let value = [&count.to_be_bytes()[..], &claim.stamp.encode()].concat();
+            txn.put(key.clone(), value.into()).await?;
         } else {
-            let mut value = Vec::with_capacity(16);
-            value.put_u64(count);
-            value.put_i64(until);
-            txn.put(key, value.into()).await?;
+            txn.delete(key.clone()).await?;
         }
+        self.is_in_doubt = true;
         txn.commit().await?;
-        (self.count, self.until) = (count, until);
+        self.is_in_doubt = false;
+        let record = OldRecord {
+            offset: size_of::<u64>(),
+            ..OldRecord::new(&engine.store, key)
+        };
+        self.claim = claim.map(|claim| claim.or_renewing(record));
+        self.count = count;
         Ok(())
     }
 }
@@ -186,34 +202,38 @@ impl Engine {
             for_update: true,
             ..Scan::default()
         };
-        let (mut pages, mut all, mut ended) = (txn.scan(scan).await?, own, Vec::new());
+        let (mut pages, mut others) = (txn.scan(scan).await?, Vec::<KeyValue>::new());
         loop {
             let page = pages.next().await?;
             if page.is_empty() {
                 break;
             }
-            for (key, mut value) in page
-                .into_iter()
-                .filter(|(key, _)| published.key.as_ref() != Some(key))
-            {
-                match (value.try_get_u64(), value.try_get_i64()) {
-                    (Ok(count), Ok(until)) if until >= now => all = all.saturating_add(count),
-                    _ => ended.push(key),
-                }
-            }
+            others.extend(page);
         }
         drop(pages);
+        others.retain(|(key, _)| published.key.as_ref() != Some(key));
+        let (mut all, mut ended) = (own, Vec::new());
+        for (key, mut value) in others {
+            let count = value.try_get_u64().unwrap_or(0);
+            let stamp = Stamp::decode(&value);
+            if stamp.has_expired(&*txn, TERM_MICROS, now).await? {
+                ended.push((key, stamp));
+            } else {
+                all = all.saturating_add(count);
+            }
+        }
         if all > limit.into() {
             txn.rollback().await;
             return Ok(false);
         }
-        for key in ended {
+        for (key, stamp) in ended {
+            stamp.revoke(&*txn).await?;
             txn.delete(key).await?;
         }
-        published.store(&*txn, prefix, own, now).await.map(|()| true)
+        published.store(self, &*txn, prefix, own).await.map(|()| true)
     }
 
-    /// Stores the number of sessions if it has changed, or if its lease needs that.
+    /// Stores the number of sessions if that is due.
     pub(super) async fn publish_sessions(&self) -> SqlResult<()> {
         let mut published = self.admission.0.lock().await;
         let is_limited = self.known_catalog().database.connection_limit.is_some();
@@ -224,7 +244,6 @@ impl Engine {
         if !published.is_due(own, now) || !(is_limited || published.has_count()) {
             return Ok(());
         }
-        let txn = self.store.begin(Begin::default()).await?;
-        published.store(&*txn, &keys::sessions(), own, now).await
+        published.update(self, &keys::sessions(), own).await
     }
 }

@@ -30,7 +30,7 @@ mod entries;
 mod statement;
 mod step;
 
-use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
@@ -47,8 +47,6 @@ const FIRST_ROWS: u64 = 500;
 const CONFLICTS_BEFORE_LOCK: usize = 3;
 /// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
-/// How often a builder polls a job that another one has, before it takes over.
-const POLLS: usize = 10;
 /// How long jobs are shown after their end: half an hour.
 const SHOWN_MICROS: i64 = 1_800_000_000;
 
@@ -96,18 +94,18 @@ impl Pace {
 
 impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
-    async fn build(&self, index: Oid, takes_over: bool) -> SqlResult<()> {
-        let background = takes_over.then_some(&self.jobs.indexes);
+    async fn build(&self, index: Oid, is_background: bool) -> SqlResult<()> {
+        let background = is_background.then_some(&self.jobs.indexes);
         let builder = meridian_sql_types::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
-        let (mut takes_over, mut polls, mut seen) = (takes_over, 0, None);
+        let claim = OnceLock::new();
         let mut total = None;
         let mut begin = Begin::default();
         loop {
             let work = Work {
                 index,
                 builder,
-                takes_over,
+                claim: &claim,
                 pace,
                 total,
             };
@@ -115,7 +113,6 @@ impl Engine {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);
-                    (takes_over, polls) = (false, 0);
                     if let Some(background) = background {
                         background
                             .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));
@@ -124,12 +121,7 @@ impl Engine {
                         total = Some(self.count_rows(job.table).await.unwrap_or(0));
                     }
                 }
-                Ok(Step::Busy(job)) => {
-                    polls = if seen.as_ref() == Some(&job) { polls + 1 } else { 0 };
-                    seen = Some(job);
-                    takes_over = polls >= POLLS;
-                    self.store.wait().await;
-                }
+                Ok(Step::Busy) => self.store.wait().await,
                 Err(error) if error.is_refusal() => {
                     pace = pace.refused();
                     begin = Begin::after(&error);
@@ -178,8 +170,7 @@ impl Engine {
         Ok(open.txn.count(start, end).await?.unwrap_or(0))
     }
 
-    /// Resumes the index builds whose builders have died, and forgets old jobs. A job that has not
-    /// moved since the last call has no builder, so calls must be seconds apart.
+    /// Resumes the index builds whose builders have died, and forgets old jobs.
     pub fn continue_building(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let open = self.open(Begin::default()).await?;
@@ -187,9 +178,13 @@ impl Engine {
             let now = (self.clock)();
             let is_old =
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;
+            let mut vacant = Vec::new();
             for job in &jobs {
                 if job.state == JobState::Running {
                     self.jobs.indexes.wake();
+                    if job.is_vacant(&*open.txn, now).await? {
+                        vacant.push(job.index);
+                    }
                 } else {
                     self.jobs
                         .indexes
@@ -211,16 +206,8 @@ impl Engine {
                 Err(error) if error.is_refusal() => Ok(()),
                 result => result,
             };
-            let running = jobs.into_iter().filter(|job| job.state == JobState::Running);
-            let running: BTreeMap<Oid, Job> = running.map(|job| (job.index, job)).collect();
-            let before = {
-                let mut known = self.builds.lock();
-                std::mem::replace(&mut *known, running.clone())
-            };
-            for (index, job) in running {
-                if job.builder == 0 || before.get(&index) == Some(&job) {
-                    result = result.and(self.take_over(index).await);
-                }
+            for index in vacant {
+                result = result.and(self.take_over(index).await);
             }
             result
         })

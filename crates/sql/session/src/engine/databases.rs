@@ -129,6 +129,7 @@ impl Engines {
                     self.first.removals.clone(),
                     self.first.monitor.clone(),
                     self.first.role_sessions.clone(),
+                    self.first.liveness.clone(),
                 ),
                 database.number,
                 Arc::new(store),

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::liveness::Stamp;
 use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Scan, Transaction};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
+use super::presence::TERM_MICROS;
 use super::replay::NoReplay;
 
 /// How many entries one transaction deletes, and how many marks are read in one batch.
@@ -22,7 +24,7 @@ impl Engine {
     pub fn collect_garbage(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             self.statistics.forget_dropped();
-            let mut result = self.transactions.keep_leases().await;
+            let mut result = self.transactions.end_leases().await;
             let ended = std::mem::take(&mut *self.ended.lock());
             for schema in ended {
                 let dropped = self.drop_temporary(schema, None).await;
@@ -40,25 +42,24 @@ impl Engine {
         })
     }
 
-    /// `heartbeat`: the schema belongs to another process, and stays unless it still has this one.
-    pub(super) async fn drop_temporary(
-        self: &Arc<Self>,
-        schema: Oid,
-        heartbeat: Option<Option<Bytes>>,
-    ) -> SqlResult<()> {
+    /// `expiry`: the schema is of another process, and stays unless its claim still expires then.
+    pub(super) async fn drop_temporary(self: &Arc<Self>, schema: Oid, expiry: Option<i64>) -> SqlResult<()> {
         let mut session = self.own_session()?;
         let dropping = async {
             session
                 .run_text(&format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE"))
                 .await?;
-            if let Some(heartbeat) = heartbeat {
+            if let Some(expiry) = expiry {
                 let open = session.transaction().await?;
                 // A replay would not repeat the check.
                 open.log
                     .forbid_replay(NoReplay::Used("another session's temporary tables"));
-                if open.txn.get(vec![keys::heartbeat(schema)], true).await? != [heartbeat] {
+                let found = open.txn.get(vec![keys::heartbeat(schema)], true).await?.pop();
+                let stamp = Stamp::decode(&found.flatten().unwrap_or_default());
+                if stamp.expiry(&*open.txn, TERM_MICROS).await? != expiry {
                     return Ok(());
                 }
+                stamp.revoke(&*open.txn).await?;
             }
             session.commit().await
         };
@@ -77,9 +78,8 @@ impl Engine {
             };
             start = [last.as_ref(), &[0]].concat().into();
             for (mark, value) in &marks {
-                match self.time_left(value) {
-                    Some(micros) => self.jobs.garbage.wake_in(micros.saturating_add(1)),
-                    None => result = result.and(self.collect(mark).await),
+                if self.is_due(Stamp::decode(value).until) {
+                    result = result.and(self.collect(mark).await);
                 }
             }
         }
@@ -99,19 +99,19 @@ impl Engine {
         page
     }
 
-    /// The microseconds until a mark with this value is due. `None`: it is due.
-    fn time_left(&self, value: &[u8]) -> Option<i64> {
-        let time = i64::from_be_bytes(value.try_into().ok()?);
-        Some(time.saturating_sub((self.clock)())).filter(|left| *left >= 0)
+    /// Whether this time has passed. If not, the job runs again then.
+    fn is_due(&self, time: i64) -> bool {
+        let left = time.saturating_sub((self.clock)());
+        if left >= 0 {
+            self.jobs.garbage.wake_in(left.saturating_add(1));
+        }
+        left < 0
     }
 
     async fn collect(&self, mark: &Bytes) -> SqlResult<()> {
         loop {
             match self.collect_some(mark).await {
-                Ok(true) => {
-                    self.jobs.garbage.advance();
-                    return Ok(());
-                }
+                Ok(true) => return Ok(()),
                 Ok(false) => {}
                 // Another process is at it, or a transaction still has a lock there.
                 Err(error) if error.is_refusal() => {
@@ -127,10 +127,15 @@ impl Engine {
     async fn collect_some(&self, mark: &Bytes) -> SqlResult<bool> {
         let txn = self.store.begin(Begin::default()).await?;
         let value = txn.get(vec![mark.clone()], false).await?.pop().flatten();
-        let Some(value) = value.filter(|value| self.time_left(value).is_none()) else {
+        let stamp = Stamp::decode(value.as_deref().unwrap_or_default());
+        let expiry = stamp
+            .expiry(&*txn, self.options.transactions.lease_micros())
+            .await?;
+        let Some(value) = value.filter(|_| self.is_due(expiry)) else {
             txn.rollback().await;
             return Ok(true);
         };
+        stamp.revoke(&*txn).await?;
         let range = match keys::garbage_storage(mark) {
             Some(storage) if !value.is_empty() && take_kept(&*txn, storage).await? => None,
             Some(storage) => Some(keys::table(storage)),
@@ -154,6 +159,9 @@ impl Engine {
             });
         }
         txn.commit().await?;
+        if is_empty {
+            self.jobs.garbage.advance();
+        }
         Ok(is_empty)
     }
 }

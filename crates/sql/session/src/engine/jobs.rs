@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_sql_jobs::{Job, Jobs, Kind};
+use meridian_sql_types::SqlResult;
 
 use super::{Engine, Engines};
 
@@ -11,7 +12,6 @@ pub(super) struct DatabaseJobs {
     pub(super) garbage: Arc<Job>,
     pub(super) indexes: Arc<Job>,
     layers: Arc<Job>,
-    pub(super) locks: Arc<Job>,
     pub(super) sessions: Arc<Job>,
     pub(super) statistics: Arc<Job>,
 }
@@ -23,7 +23,6 @@ impl DatabaseJobs {
             garbage: add(Kind::Garbage),
             indexes: add(Kind::Indexes),
             layers: add(Kind::Layers),
-            locks: add(Kind::Locks),
             sessions: add(Kind::Sessions),
             statistics: add(Kind::Statistics),
         }
@@ -31,7 +30,6 @@ impl DatabaseJobs {
 
     /// An open transaction can take locks and leases, and sample tables, at any time.
     pub(super) fn wake_for_transaction(&self) {
-        self.locks.wake();
         self.sessions.wake();
         self.statistics.wake();
     }
@@ -39,13 +37,12 @@ impl DatabaseJobs {
 
 impl Engine {
     /// The jobs of the database, which the server must run.
-    pub fn jobs(&self) -> [&Job; 6] {
+    pub fn jobs(&self) -> [&Job; 5] {
         let jobs = &self.jobs;
         [
             &jobs.garbage,
             &jobs.indexes,
             &jobs.layers,
-            &jobs.locks,
             &jobs.sessions,
             &jobs.statistics,
         ]
@@ -53,6 +50,11 @@ impl Engine {
 }
 
 impl Engines {
+    /// Keeps the claims of the node alive. If it is late, the holders of advisory locks are closed.
+    pub async fn renew_liveness(&self) -> SqlResult<()> {
+        self.first.liveness.renew().await
+    }
+
     /// The jobs of the node.
     pub fn jobs(&self) -> &Jobs {
         &self.first.monitor.jobs

@@ -2,9 +2,9 @@
 //! process has died.
 //!
 //! - The progress of its long statements, with the time until which that counts.
-//! - A heartbeat for each schema of temporary tables. Another process drops a schema whose
-//!   heartbeat has stood still for minutes. It goes by its own clock, and must have polled several
-//!   times, so that after an outage of the cluster the owner has time to go on.
+//! - A claim for each schema of temporary tables. A drop cannot be undone, so another process
+//!   measures the term on its own clock, and must have polled several times: after an outage of the
+//!   cluster, the owner has time to go on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
 use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
@@ -25,10 +26,11 @@ use super::Engine;
 const LONG_MICROS: i64 = 1_000_000;
 /// How long a stored report counts. It is refreshed every second.
 const REPORT_MICROS: i64 = 5_000_000;
-const BEAT_MICROS: i64 = 20_000_000;
-/// A schema is abandoned if so many polls, over so long, have found the same heartbeat.
+/// The pause between two rounds of claims. Most temporary schemas end sooner, and need none.
+const ROUND_MICROS: i64 = 20_000_000;
+/// A schema is abandoned if so many polls, over a term, have found no renewal of its claim.
 const SILENT_POLLS: usize = 3;
-const SILENT_MICROS: i64 = 100_000_000;
+pub(super) const TERM_MICROS: i64 = 100_000_000;
 /// How many keys one transaction writes.
 const CHUNK: usize = 1_000;
 
@@ -44,14 +46,15 @@ struct State {
     has_stored_reports: bool,
     /// The temporary schemas of its sessions. Some may be dropped, or not committed.
     schemas: Vec<(Weak<Progress>, Oid)>,
-    last_beat: i64,
+    claims: BTreeMap<Oid, Claim>,
+    last_round: i64,
     /// The temporary schemas of other processes.
     watched: BTreeMap<Oid, Silence>,
 }
 
-/// How long a heartbeat has not changed.
+/// How long the expiry of a claim has not changed.
 struct Silence {
-    heartbeat: Option<Bytes>,
+    expiry: i64,
     since: i64,
     polls: usize,
 }
@@ -62,33 +65,28 @@ impl State {
         self.schemas.iter().map(|(_, schema)| *schema).collect()
     }
 
-    /// Notes the heartbeats of all temporary schemas, and returns those that have stopped.
-    fn look(
-        &mut self,
-        heartbeats: impl Iterator<Item = (Oid, Option<Bytes>)>,
-        now: i64,
-    ) -> Vec<(Oid, Option<Bytes>)> {
+    /// Ends the claims of ended sessions, and returns the schemas that are due to get one.
+    fn unclaimed(&mut self, now: i64) -> Vec<Oid> {
+        let own = self.own_schemas();
+        self.claims.retain(|schema, _| own.contains(schema));
+        let is_due =
+            |schema: &Oid| now - self.last_round >= ROUND_MICROS && !self.claims.contains_key(schema);
+        own.into_iter().filter(is_due).collect()
+    }
+
+    /// Notes the expiries of all temporary schemas, and returns those that stand still.
+    fn look(&mut self, expiries: Vec<(Oid, i64)>, now: i64) -> Vec<(Oid, i64)> {
         let (own, mut before) = (self.own_schemas(), std::mem::take(&mut self.watched));
-        for (schema, heartbeat) in heartbeats.filter(|(schema, _)| !own.contains(schema)) {
-            let known = before
-                .remove(&schema)
-                .filter(|known| known.heartbeat == heartbeat);
+        let mut abandoned = Vec::new();
+        for (schema, expiry) in expiries.into_iter().filter(|(schema, _)| !own.contains(schema)) {
+            let known = before.remove(&schema).filter(|known| known.expiry == expiry);
             let (since, polls) = known.map_or((now, 1), |known| (known.since, known.polls + 1));
-            self.watched.insert(
-                schema,
-                Silence {
-                    heartbeat,
-                    since,
-                    polls,
-                },
-            );
+            self.watched.insert(schema, Silence { expiry, since, polls });
+            if polls >= SILENT_POLLS && now - since >= TERM_MICROS {
+                abandoned.push((schema, expiry));
+            }
         }
-        let is_long =
-            |silence: &Silence| silence.polls >= SILENT_POLLS && now - silence.since >= SILENT_MICROS;
-        let abandoned = self.watched.iter().filter(|(_, silence)| is_long(silence));
         abandoned
-            .map(|(schema, silence)| (*schema, silence.heartbeat.clone()))
-            .collect()
     }
 }
 
@@ -137,7 +135,7 @@ impl Engine {
         let (catalog, session) = (self.known_catalog(), Arc::downgrade(session));
         let state = &mut *self.presence.state.lock();
         if state.schemas.is_empty() {
-            state.last_beat = (self.clock)();
+            state.last_round = (self.clock)();
         }
         // A rollback can bring back only a schema that is committed.
         let is_gone = |known: Oid| known == schema || catalog.object(known).is_none();
@@ -147,37 +145,50 @@ impl Engine {
         state.schemas.push((session, schema));
     }
 
-    /// Stores the progress of long statements, and the heartbeats that are due.
-    pub(super) async fn show_presence(&self) -> SqlResult<()> {
+    /// Stores a claim for each temporary schema that lacks one.
+    pub(super) async fn claim_temporary(&self) -> SqlResult<()> {
+        let now = (self.clock)();
+        let unclaimed = self.presence.state.lock().unclaimed(now);
+        if !self.presence.state.lock().schemas.is_empty() {
+            self.jobs.sessions.wake();
+        }
+        for chunk in unclaimed.chunks(CHUNK) {
+            let txn = self.store.begin(Begin::default()).await?;
+            let descriptors = chunk.iter().copied().map(keys::descriptor).collect();
+            let mut claims = Vec::new();
+            for (schema, descriptor) in chunk.iter().zip(txn.get(descriptors, false).await?) {
+                // Before the schema is committed, others would delete its claim as useless.
+                if descriptor.is_some() {
+                    let claim = self.liveness.claim(&*txn, TERM_MICROS);
+                    txn.put(keys::heartbeat(*schema), claim.stamp.encode()).await?;
+                    claims.push((*schema, claim));
+                }
+            }
+            txn.commit().await?;
+            for (schema, claim) in claims {
+                let claim = claim.or_renewing(OldRecord::new(&self.store, keys::heartbeat(schema)));
+                self.presence.state.lock().claims.insert(schema, claim);
+            }
+        }
+        if !unclaimed.is_empty() {
+            self.presence.state.lock().last_round = now;
+        }
+        Ok(())
+    }
+
+    /// Stores the progress of long statements.
+    pub(super) async fn show_progress(&self) -> SqlResult<()> {
         let (now, sessions) = ((self.clock)(), &self.presence.sessions);
         let mut reports = sessions.reports();
         reports.retain(|report| now - report.activity.began >= LONG_MICROS);
-        let (mut writes, is_due) = (Vec::new(), {
-            let state = self.presence.state.lock();
-            now - state.last_beat >= BEAT_MICROS
-        });
-        if !reports.is_empty() || self.presence.state.lock().has_stored_reports {
-            let value = (!reports.is_empty()).then(|| progress::encode(now + REPORT_MICROS, &reports).into());
-            writes.push(([&keys::progress()[..], &sessions.id()].concat().into(), value));
+        if reports.is_empty() && !self.presence.state.lock().has_stored_reports {
+            return Ok(());
         }
-        if is_due {
-            let (schemas, beat) = (
-                self.presence.state.lock().own_schemas(),
-                Bytes::from(now.to_be_bytes().to_vec()),
-            );
-            writes.extend(
-                schemas
-                    .into_iter()
-                    .map(|schema| (keys::heartbeat(schema), Some(beat.clone()))),
-            );
-        }
-        if !writes.is_empty() || !self.presence.state.lock().own_schemas().is_empty() {
-            self.jobs.sessions.wake();
-        }
-        if self.write_presence(&writes).await? {
-            let state = &mut *self.presence.state.lock();
-            state.has_stored_reports = !reports.is_empty();
-            state.last_beat = if is_due { now } else { state.last_beat };
+        self.jobs.sessions.wake();
+        let key = [&keys::progress()[..], &sessions.id()].concat().into();
+        let value = (!reports.is_empty()).then(|| progress::encode(now + REPORT_MICROS, &reports).into());
+        if self.write_presence(&[(key, value)]).await? {
+            self.presence.state.lock().has_stored_reports = !reports.is_empty();
         }
         Ok(())
     }
@@ -213,28 +224,37 @@ impl Engine {
             let reports = read_prefix(&*txn, keys::progress()).await?;
             let mut heartbeats = BTreeMap::from_iter(read_prefix(&*txn, keys::heartbeats()).await?);
             let all_beat = Feature::Heartbeats.is_enabled(&*txn);
+            let mut schemas: Vec<Oid> = catalog.schemas().map(|schema| schema.oid).collect();
+            schemas.retain(|schema| catalog.is_temporary_schema(*schema));
+            let mut expiries = Vec::new();
+            for schema in schemas {
+                let stamp = Stamp::decode(&heartbeats.remove(&keys::heartbeat(schema)).unwrap_or_default());
+                expiries.push((schema, stamp.expiry(&*txn, TERM_MICROS).await?));
+            }
             txn.rollback().await;
             let now = (self.clock)();
-            let schemas = catalog
-                .schemas()
-                .map(|schema| schema.oid)
-                .filter(|oid| catalog.is_temporary_schema(*oid));
-            let found = schemas.map(|schema| (schema, heartbeats.remove(&keys::heartbeat(schema))));
-            let abandoned = self.presence.state.lock().look(found, now);
+            let abandoned = self.presence.state.lock().look(expiries, now);
             // The death of their process would be no event.
             if !reports.is_empty() || !self.presence.state.lock().watched.is_empty() {
                 self.jobs.garbage.wake();
             }
             let mut result = Ok(());
-            for (schema, heartbeat) in abandoned.into_iter().filter(|_| all_beat) {
+            for (schema, expiry) in abandoned.into_iter().filter(|_| all_beat) {
                 // After an error, the next poll decides again.
-                result = result.and(self.drop_temporary(schema, Some(heartbeat)).await);
+                result = result.and(self.drop_temporary(schema, Some(expiry)).await);
             }
             let ended = reports
                 .into_iter()
                 .filter(|(_, value)| progress::decode(value, now).is_none());
             let useless: Vec<_> = ended.chain(heartbeats).map(|(key, _)| (key, None)).collect();
-            result.and(self.write_presence(&useless).await.map(drop))
+            result = result.and(self.write_presence(&useless).await.map(drop));
+            // All databases share the leases.
+            if catalog.database.number == 0
+                && let Some(micros) = self.liveness.collect_garbage().await?
+            {
+                self.jobs.garbage.wake_in(micros);
+            }
+            result
         })
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use futures::lock::Mutex;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::Begin;
 use meridian_sql_jobs::Kind;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
@@ -71,7 +70,7 @@ impl Engine {
 }
 
 impl Engines {
-    /// Stores the numbers of sessions of roles that have changed, or whose lease needs that.
+    /// Stores the numbers of sessions of roles that are due.
     pub async fn publish_role_sessions(&self) -> SqlResult<()> {
         let roles = self.first.directory.0.roles();
         let all = self.first.role_sessions.0.lock().clone();
@@ -83,9 +82,8 @@ impl Engines {
             }
             self.jobs().of_node(Kind::RoleLimits).wake();
             if published.is_due(own, now) {
-                let txn = self.first.store.begin(Begin::default()).await?;
                 published
-                    .store(&*txn, &keys::role_sessions(&user), own, now)
+                    .update(&self.first, &keys::role_sessions(&user), own)
                     .await?;
             }
         }

@@ -10,7 +10,7 @@
 //! ```
 //! Each line of a worker that writes rows is one transaction. It checks that the definition is
 //! unchanged, and that no other worker has written its record. So every change is applied exactly
-//! once, however many workers run, and none after DISABLE has committed. Leases only save work.
+//! once, however many workers run, and none after DISABLE has committed. Claims only save work.
 //!
 //! The publisher is told only committed positions. The position stands still while a table lacks
 //! its copy, so it is never beyond the LSN of that copy, and the commits in between are left out
@@ -19,7 +19,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `statements`, `options` | CREATE, ALTER and DROP SUBSCRIPTION |
-//! | `worker` | the lease, the fence, and what follows an error |
+//! | `worker` | the claim, the fence, and what follows an error |
 //! | `copy` | the initial copy of tables |
 //! | `stream`, `batch` | receives transactions; writes their changes |
 
@@ -33,7 +33,7 @@ mod worker;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use meridian_sql_ir::catalog::subscriptions::{Status, Subscription, encode, load, load_range};
+use meridian_sql_ir::catalog::subscriptions::{Status, Subscription, encode, load_range};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::error::state;
@@ -74,8 +74,7 @@ impl Engines {
                     has_written = true;
                     continue;
                 }
-                let status: Option<Status> = load(&*txn, keys::subscription_status(subscription.oid)).await?;
-                if status.is_none_or(|status| status.until <= (first.clock)()) {
+                if Status::load(&*txn, subscription.oid).await?.until <= (first.clock)() {
                     due.push(subscription);
                 }
             }

@@ -126,7 +126,7 @@ async fn a_lost_answer_or_a_takeover_at_any_step_fails_no_large_commit() {
             assert_eq!(error.code, state::TRANSACTION_RESOLUTION_UNKNOWN);
         }
         drop(txn);
-        transactions.keep_leases().await.unwrap();
+        transactions.end_leases().await.unwrap();
         assert_eq!(sum(&transactions).await, 50, "{fault:?} at {commit}");
     }
 }
@@ -206,14 +206,16 @@ async fn storage_validates_each_key_of_an_old_transaction_from_its_own_snapshot(
 #[tokio::test(start_paused = true)]
 async fn a_load_is_published_only_while_its_lease_holds() {
     for is_renewed in [true, false] {
-        let (store, transactions) = cluster();
+        let store = TestStore::default();
+        let liveness = crate::liveness_of(&store);
+        let transactions = crate::process_with(&store, &TempSpace::in_memory(u64::MAX), liveness.clone());
         let txn = begin(&transactions).await;
         let storage = txn.begin_bulk_load().await.unwrap().unwrap();
         fill(&*txn, storage, 0..20, 1).await;
         for _ in 0..10 {
             store.pass(30);
             if is_renewed {
-                transactions.keep_leases().await.unwrap();
+                liveness.renew().await.unwrap();
             }
         }
         // What the garbage collector does.
@@ -294,6 +296,7 @@ async fn an_older_cluster_refuses_the_write_that_passes_its_limit() {
     let transactions = Transactions::new(meridian_sql_transaction::Resources {
         store: Arc::new(store.clone()),
         clock: Arc::new(|| 0),
+        liveness: crate::liveness_of(&store),
         budget: Arc::default(),
         temp_space: None,
         database: 0,

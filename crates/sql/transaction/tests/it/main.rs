@@ -3,6 +3,7 @@
 
 mod concurrent;
 mod layers;
+mod liveness;
 mod model;
 mod retry;
 mod store;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::{Begin, KeyValue, Pages, Transaction, read_range};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions, Workspace};
@@ -24,12 +26,26 @@ const TINY: Thresholds = Thresholds {
     owner_window_ms: 10_000,
 };
 
+fn liveness_of(store: &TestStore) -> Arc<Liveness> {
+    let clock = store.clone();
+    Liveness::new(Arc::new(store.clone()), Arc::new(move || clock.micros()), || ())
+}
+
 /// The transactions of one process.
 fn process(store: &TestStore, temp_space: &Arc<TempSpace>) -> Arc<Transactions> {
+    process_with(store, temp_space, liveness_of(store))
+}
+
+fn process_with(
+    store: &TestStore,
+    temp_space: &Arc<TempSpace>,
+    liveness: Arc<Liveness>,
+) -> Arc<Transactions> {
     let clock = store.clone();
     Transactions::new(Resources {
         store: Arc::new(store.clone()),
         clock: Arc::new(move || clock.micros()),
+        liveness,
         budget: Arc::default(),
         temp_space: Some(temp_space.clone()),
         database: 0,

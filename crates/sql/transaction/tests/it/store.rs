@@ -44,6 +44,7 @@ pub struct State {
     pub largest_commit: usize,
     pub commits: usize,
     pub has_old_version: bool,
+    pub has_liveness: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
 }
@@ -316,8 +317,10 @@ impl Validation for Txn {
     }
 
     fn cluster_version(&self) -> ClusterVersion {
-        match self.store.state().has_old_version {
+        let state = self.store.state();
+        match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_liveness => ClusterVersion::NODE_LIVENESS,
             false => ClusterVersion::LARGE_TRANSACTIONS,
         }
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_client::Key;
 use meridian_client::fake::Fault;
-use meridian_sql::catalog::keys::{self, AdvisoryLock};
+use meridian_client::{Key, KeyRange, ScanOptions};
+use meridian_sql::catalog::keys;
 use tokio::time::sleep;
 
 use super::script::Sessions;
@@ -180,16 +180,16 @@ async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
         sleep(Duration::from_millis(10)).await;
     }
     sessions.run("a: SELECT pg_advisory_lock(1)").await;
-    let name = AdvisoryLock {
-        has_two_parts: false,
-        number: 1,
-    };
-    let lease = Key(keys::advisory(name, b'u'));
+    let (start, end) = keys::liveness_leases();
+    let range = KeyRange::new(Key(start), Key(end));
     let client = sessions.fake().client();
-    let first = client.get(lease.clone()).await.unwrap();
-    assert!(first.is_some());
-    while client.get(lease.clone()).await.unwrap() == first {
-        sessions.run("a: SELECT FROM pg_sleep(0.1)").await;
+    let leases = async || client.scan(range.clone(), ScanOptions::default()).await.unwrap();
+    // The lease is written, and then renewed.
+    for _ in 0..2 {
+        let before = leases().await;
+        while leases().await == before {
+            sessions.run("a: SELECT FROM pg_sleep(0.1)").await;
+        }
     }
     sessions.run("a: SELECT pg_advisory_unlock(1) => t").await;
 }

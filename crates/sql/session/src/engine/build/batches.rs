@@ -15,7 +15,7 @@ use super::super::Engine;
 use super::super::transaction::TransactionState;
 use super::entries::{next_rows, put_all};
 
-/// The batches of one step. Others take over a job that does not move for seconds.
+/// The batches of one step. Older nodes take over a job that does not move for seconds.
 const BATCHES: usize = 8;
 
 /// The entries for some rows.

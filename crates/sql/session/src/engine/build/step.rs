@@ -1,11 +1,13 @@
 //! One transaction of a builder.
 
 use std::pin::pin;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_executor::{Tenure, Waiting, lock_on};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
+use meridian_sql_ir::liveness::Claim;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -28,7 +30,7 @@ pub(super) enum Step {
     /// There are more rows.
     Advanced(Job),
     /// Another builder has the job.
-    Busy(Job),
+    Busy,
 }
 
 /// What a step has to commit.
@@ -42,11 +44,11 @@ enum Written {
 
 /// What a step is to do.
 #[derive(Clone, Copy)]
-pub(super) struct Work {
+pub(super) struct Work<'a> {
     pub(super) index: Oid,
     pub(super) builder: u64,
-    /// Even if another builder has the job.
-    pub(super) takes_over: bool,
+    /// The builder's claim, from its first step on.
+    pub(super) claim: &'a OnceLock<Claim>,
     pub(super) pace: Pace,
     /// How many rows there are, if they were counted.
     pub(super) total: Option<u64>,
@@ -54,7 +56,7 @@ pub(super) struct Work {
 
 impl Engine {
     /// Backfills the next rows.
-    pub(super) async fn build_step(&self, begin: Begin, work: Work) -> SqlResult<Step> {
+    pub(super) async fn build_step(&self, begin: Begin, work: Work<'_>) -> SqlResult<Step> {
         let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
         if work.pace.is_starving() && lock_next_row(&open, work.index).await? {
@@ -87,11 +89,11 @@ impl Engine {
     }
 
     /// The writes of a step that reads so many rows.
-    async fn write_step(&self, open: &TransactionState, work: Work, rows: u64) -> SqlResult<Written> {
+    async fn write_step(&self, open: &TransactionState, work: Work<'_>, rows: u64) -> SqlResult<Written> {
         let Work {
             index,
             builder,
-            takes_over,
+            claim,
             pace,
             total,
         } = work;
@@ -105,6 +107,7 @@ impl Engine {
         if let Some(result) = job.result() {
             return Ok(Written::Nothing(Step::Ended(result)));
         }
+        let is_busy = job.builder != builder && !job.is_vacant(txn, (self.clock)()).await?;
         let mut built = None;
         match open.catalog.index(index) {
             // With its table, the old index was rebuilt, too.
@@ -112,10 +115,12 @@ impl Engine {
             None => job.state = JobState::Dropped,
             // The table was truncated or rewritten.
             Some((_, found)) if !found.is_building => job.state = JobState::Done,
-            Some(_) if job.builder != builder && job.builder != 0 && !takes_over => {
-                return Ok(Written::Nothing(Step::Busy(job)));
+            Some(_) if is_busy => {
+                return Ok(Written::Nothing(Step::Busy));
             }
             Some((table, _)) => {
+                let claim = claim.get_or_init(|| self.liveness.claim(txn, Job::TERM_MICROS));
+                job.claim = claim.stamp.id;
                 job.builder = builder;
                 job.rows_total = total.unwrap_or(job.rows_total);
                 if !(pace.is_steady() && self.add_batches(table, &mut job, rows).await?) {

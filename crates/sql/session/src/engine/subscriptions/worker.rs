@@ -1,4 +1,4 @@
-//! The worker of a subscription: its lease, the fence of its transactions, and its errors.
+//! The worker of a subscription: its claim, the fence of its transactions, and its errors.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::subscriptions::{
     Failure, Position, Status, Subscription, decode, encode, load,
 };
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::liveness::Claim;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::error::{Refusal, state};
@@ -24,8 +25,6 @@ use crate::engine::client::EngineSession;
 use crate::engine::replay::NoReplay;
 use crate::engine::startup::Startup;
 
-/// After so long without a renewal, another process may begin a worker.
-const LEASE_MICROS: i64 = 10_000_000;
 /// After so long, a worker that is partitioned from its cluster ends, and so frees the slot.
 const ISOLATION_MICROS: i64 = 30_000_000;
 /// The backoff after an error: `wal_retrieve_retry_interval`.
@@ -42,9 +41,9 @@ pub(super) struct Worker {
     /// The stored form of that.
     definition: Bytes,
     id: u64,
-    /// What the next renewal stores.
+    /// What the next report stores.
     pub(super) status: Mutex<Status>,
-    renewed: AtomicI64,
+    claim: Claim,
     /// The committed position.
     pub(super) position: AtomicU64,
     /// The commits of the first and the last of the publisher's transactions that are not committed
@@ -61,7 +60,7 @@ pub(super) async fn run(engine: Arc<Engine>, key: Bytes) -> SqlResult<()> {
     let Some(worker) = Worker::claim(engine, key).await? else {
         return Ok(());
     };
-    let ending = select(Box::pin(worker.keep_lease()), Box::pin(worker.watch_lease()));
+    let ending = select(Box::pin(worker.keep_reporting()), Box::pin(worker.watch_claim()));
     // The work comes last, because it may use up the task's cooperative scheduling budget.
     let error = match select(ending, Box::pin(worker.work())).await {
         Either::Left(_) => None,
@@ -98,13 +97,15 @@ impl Worker {
         };
         let subscription: Subscription = decode(&definition)?;
         let key = keys::subscription_status(subscription.oid);
-        let mut status = load::<Status>(&*txn, key.clone()).await?.unwrap_or_default();
+        let mut status = Status::load(&*txn, subscription.oid).await?;
         let (now, id) = ((engine.clock)(), identifier().max(1));
         let is_own = subscription.cluster == engine.subscriber()?.cluster();
         if !subscription.is_enabled || !is_own || status.until > now {
             return Ok(None);
         }
-        (status.worker, status.until, status.copying) = (id, now + LEASE_MICROS, None);
+        let claim = engine.liveness.claim(&*txn, Status::TERM_MICROS);
+        (status.worker, status.until, status.copying) = (id, claim.stamp.until, None);
+        status.claim = claim.stamp.id;
         txn.put(key, encode(&status)?).await?;
         match txn.commit().await {
             Err(error) if error.is_refusal() => return Ok(None),
@@ -117,7 +118,7 @@ impl Worker {
             definition,
             id,
             status: Mutex::new(status),
-            renewed: AtomicI64::new(now),
+            claim,
             position: AtomicU64::new(0),
             applying: Mutex::default(),
             careful_until: AtomicU64::new(0),
@@ -138,46 +139,52 @@ impl Worker {
         Ok(found.as_ref() == Some(&self.definition))
     }
 
-    async fn has_lease(&self, txn: &dyn Transaction) -> SqlResult<bool> {
+    /// The stored status, unless another worker has taken over.
+    async fn own_status(&self, txn: &dyn Transaction) -> SqlResult<Option<Status>> {
         let stored: Option<Status> = load(txn, keys::subscription_status(self.subscription.oid)).await?;
-        Ok(stored.is_some_and(|stored| stored.worker == self.id))
+        Ok(stored.filter(|stored| stored.worker == self.id))
     }
 
-    /// Returns whether the worker is to go on.
-    async fn renew(&self) -> SqlResult<bool> {
+    /// Stores the status if it has changed. Returns whether the worker is to go on.
+    async fn report(&self) -> SqlResult<bool> {
         let (now, txn) = (self.now(), self.engine.store.begin(Begin::default()).await?);
-        if !self.is_current(&*txn).await? || !self.has_lease(&*txn).await? {
+        let is_current = self.is_current(&*txn).await?;
+        let Some(stored) = self.own_status(&*txn).await?.filter(|_| is_current) else {
             return Ok(false);
-        }
-        let status = Status {
-            until: now + LEASE_MICROS,
-            ..self.status.lock().clone()
         };
+        let mut status = self.status.lock().clone();
+        status.until = stored.until;
+        // Before cluster version 10, only these writes renew the claim.
+        if status == stored && status.claim.is_some() {
+            txn.rollback().await;
+            return Ok(true);
+        }
+        status.until = now + Status::TERM_MICROS;
         txn.put(keys::subscription_status(self.subscription.oid), encode(&status)?)
             .await?;
         txn.commit().await?;
-        self.renewed.store(now, Relaxed);
+        self.claim.note_renewal(now);
         Ok(true)
     }
 
-    async fn keep_lease(&self) {
+    async fn keep_reporting(&self) {
         self.engine.store.wait().await;
-        while self.renew().await != Ok(false) {
+        while self.report().await != Ok(false) {
             self.engine.store.wait().await;
         }
     }
 
-    /// Apart from the renewals, which may never get an answer.
-    async fn watch_lease(&self) {
-        while self.now() - self.renewed.load(Relaxed) < ISOLATION_MICROS {
+    /// Apart from the reports, which may never get an answer.
+    async fn watch_claim(&self) {
+        while self.claim.silence(self.now()) < ISOLATION_MICROS {
             self.engine.store.wait().await;
         }
     }
 
-    /// Releases the lease. After an error, any process may retry later. Returns that error.
+    /// Releases the claim. After an error, any process may retry later. Returns that error.
     async fn release(&self, error: Option<SqlError>) -> SqlResult<()> {
         let txn = self.engine.store.begin(Begin::default()).await?;
-        if !self.has_lease(&*txn).await? {
+        if self.own_status(&*txn).await?.is_none() {
             return Ok(());
         }
         // That of an outdated definition says nothing about the new one.
@@ -185,7 +192,7 @@ impl Worker {
         let error = error.filter(|_| is_current);
         let mut status = self.status.lock().clone();
         let was_copying = status.copying.take().is_some();
-        (status.worker, status.until) = (0, 0);
+        (status.worker, status.until, status.claim) = (0, 0, None);
         if let Some(error) = &error {
             self.engine.monitor.metrics.subscription_errors.add(1);
             status.until = self.now() + RETRY_MICROS;

@@ -1,0 +1,188 @@
+//! The claims of a node last while it lives, and end when it dies or abandons them.
+
+use meridian_client::fake::Fault;
+use meridian_client::{KeyRange, KvError, ScanOptions};
+
+use super::*;
+
+const LOCK: &str = "DO $$ BEGIN PERFORM pg_advisory_lock(7); END $$";
+
+fn two_nodes(has_liveness: bool) -> (FakeCluster, Node, Node) {
+    let cluster = FakeCluster::new();
+    if !has_liveness {
+        cluster.disable_locks();
+    }
+    let [a, b] = [(); 2].map(|()| Node::start(&cluster));
+    (cluster, a, b)
+}
+
+async fn is_true(session: &mut EngineSession, condition: &str) -> bool {
+    let result = run(session, &format!("DO $$ BEGIN ASSERT {condition}; END $$")).await;
+    if let Err(error) = &result {
+        assert_eq!(error.code, "P0004", "{error}");
+        run(session, "ROLLBACK").await.unwrap();
+    }
+    result.is_ok()
+}
+
+async fn count(cluster: &FakeCluster, (start, end): (bytes::Bytes, bytes::Bytes)) -> usize {
+    let range = KeyRange::new(Key(start), Key(end));
+    cluster
+        .client()
+        .scan(range, ScanOptions::default())
+        .await
+        .unwrap()
+        .len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_advisory_lock_ends_with_its_node_whose_lease_is_collected() {
+    for has_liveness in [true, false] {
+        let (cluster, mut a, b) = two_nodes(has_liveness);
+        let mut holder = a.session("meridian", LOCK).await;
+        let mut other = b.session("meridian", "").await;
+        pass(60).await;
+        assert!(is_true(&mut holder, "true").await);
+        assert_eq!(
+            count(&cluster, keys::liveness_leases()).await,
+            usize::from(has_liveness)
+        );
+        run(&mut holder, &LOCK.replace('7', "8")).await.unwrap();
+        pass(3).await;
+        a.running.abort_all();
+        for is_free in [false, true] {
+            pass(5).await;
+            // Only the record is left to keep the lock.
+            cluster.forget_locks();
+            assert_eq!(is_true(&mut other, "pg_try_advisory_lock(7)").await, is_free);
+        }
+        assert_eq!(run(&mut holder, LOCK).await.unwrap_err().code, "08006");
+        drop((holder, other));
+        pass(3_800).await;
+        assert_eq!(count(&cluster, keys::liveness_leases()).await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_release_frees_its_lock_and_no_other() {
+    for has_liveness in [true, false] {
+        let (cluster, a, b) = two_nodes(has_liveness);
+        let mut holder = a.session("meridian", LOCK).await;
+        run(&mut holder, &LOCK.replace('7', "8")).await.unwrap();
+        let mut other = b.session("meridian", "").await;
+        sleep(Duration::from_millis(30_500)).await;
+        cluster.inject([Fault::Refuse(KvError::invalid("refused"))]);
+        run(&mut holder, &LOCK.replace("_lock", "_unlock"))
+            .await
+            .unwrap_err();
+        pass(10).await;
+        cluster.forget_locks();
+        assert!(
+            is_true(
+                &mut other,
+                "pg_try_advisory_lock(7) AND NOT pg_try_advisory_lock(8)"
+            )
+            .await
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_count_of_connections_ends_with_its_node_and_returns_with_it() {
+    let (_cluster, mut a, b) = two_nodes(true);
+    drop(
+        a.session("meridian", "CREATE ROLE ann LOGIN CONNECTION LIMIT 1")
+            .await,
+    );
+    let connect = async |node: &Node| node.tasks.engines.opened()[0].connect("ann", "", &[]).await;
+    let _holder = connect(&a).await.unwrap();
+    pass(100).await;
+    a.running.abort_all();
+    pass(20).await;
+    assert_eq!(connect(&b).await.err().unwrap().code, "53300");
+    pass(11).await;
+    drop(connect(&b).await.unwrap());
+    let tasks = a.tasks.clone();
+    a.running.spawn(async move { tasks.run().await });
+    pass(100).await;
+    assert_eq!(connect(&b).await.err().unwrap().code, "53300");
+}
+
+#[tokio::test(start_paused = true)]
+async fn temporary_tables_outlast_a_late_commit_and_an_outage() {
+    let (cluster, a, _b) = two_nodes(true);
+    let mut holder = a.session("meridian", "BEGIN; CREATE TEMP TABLE mine ()").await;
+    pass(90).await;
+    run(&mut holder, "COMMIT").await.unwrap();
+    pass(400).await;
+    cluster.set_down(Some(KvError::invalid("down")));
+    cluster.kill_sessions();
+    pass(400).await;
+    cluster.set_down(None);
+    pass(400).await;
+    assert!(is_true(&mut holder, "NOT EXISTS (TABLE mine)").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn staged_rows_outlast_their_node_by_their_term() {
+    let (cluster, mut a, _b) = two_nodes(true);
+    let _holder = a
+        .session(
+            "meridian",
+            "BEGIN; CREATE TABLE t AS SELECT generate_series(1, 12000)",
+        )
+        .await;
+    pass(900).await;
+    a.running.abort_all();
+    pass(450).await;
+    assert_eq!(count(&cluster, keys::all_garbage()).await, 1);
+    pass(220).await;
+    assert_eq!(count(&cluster, keys::all_garbage()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_dropped_builder() {
+    for dies in [true, false] {
+        let (_cluster, mut a, b) = two_nodes(true);
+        let mut builder = a
+            .session("meridian", "CREATE TABLE t AS SELECT generate_series(1, 5000) n")
+            .await;
+        let mut other = b.session("meridian", "").await;
+        let mut building = Box::pin(run(&mut builder, "CREATE INDEX CONCURRENTLY ON t (n)"));
+        let is_begun = "EXISTS (SELECT FROM pg_stat_progress_create_index WHERE tuples_done > 0)";
+        while !is_true(&mut other, is_begun).await {
+            assert!(building.as_mut().now_or_never().is_none());
+        }
+        // The builder stands still from now on.
+        pass(60).await;
+        assert!(is_true(&mut other, is_begun).await);
+        if dies {
+            a.running.abort_all();
+        } else {
+            drop(building);
+        }
+        pass(25).await;
+        assert!(is_true(&mut other, "(SELECT status FROM sys.jobs) = 'completed'").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_rests_after_its_claims_in_a_dropped_database() {
+    let (cluster, a, b) = two_nodes(true);
+    let mut owner = b
+        .session("meridian", "CREATE DATABASE shop CONNECTION LIMIT 5")
+        .await;
+    let holder = a
+        .session("shop", &format!("CREATE TEMP TABLE mine (); {LOCK}"))
+        .await;
+    pass(60).await;
+    assert_eq!(count(&cluster, keys::liveness_leases()).await, 1);
+    run(&mut owner, "DROP DATABASE shop").await.unwrap();
+    pass(60).await;
+    drop(holder);
+    pass(200).await;
+    assert_eq!(count(&cluster, keys::liveness_leases()).await, 0);
+    let begun = cluster.counters().begun;
+    pass(4_000).await;
+    assert_eq!(cluster.counters().begun, begun);
+}

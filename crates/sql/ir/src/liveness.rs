@@ -1,0 +1,263 @@
+//! The liveness lease of a SQL node: one record that keeps all of the node's claims alive.
+//!
+//! A *claim* is a record that must not outlive its holder, such as a session advisory lock. Each
+//! kind of claim has a *term*: for how long it outlasts a silent node.
+//!
+//! ```text
+//! a claim's stamp   the end of its first term, the node, a number     written with the claim
+//! the node's lease  the time of its renewal, the numbers it holds     written by Liveness::renew
+//! ```
+//! A claim expires a term after the renewal of a lease that lists it, and otherwise after its first
+//! term. So a short claim needs no lease, and a dropped [`Claim`] expires even if its record stays.
+//! Each process has a new random number, so nobody renews the claims in a restored archive.
+//!
+//! Expiry relies on clocks, so each kind of claim also fences its late holders. The leases of the
+//! key-value interface would not do: they have one term for all their keys.
+
+mod old_records;
+mod record;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, join};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::random::identifier;
+use parking_lot::Mutex;
+
+pub use self::old_records::OldRecord;
+use self::record::Lease;
+pub use self::record::{ClaimId, Stamp};
+use crate::catalog::keys;
+use crate::features::Feature;
+use crate::store::{Begin, KeyValue, Store, Transaction, read_range};
+
+/// How often a claim is renewed within its term.
+const RENEWALS_PER_TERM: i64 = 5;
+/// For how long the lease of a dead node is kept: an hour, which is longer than every term.
+const KEPT_MICROS: i64 = 3_600_000_000;
+
+/// Returns the time: microseconds since 2000-01-01 UTC.
+pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// The claims of one node, in all databases.
+pub struct Liveness {
+    store: Arc<dyn Store>,
+    clock: Clock,
+    node: u64,
+    wake: Box<dyn Fn() + Send + Sync>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    last_number: u64,
+    held: BTreeMap<u64, Held>,
+    /// The numbers in the last renewal that is known to be committed.
+    listed: Vec<u64>,
+    /// Whether a later renewal may be committed too.
+    is_in_doubt: bool,
+    /// The outdated leases that the last garbage collection has seen.
+    outdated: Vec<KeyValue>,
+}
+
+struct Held {
+    term_micros: i64,
+    renewed_at: i64,
+    /// The longest time from the beginning of one renewal to the end of the next.
+    longest_silence: i64,
+    renewal: Renewal,
+}
+
+/// What keeps a claim alive. It stays the same when the cluster version is raised.
+enum Renewal {
+    Lease,
+    OldRecord(Arc<OldRecord>),
+    /// Before cluster version 10: the holder's own writes.
+    Holder,
+}
+
+impl Held {
+    fn is_due(&self, now: i64) -> bool {
+        now.saturating_sub(self.renewed_at) >= self.term_micros / RENEWALS_PER_TERM
+    }
+
+    fn silence(&self, now: i64) -> i64 {
+        self.longest_silence.max(now.saturating_sub(self.renewed_at))
+    }
+}
+
+impl State {
+    /// The numbers that the lease must list. `None`: the stored lease will do.
+    fn due_numbers(&self, now: i64) -> Option<Vec<u64>> {
+        let leased = self
+            .held
+            .iter()
+            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease));
+        let is_due = self.is_in_doubt
+            || self.listed.iter().any(|number| !self.held.contains_key(number))
+            || leased.clone().any(|(_, held)| held.is_due(now));
+        is_due.then(|| leased.map(|(number, _)| *number).collect())
+    }
+}
+
+impl Liveness {
+    /// `wake` asks for a call of [`Self::renew`] within about a second.
+    pub fn new(store: Arc<dyn Store>, clock: Clock, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            clock,
+            node: identifier(),
+            wake: Box::new(wake),
+            state: Mutex::default(),
+        })
+    }
+
+    /// Begins a claim, whose stamp `txn` must store. Only a transaction that has read knows the
+    /// cluster version.
+    pub fn claim(self: &Arc<Self>, txn: &dyn Transaction, term_micros: i64) -> Claim {
+        let now = (self.clock)();
+        let has_lease = Feature::NodeLiveness.is_enabled(txn);
+        let held = Held {
+            term_micros,
+            renewed_at: now,
+            longest_silence: 0,
+            renewal: if has_lease {
+                Renewal::Lease
+            } else {
+                Renewal::Holder
+            },
+        };
+        let mut state = self.state.lock();
+        state.last_number += 1;
+        let number = state.last_number;
+        state.held.insert(number, held);
+        (self.wake)();
+        Claim {
+            liveness: self.clone(),
+            number,
+            stamp: Stamp {
+                until: now.saturating_add(term_micros),
+                id: has_lease.then_some(ClaimId {
+                    node: self.node,
+                    number,
+                }),
+            },
+        }
+    }
+
+    /// How many claims the node holds.
+    pub fn claim_count(&self) -> usize {
+        self.state.lock().held.len()
+    }
+
+    /// Renews what is due, and deletes the lease after its last claim. Calls must not overlap.
+    pub fn renew(&self) -> BoxFuture<'_, SqlResult<()>> {
+        Box::pin(async move {
+            if self.claim_count() > 0 {
+                (self.wake)();
+            }
+            let (lease, old) = join(self.renew_lease(), self.renew_old_records()).await;
+            lease.and(old)
+        })
+    }
+
+    async fn renew_lease(&self) -> SqlResult<()> {
+        let mut begin = Begin::default();
+        loop {
+            let renewed_at = (self.clock)();
+            let Some(numbers) = self.state.lock().due_numbers(renewed_at) else {
+                return Ok(());
+            };
+            let lease = Lease { renewed_at, numbers };
+            let txn = self.store.begin(begin).await?;
+            let found = Lease::load(&*txn, self.node).await?;
+            lease.store(&*txn, self.node).await?;
+            self.state.lock().is_in_doubt = true;
+            match txn.commit().await {
+                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                committed => return committed.map(|()| self.note_lease(&found, &lease)),
+            }
+        }
+    }
+
+    /// Notes that `lease` has replaced `found`, which lacks the claims that others have revoked.
+    fn note_lease(&self, found: &Lease, lease: &Lease) {
+        let listed = {
+            let mut state = self.state.lock();
+            state.is_in_doubt = false;
+            std::mem::replace(&mut state.listed, lease.numbers.clone())
+        };
+        for number in &lease.numbers {
+            let is_revoked = listed.binary_search(number).is_ok() && !found.lists(*number);
+            self.note_renewal(*number, lease.renewed_at, is_revoked);
+        }
+    }
+
+    fn note_renewal(&self, number: u64, renewed_at: i64, is_revoked: bool) {
+        if let Some(held) = self.state.lock().held.get_mut(&number) {
+            held.longest_silence = if is_revoked {
+                i64::MAX
+            } else {
+                held.silence((self.clock)())
+            };
+            held.renewed_at = renewed_at;
+        }
+    }
+
+    /// Deletes the leases of dead nodes. Returns the microseconds until the next may be due.
+    pub async fn collect_garbage(&self) -> SqlResult<Option<i64>> {
+        let txn = self.store.begin(Begin::default()).await?;
+        let mut leases = read_range(&*txn, keys::liveness_leases()).await?;
+        let oldest_kept = (self.clock)().saturating_sub(KEPT_MICROS);
+        let time_left = |(_, value): &KeyValue| Lease::decode(value).renewed_at.saturating_sub(oldest_kept);
+        let next = leases.iter().map(time_left).min();
+        leases.retain(|lease| time_left(lease) < 0);
+        // This node's clock may be wrong, so a lease must also be unchanged since the last call.
+        let before = std::mem::replace(&mut self.state.lock().outdated, leases.clone());
+        leases.retain(|lease| before.contains(lease));
+        if leases.is_empty() {
+            txn.rollback().await;
+            return Ok(next);
+        }
+        for (key, _) in leases {
+            txn.delete(key).await?;
+        }
+        match txn.commit().await {
+            // Another node has deleted or renewed one.
+            Err(error) if error.is_refusal() => Ok(next),
+            committed => committed.map(|()| next),
+        }
+    }
+}
+
+/// A claim of this node, which is renewed until it is dropped.
+pub struct Claim {
+    liveness: Arc<Liveness>,
+    number: u64,
+    /// What the claim's record must contain.
+    pub stamp: Stamp,
+}
+
+impl Claim {
+    /// The longest time for which the claim has ever been without a renewal, in microseconds. It is
+    /// unbounded once a renewal has found the claim revoked.
+    pub fn silence(&self, now: i64) -> i64 {
+        let state = self.liveness.state.lock();
+        state
+            .held
+            .get(&self.number)
+            .map_or(i64::MAX, |held| held.silence(now))
+    }
+
+    /// Notes that the holder has itself committed a term that begins at this time.
+    pub fn note_renewal(&self, renewed_at: i64) {
+        self.liveness.note_renewal(self.number, renewed_at, false);
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.liveness.state.lock().held.remove(&self.number);
+    }
+}

@@ -150,6 +150,12 @@ async fn abandoned(
     {
         return Ok(Some(("SQL: abandoned layers disappear", what)));
     }
+    if process.plan.feature == Some(Feature::SessionLocks)
+        && integer(&session.run("SELECT pg_try_advisory_xact_lock(7)::int").await?, 0) == 0
+    {
+        let what = "the advisory lock has outlived its sessions".to_owned();
+        return Ok(Some(("SQL: abandoned claims expire", what)));
+    }
     let text = "SELECT count(*) FROM sys.jobs WHERE status NOT IN ('completed', 'failed')";
     let builds = integer(&session.run(text).await?, 0);
     Ok((builds > 0).then(|| ("SQL: abandoned index builds end", format!("{builds} still run"))))

@@ -99,6 +99,15 @@ impl State {
             || leased.clone().any(|(_, held)| held.is_due(now));
         is_due.then(|| leased.map(|(number, _)| *number).collect())
     }
+
+    /// Marks the claims that others have removed from the stored lease.
+    fn note_revocations(&mut self, stored: &Lease) {
+        for number in self.listed.iter().filter(|number| !stored.lists(**number)) {
+            if let Some(held) = self.held.get_mut(number) {
+                held.longest_silence = i64::MAX;
+            }
+        }
+    }
 }
 
 impl Liveness {
@@ -176,22 +185,23 @@ impl Liveness {
             self.state.lock().is_in_doubt = true;
             match txn.commit().await {
                 Err(error) if error.is_refusal() => begin = Begin::after(&error),
-                committed => return committed.map(|()| self.note_lease(&found, &lease)),
+                committed => {
+                    // Also after an error: the commit may have listed the revoked claims again.
+                    self.state.lock().note_revocations(&found);
+                    return committed.map(|()| self.note_lease(lease));
+                }
             }
         }
     }
 
-    /// Notes that `lease` has replaced `found`, which lacks the claims that others have revoked.
-    fn note_lease(&self, found: &Lease, lease: &Lease) {
-        let listed = {
-            let mut state = self.state.lock();
-            state.is_in_doubt = false;
-            std::mem::replace(&mut state.listed, lease.numbers.clone())
-        };
+    /// Notes that `lease` is committed.
+    fn note_lease(&self, lease: Lease) {
         for number in &lease.numbers {
-            let is_revoked = listed.binary_search(number).is_ok() && !found.lists(*number);
-            self.note_renewal(*number, lease.renewed_at, is_revoked);
+            self.note_renewal(*number, lease.renewed_at, false);
         }
+        let mut state = self.state.lock();
+        state.is_in_doubt = false;
+        state.listed = lease.numbers;
     }
 
     fn note_renewal(&self, number: u64, renewed_at: i64, is_revoked: bool) {

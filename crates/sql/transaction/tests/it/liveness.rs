@@ -171,6 +171,21 @@ async fn a_takeover_conflicts_with_a_renewal_or_is_found_by_the_next() {
 }
 
 #[tokio::test]
+async fn a_takeover_is_found_by_a_renewal_whose_answer_is_lost() {
+    let node = Node::new(true);
+    let claim = node.claim(1).await;
+    node.live(2).await;
+    let txn = node.begin().await;
+    claim.stamp.revoke(&*txn).await.unwrap();
+    txn.commit().await.unwrap();
+    node.store.pass(2);
+    node.store.state().faults.push_back(Some(Fault::AnswerLost));
+    node.liveness.renew().await.unwrap_err();
+    node.live(2).await;
+    assert!(claim.silence(node.store.micros()) > TERM_MICROS);
+}
+
+#[tokio::test]
 async fn a_clock_that_is_ahead_deletes_no_lease_of_a_live_node() {
     let node = Node::new(true);
     let _claim = node.claim(1).await;

@@ -67,10 +67,10 @@ use meridian_rpc::handle::MAX_NODE_BYTES;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::v1::kv_server::KvServer;
-use meridian_rpc::{CommittedWatch, Env, Listener, Service, ServiceFailure, Started};
+use meridian_rpc::{CommittedWatch, Env, Service, ServiceFailure, Started};
 use meridian_types::limits;
 use tokio_util::sync::CancellationToken;
-use tonic::service::{Routes, RoutesBuilder};
+use tonic::service::RoutesBuilder;
 
 pub use config::Config;
 pub use error::ConfigError;
@@ -143,25 +143,6 @@ async fn launch(
         service: Arc::new(service),
         stopped,
     })
-}
-
-/// Runs a query processor alone on `listener` until `shutdown`.
-pub async fn run(
-    config: Config,
-    env: Env,
-    listener: Listener,
-    owners: Owners,
-    committed: CommittedWatch,
-    storage: Vec<StorageNode>,
-    shutdown: CancellationToken,
-) -> Result<(), ServiceFailure> {
-    let failed = |what: String| ServiceFailure { role: ROLE, what };
-    let started = start(config, env, owners, committed, storage, shutdown.clone()).await?;
-    let mut routes = Routes::builder();
-    started.service.register(&mut routes);
-    let served = meridian_rpc::serve(listener, routes.routes(), shutdown).await;
-    served.map_err(|error| failed(format!("the listener failed: {error}")))?;
-    started.stopped.await.map_err(|error| failed(error.to_string()))?
 }
 
 fn check(config: &Config, env: &Env, storage: &[StorageNode]) -> Result<(), ConfigError> {

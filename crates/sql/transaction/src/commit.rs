@@ -386,9 +386,15 @@ impl Commit {
         }
         self.set_may_be_committed(true);
         let committed = commit(&*txn, writes, checks).await;
+        // The store also refuses a write that is too large, or whose database was dropped.
+        let definite = [
+            state::DISK_FULL,
+            state::PROGRAM_LIMIT_EXCEEDED,
+            state::INVALID_CATALOG_NAME,
+        ];
         if committed
             .as_ref()
-            .is_err_and(|error| error.is_refusal() || error.code == state::DISK_FULL)
+            .is_err_and(|error| error.is_refusal() || definite.contains(&error.code))
         {
             self.set_may_be_committed(false);
         }

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use meridian_types::{NodeName, RangeMap, Role};
@@ -490,11 +490,19 @@ impl Service<Request<Body>> for Transport {
             }
             None => {}
         }
-        if request.uri().path().starts_with(KV_PATH) {
+        let is_of_client = request.uri().path().starts_with(KV_PATH);
+        if is_of_client {
             request = request.map(|body| noting(body, self.network.local.activity.clone()));
         }
         let (route, calls) = self.network.links.for_call(&self.target, request.uri().path());
         match self.send(&route, request) {
+            // The client of a watch may send nothing for a long time.
+            Some(answer) if is_of_client => {
+                let activity = self.network.local.activity.clone();
+                links::until_stopped(answer, calls)
+                    .map_ok(move |response| response.map(|body| noting(body, activity)))
+                    .boxed()
+            }
             Some(answer) => links::until_stopped(answer, calls).boxed(),
             None if route == Route::Closed => {
                 let error = KvError::unavailable(format!(

@@ -81,6 +81,8 @@ pub(crate) async fn locate_or_take_over(
     state: TakeoverState,
     mut rng: StdRng,
 ) -> Verdict {
+    // Only the probes find an owner that journal nodes hear, but that nobody can call (R39).
+    ctx.env.network.activity().note();
     let Some(first) = Survey::take(&ctx, stream).await else {
         return no_majority();
     };

@@ -8,6 +8,8 @@ async fn the_cursor_of_a_routine_keeps_its_table_in_use() {
     let script = "
         a: CREATE TABLE x AS SELECT 1 AS v
         a: CREATE PROCEDURE open_k() LANGUAGE plpgsql AS $$ DECLARE k CURSOR FOR TABLE x; BEGIN OPEN k; END $$
+        a: CREATE INDEX i ON x (v)
+        a: CALL open_k(); DROP INDEX i; FETCH k => 1
         a: CALL open_k(); DROP TABLE x => error 55006
         a: CALL open_k(); ALTER TABLE x ADD w int => error 55006
         a: DO $$ BEGIN CALL open_k(); TRUNCATE x; END $$ => error 55006

@@ -224,7 +224,12 @@ impl Cursors {
         if !needs_unused_table {
             return Ok(());
         }
+        // PostgreSQL keeps only the indexes that a cursor scans, and OPEN has no scan in progress.
+        let drops_index = matches!(ddl, ast::Ddl::Drop(drop) if drop.kind == ast::ObjectKind::Index);
         for (name, cursor) in self.all().iter().filter(|(_, cursor)| cursor.uses_tables) {
+            if drops_index && matches!(cursor.origin, Origin::Routine(_)) {
+                continue;
+            }
             if let Some(table) =
                 changed_tables(before, after).find(|table| cursor.query.plan.tables.contains(&table.oid))
             {

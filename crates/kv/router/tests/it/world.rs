@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -230,7 +231,7 @@ impl World {
             let ended = started.stopped.await.unwrap();
             drained.cancel();
             // Connections that take longer are dropped.
-            let _ = tokio::time::timeout(Duration::from_secs(1), served).await;
+            let _ = tokio::time::timeout(Duration::from_secs(1), AbortOnDropHandle::new(served)).await;
             ended
         };
         (client(network.transport(&"alone".into())), tokio::spawn(run))

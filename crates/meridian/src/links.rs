@@ -100,8 +100,11 @@ impl Detector {
         let mut watched = BTreeSet::new();
         let mut watches = FuturesUnordered::new();
         let activity = self.env.network.activity();
+        // Such a node is ready only while its probes find a query processor.
+        let needs_remote_processor = (self.roles.contains(&Role::Router) || self.roles.contains(&Role::Sql))
+            && !self.roles.contains(&Role::Query);
         loop {
-            if replace_after < SAFE_SILENCE {
+            if needs_remote_processor || replace_after < SAFE_SILENCE {
                 activity.note();
             }
             for node in self.needed() {

@@ -123,7 +123,7 @@ mod tests {
         .unwrap();
         let look = || {
             let earlier = Instant::now().checked_sub(CHECK_INTERVAL).unwrap();
-            reloaded.state.lock().unwrap().checked = earlier;
+            reloaded.state.lock().checked = earlier;
             *reloaded.current()
         };
         assert_eq!(look(), 1);

@@ -21,7 +21,7 @@ impl Inheritance {
         let kept = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(lasts).await;
-            kept.all().insert(stream, Arc::default());
+            kept.0.lock().insert(stream, Arc::default());
         });
     }
 

@@ -288,7 +288,7 @@ impl Types for Declared<'_> {
                 let found = self.named(&ast::TypeName::new(relation.clone())).ok();
                 found
                     .filter(Shape::is_row)
-                    .ok_or_else(|| meridian_sql_binder::undefined_table(&relation.dotted()))
+                    .ok_or_else(|| SqlError::undefined_table(relation.dotted()))
             }
         }
     }

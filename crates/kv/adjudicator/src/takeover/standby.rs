@@ -112,7 +112,7 @@ pub(super) struct Reading<'a> {
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
         if self.end.log.last() != Position::START {
-            self.log.lock().end = Some(std::mem::take(&mut self.end));
+            self.log.0.lock().end = Some(std::mem::take(&mut self.end));
         }
     }
 }

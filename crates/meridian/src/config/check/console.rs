@@ -2,7 +2,7 @@
 
 use meridian_console::is_host_name;
 
-use super::{Checker, host, own_address_problem};
+use super::{Checker, own_address_problem};
 use crate::config::{NodeSection, Role};
 
 pub(super) fn check(checker: &mut Checker<'_>) {

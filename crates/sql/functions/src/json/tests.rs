@@ -197,7 +197,7 @@ fn names_the_columns_of_rows() {
     let values = [Datum::Int4(1), Datum::text("x")];
     let context = Context::default();
     let row = Datum::Record(Record::named(values.into(), names.into()));
-    let json = super::build::record_to_json(&context, &[row]).unwrap();
+    let json = build::record_to_json(&context, &[row]).unwrap();
     assert_eq!(shown(&json), r#"{"id":1,"name":"x"}"#);
 }
 
@@ -248,10 +248,10 @@ fn takes_the_deepest_values() {
         let new = argument("jsonb", &"2".into()).1;
         let context = Context::default();
         let calls: [(Call, Vec<Datum>); 9] = [
-            (plain::path, vec![json.clone(), path.clone()]),
+            (plain::path::<false>, vec![json.clone(), path.clone()]),
             (plain::strip_nulls, vec![json.clone()]),
             (build::to_jsonb, vec![json]),
-            (lookup::path, vec![jsonb.clone(), path.clone()]),
+            (lookup::path::<false>, vec![jsonb.clone(), path.clone()]),
             (lookup::contains, vec![jsonb.clone(), jsonb.clone()]),
             (lookup::prettified, vec![jsonb.clone()]),
             (change::strip_nulls, vec![jsonb.clone()]),

@@ -106,7 +106,7 @@ impl Cluster {
             let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
             tokio::spawn(meridian_postgres::serve_and_drain(
                 Default::default(),
-                std::time::Duration::ZERO,
+                Duration::ZERO,
                 socket,
                 Arc::new(OpenGate(engine.clone())),
                 None,

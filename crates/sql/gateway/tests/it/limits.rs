@@ -254,7 +254,7 @@ async fn clients_that_disappear_leave_nothing() {
     let stop = CancellationToken::new();
     tokio::spawn(meridian_postgres::serve_and_drain(
         Default::default(),
-        std::time::Duration::ZERO,
+        Duration::ZERO,
         socket,
         gate,
         None,

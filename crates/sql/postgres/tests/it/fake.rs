@@ -114,7 +114,7 @@ impl Running {
         let shutdown = CancellationToken::new();
         let ended = tokio::spawn(serve_and_drain(
             limits,
-            std::time::Duration::ZERO,
+            Duration::ZERO,
             socket,
             gate,
             tls,

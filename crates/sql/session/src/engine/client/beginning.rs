@@ -8,6 +8,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::EngineSession;
+use crate::engine::notifications::is_signal;
 use crate::engine::transaction::{Concurrency, TransactionState, no_transaction};
 
 /// How often READ COMMITTED asks again whether the cluster has locks, and after how long. A node
@@ -75,7 +76,9 @@ impl EngineSession {
         for step in std::mem::take(&mut self.block.pending_locks) {
             let frame = self.engine.frame_of(&step, &open, &self.sequences);
             Box::pin(open.lock_tables(&frame)).await?;
-            frame.own_signal()?;
+            if is_signal(&step) {
+                frame.signal()?;
+            }
             open.log.steps.push(step);
         }
         self.open = Some(open);

@@ -126,10 +126,11 @@ async fn temporary_tables_outlast_a_late_commit_and_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn staged_rows_outlast_their_node_by_their_term() {
     let (cluster, mut a, _b) = two_nodes(true);
+    // The store in memory clears at most 10,000 keys at once.
     let _holder = a
         .session(
             "meridian",
-            "BEGIN; CREATE TABLE t AS SELECT generate_series(1, 12000)",
+            "BEGIN; CREATE TABLE t AS SELECT generate_series(1, 9000), repeat('x', 1000)",
         )
         .await;
     pass(900).await;

@@ -33,6 +33,8 @@ use crate::wal::Location;
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
 /// Copying one part in this many of a segment costs less than keeping the segment for it.
 const CHEAP_PART: u64 = 64;
+/// A base file of this size is not worth replacing, however small the segments are.
+const SMALL_BASE_BYTES: u64 = 1 << 20;
 /// The limit on bytes that one trimming frees.
 pub const MAX_FREED_BYTES: u64 = 4 << 30;
 
@@ -161,6 +163,12 @@ impl TrimCandidates {
                 break;
             }
             let is_split = |(first, last): &(u32, u32)| first <= segment && segment < last;
+            // The base file is only replaced together with a segment, and an idle log gets no new
+            // one. So the last segment stays until the base file would be no larger than it.
+            let is_last = self.sizes.keys().next_back() == Some(segment);
+            if is_last && copied > SMALL_BASE_BYTES.max(*size) {
+                break;
+            }
             if copied <= freed / 2 && !self.spans.iter().any(is_split) {
                 chosen = Some(*segment);
             }
@@ -183,6 +191,22 @@ mod tests {
             newest_lease: Some(Lsn(95)),
             sealed: None,
         }
+    }
+
+    #[test]
+    fn the_last_segment_stays_so_that_a_large_base_file_can_go_later() {
+        const SIZE: u64 = 4 << 20;
+        let segments = |numbers: std::ops::RangeInclusive<u32>| numbers.map(|at| (at, SIZE)).collect();
+        let mut log = TrimCandidates {
+            sizes: segments(1..=9),
+            needed: segments(7..=9),
+            ..TrimCandidates::default()
+        };
+        assert_eq!(log.choose(), Some(8));
+        log.sizes = segments(9..=9);
+        log.base_bytes = 2 * SIZE;
+        log.needed = [(9, SIZE / 2)].into();
+        assert_eq!(log.choose(), Some(9));
     }
 
     #[test]

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
@@ -70,7 +72,18 @@ impl<'a> Order<'a> {
                 network.links().fitness(&node.name)
             }
         };
-        let best_near = near.iter().map(fitness).min().unwrap_or(Fitness::Failed);
+        let fitness_for_reads = |node: &Arc<Node>| {
+            if node.is_stalled() {
+                fitness(node).max(Fitness::Unsteady)
+            } else {
+                fitness(node)
+            }
+        };
+        let best_near = near
+            .iter()
+            .map(fitness_for_reads)
+            .min()
+            .unwrap_or(Fitness::Failed);
         // A far node may answer probes promptly and still fail reads, for example while it catches
         // up.
         let can_stand_in = |node: &Arc<Node>| {
@@ -135,6 +148,12 @@ impl StorageNodes {
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);
         }
+        let is_local = std::ptr::eq(near, &holders.near[..]);
+        if !is_local {
+            for stalled in holders.near.iter().filter(|node| node.is_stalled()) {
+                self.probe(stalled, read, context);
+            }
+        }
         if order.lacks_stand_in {
             for avoided in holders.far.iter().filter(|node| node.is_avoided()) {
                 self.probe(avoided, read, context);
@@ -145,7 +164,8 @@ impl StorageNodes {
         loop {
             let (round, index) = (attempt / order.count(), attempt % order.count());
             // A region's only replica has until the deadline, unless its shard may move meanwhile.
-            let until = if !routes.is_placed && holders.near.len() == 1 && index + 1 == order.count() {
+            let is_last_resort = !routes.is_placed && holders.near.len() == 1 && index + 1 == order.count();
+            let until = if is_last_resort {
                 deadline
             } else {
                 deadline.min(Instant::now() + self.length_of_attempt(routes, round))
@@ -153,9 +173,18 @@ impl StorageNodes {
             let request = Request { read, context, until };
             let second = order.second().filter(|_| attempt == 0);
             attempt += 1;
-            let last = match self.ask_hedged(order.nth(index), second, request).await {
+            let answer = if is_last_resort && !holders.far.is_empty() && kind_of(read).is_some() {
+                self.ask_with_stand_ins(order.nth(index), &holders.far, request)
+                    .await
+            } else {
+                self.ask_hedged(order.nth(index), second, request).await
+            };
+            let last = match answer {
                 Ok(answer) => {
-                    (0..index.min(near.len())).for_each(|failed| order.nth(failed).avoid());
+                    for failed in (0..index.min(near.len())).map(|failed| order.nth(failed)) {
+                        failed.avoid();
+                        failed.note_loss();
+                    }
                     return Ok(Some(answer));
                 }
                 // This node may have missed a pin that another one keeps.
@@ -164,7 +193,6 @@ impl StorageNodes {
                 Err(error) => return Err(error),
             };
             // After this region's nodes, repeated requests would only prolong the overload.
-            let is_local = std::ptr::eq(near, &holders.near[..]);
             let asked_enough = if is_local { near.len() } else { order.count() };
             let is_shed = matches!(last, KvError::Overloaded { .. }) && index + 1 >= asked_enough;
             if is_shed || (index + 1 == order.count() && !backoff.pause(Duration::ZERO, deadline).await) {
@@ -194,13 +222,7 @@ impl StorageNodes {
         request: Request<'_>,
     ) -> KvResult<Answer> {
         let mut first = pin!(ask(node, request));
-        let kind = match request.read {
-            Read::Get(_) | Read::Closed(_) => Some(Kind::Keys),
-            Read::Scan(scan) if scan.program.is_empty() => Some(Kind::Page),
-            // These take as long as their work, on any node.
-            Read::Scan(_) | Read::FirstChange(_) | Read::Pin(_) => None,
-        };
-        let hedge = kind.zip(second);
+        let hedge = kind_of(request.read).zip(second);
         let Some((kind, second, threshold)) =
             hedge.and_then(|(kind, second)| Some((kind, second, self.hedging.threshold(kind)?)))
         else {
@@ -249,9 +271,41 @@ impl StorageNodes {
         }
     }
 
+    /// Asks a region's only replica. If that has not answered after the length of an attempt, the
+    /// nodes of other regions are asked too.
+    async fn ask_with_stand_ins(
+        &self,
+        node: &Node,
+        far: &[Arc<Node>],
+        request: Request<'_>,
+    ) -> KvResult<Answer> {
+        let mut first = pin!(ask(node, request));
+        if let Ok(answer) = timeout(self.attempt, &mut first).await {
+            return answer;
+        }
+        let context = &Context {
+            beside: true,
+            ..*request.context
+        };
+        let mut others = FuturesUnordered::new();
+        for other in far {
+            others.push(ask(other, Request { context, ..request }));
+        }
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut first => return answer,
+                Some(answer) = others.next() => if answer.is_ok() {
+                    node.note_loss();
+                    return answer;
+                },
+            }
+        }
+    }
+
     /// Sends an avoided node a copy of a read now and then. No client waits for it.
     fn probe(&self, node: &Arc<Node>, read: &Read, context: &Context<'_>) {
-        if !node.take_probe() {
+        if !shows_progress(read) || !node.take_probe() {
             return;
         }
         let (node, until) = (node.clone(), Instant::now() + self.attempt);
@@ -264,6 +318,15 @@ impl StorageNodes {
     }
 }
 
+/// `None`: the read takes as long as its work, on any node.
+fn kind_of(read: &Read) -> Option<Kind> {
+    match read {
+        Read::Get(_) | Read::Closed(_) => Some(Kind::Keys),
+        Read::Scan(scan) if scan.program.is_empty() => Some(Kind::Page),
+        Read::Scan(_) | Read::FirstChange(_) | Read::Pin(_) => None,
+    }
+}
+
 async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvResult<Answer> {
     let asked = Instant::now();
     let request = message(read, context.at, until, context.span.is_on());
@@ -272,7 +335,16 @@ async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvRe
         let trace = reply.as_ref().ok().and_then(|reply| reply.trace);
         storage_hops(&node.name.0, asked.elapsed(), context.beside, trace)
     });
-    answer_of(reply).inspect(|_| node.note_answer())
+    let answer = answer_of(reply)?;
+    if shows_progress(read) {
+        node.note_answer();
+    }
+    Ok(answer)
+}
+
+/// Even a stalled node can tell up to when it is closed.
+fn shows_progress(read: &Read) -> bool {
+    !matches!(read, Read::Closed(_))
 }
 
 fn message(read: &Read, at: Timestamp, until: Instant, trace: bool) -> StorageRead {

@@ -60,7 +60,13 @@ impl Node {
         }
     }
 
-    /// A hedge has overtaken it.
+    /// Whether others have answered several reads in a row in its place. The probes of links do not
+    /// find such a node if only its disk hangs.
+    pub fn is_stalled(&self) -> bool {
+        self.losses.load(Relaxed) >= MAX_LOSSES
+    }
+
+    /// Another node has answered a read that this one was asked first.
     pub fn note_loss(&self) {
         if self.losses.fetch_add(1, Relaxed).saturating_add(1) >= MAX_LOSSES {
             self.avoid();
@@ -84,7 +90,7 @@ pub(super) struct Holders {
     /// Those of this region.
     pub near: Vec<Arc<Node>>,
     /// The last resort. Their answers are as good (R5), only slower. Unless the cluster places
-    /// shards, they only stand in for slow or failed nodes.
+    /// shards, they only stand in for slow, stalled or failed nodes.
     pub far: Vec<Arc<Node>>,
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meridian_rpc::v1::{BatchGetRequest, BeginRequest, ScanRequest};
 use meridian_types::{Key, KeyRange, Member, MemberState, Members, Replica, ReplicaId, Role, Timestamp};
 
-use crate::cluster::{Cluster, Txn};
+use crate::cluster::{Cluster, Txn, test_config};
 use crate::world::ReadScript;
 
 /// The first two parts overlap.
@@ -246,4 +246,44 @@ async fn another_region_is_asked_only_if_this_one_lacks_the_keys_or_fails() {
     assert_eq!(txn.get("b").await.unwrap().as_deref(), Some("vb"));
     assert_eq!(txn.get("c").await.unwrap().as_deref(), Some("vc"));
     assert_eq!(far_reads(), 2);
+}
+
+#[tokio::test]
+async fn reads_leave_the_region_while_its_only_replica_stalls_and_then_return() {
+    for is_placed in [false, true] {
+        let cluster = Cluster::with(meridian_query::Config {
+            far_storage: vec!["st-2".into()],
+            ..test_config()
+        })
+        .await;
+        if is_placed {
+            let all = &KeyRange::all();
+            place(&cluster, &[("st-1", "here", all), ("st-2", "there", all)]).await;
+        }
+        cluster.world.put("a", "1");
+        let far_reads = || cluster.world.core().answered.get("st-2").copied();
+        let stalls = [ReadScript::Slow(Duration::from_secs(600)); 100];
+        cluster.world.core().reads.insert("st-1", stalls.into());
+        let mut txn = cluster.begin().await;
+        for _ in 0..20 {
+            assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("1"));
+        }
+        // Three losses, and on a slow machine some probes.
+        let asked = stalls.len() - cluster.world.core().reads["st-1"].len();
+        assert!((3..10).contains(&asked), "asked: {asked}, placed: {is_placed}");
+
+        cluster.world.core().reads.clear();
+        let returns = async {
+            let mut before = None;
+            while far_reads() != before {
+                before = far_reads();
+                for _ in 0..5 {
+                    assert_eq!(txn.get("a").await.unwrap().as_deref(), Some("1"));
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let returned = tokio::time::timeout(Duration::from_secs(30), returns).await;
+        assert!(returned.is_ok(), "reads stay far, placed: {is_placed}");
+    }
 }

@@ -254,6 +254,7 @@ case_roles() {
     fill log
     sql "$url" -c 'TRUNCATE probe'
     disk log 200m
+    resumes "on a larger disk of the journal"
     fill store
     sql "$url" -c 'TRUNCATE probe'
     disk store 300m

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! in every snapshot: the table is empty, or has all rows of one COPY
-//! after the first COPY: it is never empty again
+//! after the first COPY: it is never empty again, while clocks keep their bounds
 //! ```
 
 use std::fmt::Write;
@@ -21,7 +21,7 @@ pub(super) const SETUP: &str = "CREATE TABLE load (id int PRIMARY KEY, batch big
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     // Another client may be between its COPY and the end of its commit.
-    let is_loaded = notes.is_loaded.get();
+    let is_loaded = notes.is_loaded.get() && !notes.may_miss_commits.get();
     if let Some(what) = check(session, is_loaded).await? {
         notes.report("SQL: COPY is seen as a whole", what);
     }

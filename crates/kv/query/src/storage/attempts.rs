@@ -4,6 +4,9 @@
 //! first node ──────── slow ──┬──────────── fails ──> next node ──> … ──> other regions ──> pause
 //! second node                └─ hedge ──> the first answer counts
 //! ```
+//!
+//! Once a node has been silent for the length of an attempt, all other holders stand in. Its silence
+//! is timed across reads, so it is also noticed if each client gives up earlier.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -29,6 +32,9 @@ use super::{StorageNodes, unexpected};
 use crate::mux::CallError;
 use crate::retry::remaining_ms;
 use crate::trace::{Span, storage_hops};
+
+/// How long even a silent node is asked alone. It may only have had no read since an abandoned one.
+const MIN_PATIENCE: Duration = Duration::from_millis(20);
 
 /// What all parts of a read have in common.
 #[derive(Clone, Copy)]
@@ -173,15 +179,25 @@ impl StorageNodes {
             let request = Request { read, context, until };
             let second = order.second().filter(|_| attempt == 0);
             attempt += 1;
-            let answer = if is_last_resort && !holders.far.is_empty() && kind_of(read).is_some() {
-                self.ask_with_stand_ins(order.nth(index), &holders.far, request)
-                    .await
-            } else {
-                self.ask_hedged(order.nth(index), second, request).await
+            let node = order.nth(index);
+            let mut first = pin!(self.ask_hedged(node, second, request));
+            let patience = match node.silence(context.at) {
+                Some(silence) => Some(self.attempt.saturating_sub(silence).max(MIN_PATIENCE)),
+                None => (is_last_resort && !holders.far.is_empty()).then_some(self.attempt),
+            };
+            let timely = match patience {
+                Some(patience) => timeout(patience, &mut first).await.ok(),
+                None => Some(first.as_mut().await),
+            };
+            let (answer, answerer) = match timely {
+                Some(answer) => (answer, node),
+                // Boxed because few reads need it.
+                None => Box::pin(race_stand_ins(first, node, holders, request)).await,
             };
             let last = match answer {
                 Ok(answer) => {
-                    for failed in (0..index.min(near.len())).map(|failed| order.nth(failed)) {
+                    let earlier = (0..index.min(near.len())).map(|failed| order.nth(failed));
+                    for failed in earlier.filter(|failed| !Arc::ptr_eq(failed, answerer)) {
                         failed.avoid();
                         failed.note_loss();
                     }
@@ -271,50 +287,66 @@ impl StorageNodes {
         }
     }
 
-    /// Asks a region's only replica. If that has not answered after the length of an attempt, the
-    /// nodes of other regions are asked too.
-    async fn ask_with_stand_ins(
-        &self,
-        node: &Node,
-        far: &[Arc<Node>],
-        request: Request<'_>,
-    ) -> KvResult<Answer> {
-        let mut first = pin!(ask(node, request));
-        if let Ok(answer) = timeout(self.attempt, &mut first).await {
-            return answer;
-        }
-        let context = &Context {
-            beside: true,
-            ..*request.context
-        };
-        let mut others = FuturesUnordered::new();
-        for other in far {
-            others.push(ask(other, Request { context, ..request }));
-        }
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut first => return answer,
-                Some(answer) = others.next() => if answer.is_ok() {
-                    node.note_loss();
-                    return answer;
-                },
-            }
-        }
-    }
-
     /// Sends an avoided node a copy of a read now and then. No client waits for it.
     fn probe(&self, node: &Arc<Node>, read: &Read, context: &Context<'_>) {
         if !shows_progress(read) || !node.take_probe() {
             return;
         }
         let (node, until) = (node.clone(), Instant::now() + self.attempt);
-        let request = message(read, context.at, until, false);
+        let at = context.at.max(node.missed());
+        let request = message(read, at, until, false);
         tokio::spawn(async move {
-            if answer_of(node.reads.call(request, until).await).is_ok() {
-                node.note_answer();
+            let answer = answer_of(node.reads.call(request, until).await);
+            if matches!(answer, Ok(_) | Err(KvError::SnapshotTooOld { .. })) {
+                node.note_answer(at);
             }
         });
+    }
+}
+
+/// Asks all other holders beside a silent node. Returns the first answer, and who gave it.
+async fn race_stand_ins<'a>(
+    mut first: Pin<&mut impl Future<Output = KvResult<Answer>>>,
+    node: &'a Arc<Node>,
+    holders: &'a Holders,
+    request: Request<'_>,
+) -> (KvResult<Answer>, &'a Arc<Node>) {
+    let context = &Context {
+        beside: true,
+        ..*request.context
+    };
+    let request = Request { context, ..request };
+    let mut others = FuturesUnordered::new();
+    for other in holders.near.iter().chain(&holders.far) {
+        if !Arc::ptr_eq(other, node) {
+            others.push(async move { (ask(other, request).await, other) });
+        }
+    }
+    loop {
+        tokio::select! {
+            biased;
+            answer = &mut first => return (answer, node),
+            Some((answer, other)) = others.next() => if answer.is_ok() {
+                node.note_loss();
+                return (answer, other);
+            },
+        }
+    }
+}
+
+/// Notes a node's silence when a read ends without its answer, also by cancellation.
+struct Unanswered<'a> {
+    /// `None` once it has answered.
+    node: Option<&'a Node>,
+    at: Timestamp,
+    asked: Instant,
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(node) = self.node {
+            node.note_silence(self.at, self.asked);
+        }
     }
 }
 
@@ -330,16 +362,28 @@ fn kind_of(read: &Read) -> Option<Kind> {
 async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvResult<Answer> {
     let asked = Instant::now();
     let request = message(read, context.at, until, context.span.is_on());
+    let mut unanswered = Unanswered {
+        node: shows_progress(read).then_some(node),
+        at: context.at,
+        asked,
+    };
     let reply = node.reads.call(request, until).await;
     context.span.add(|| {
         let trace = reply.as_ref().ok().and_then(|reply| reply.trace);
         storage_hops(&node.name.0, asked.elapsed(), context.beside, trace)
     });
-    let answer = answer_of(reply)?;
-    if shows_progress(read) {
-        node.note_answer();
+    let answer = answer_of(reply);
+    let is_missed = matches!(
+        answer,
+        Err(KvError::Unavailable { .. } | KvError::DeadlineExceeded { .. })
+    );
+    if !is_missed
+        && let Some(node) = unanswered.node.take()
+        && answer.is_ok()
+    {
+        node.note_answer(context.at);
     }
-    Ok(answer)
+    answer
 }
 
 /// Even a stalled node can tell up to when it is closed.

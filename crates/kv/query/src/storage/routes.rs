@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, MemberState, Members, NodeName, Role};
+use meridian_types::{KeyRange, MemberState, Members, NodeName, Role, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -29,6 +29,10 @@ pub(super) struct Node {
     is_avoided: AtomicBool,
     losses: AtomicU32,
     next_probe: Mutex<Instant>,
+    /// The oldest snapshot at which it has left a read unanswered, or 0.
+    missed: AtomicU64,
+    /// When the first such read was sent.
+    silent_since: Mutex<Instant>,
 }
 
 impl Node {
@@ -39,6 +43,8 @@ impl Node {
             is_avoided: AtomicBool::new(false),
             losses: AtomicU32::new(0),
             next_probe: Mutex::new(Instant::now()),
+            missed: AtomicU64::new(0),
+            silent_since: Mutex::new(Instant::now()),
         }
     }
 
@@ -52,12 +58,39 @@ impl Node {
         self.is_avoided.store(true, Relaxed);
     }
 
-    pub fn note_answer(&self) {
+    /// Notes an answer at this snapshot. One below the missed snapshot proves nothing: a node that
+    /// no longer applies commits still serves the past.
+    pub fn note_answer(&self, at: Timestamp) {
+        let missed = self.missed();
         // While it is healthy, threads only read this memory.
-        if self.is_avoided() || self.losses.load(Relaxed) > 0 {
+        let is_suspect = missed != Timestamp::ZERO || self.is_avoided() || self.losses.load(Relaxed) > 0;
+        if is_suspect && at >= missed {
             self.is_avoided.store(false, Relaxed);
             self.losses.store(0, Relaxed);
+            self.missed.store(0, Relaxed);
         }
+    }
+
+    /// Notes that a read, sent at `asked`, has timed out or was abandoned.
+    pub fn note_silence(&self, at: Timestamp, asked: Instant) {
+        let mut since = self.silent_since.lock();
+        if self.missed() == Timestamp::ZERO {
+            *since = asked;
+            self.missed.store(at.0, Relaxed);
+        } else {
+            self.missed.fetch_min(at.0, Relaxed);
+        }
+    }
+
+    /// The snapshot that it must serve to count as healthy again.
+    pub fn missed(&self) -> Timestamp {
+        Timestamp(self.missed.load(Relaxed))
+    }
+
+    /// For how long it has owed an answer at this snapshot or an older one.
+    pub fn silence(&self, at: Timestamp) -> Option<Duration> {
+        let missed = self.missed();
+        (missed != Timestamp::ZERO && missed <= at).then(|| self.silent_since.lock().elapsed())
     }
 
     /// Whether others have answered several reads in a row in its place. The probes of links do not

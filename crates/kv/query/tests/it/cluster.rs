@@ -72,6 +72,10 @@ impl Cluster {
 
     /// Storage nodes st-1, st-2, ..., each with a part of the keys.
     pub async fn with_storage(keys: &[KeyRange]) -> Self {
+        Self::with_config_and_storage(test_config(), keys).await
+    }
+
+    pub async fn with_config_and_storage(config: Config, keys: &[KeyRange]) -> Self {
         let clock: SharedClock = Arc::new(SystemClock::new(
             Duration::from_micros(100),
             Duration::from_millis(250),
@@ -81,7 +85,7 @@ impl Cluster {
             keys: keys.clone(),
         });
         let map = RangeMap::single(vec!["adj".into()]);
-        Self::build(test_config(), clock, map, storage.collect()).await
+        Self::build(config, clock, map, storage.collect()).await
     }
 
     /// Ranges r1, r2, ... divided at these keys. `ADJUDICATORS[n - 1]` owns the n-th.

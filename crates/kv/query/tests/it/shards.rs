@@ -287,3 +287,72 @@ async fn reads_leave_the_region_while_its_only_replica_stalls_and_then_return() 
         assert!(returned.is_ok(), "reads stay far, placed: {is_placed}");
     }
 }
+
+/// `st-1` is in another region, and `near` further replicas are in this one.
+async fn with_far_replica(near: usize) -> Cluster {
+    let config = meridian_query::Config {
+        far_storage: vec!["st-1".into()],
+        ..test_config()
+    };
+    let cluster = Cluster::with_config_and_storage(config, &vec![KeyRange::all(); near + 1]).await;
+    cluster.world.put("a", "1");
+    cluster
+}
+
+const STALL: ReadScript = ReadScript::Slow(Duration::from_secs(600));
+
+#[tokio::test]
+async fn programs_with_short_deadlines_leave_a_region_whose_replicas_all_stall() {
+    for near in [1, 2] {
+        let cluster = with_far_replica(near).await;
+        for node in ["st-2", "st-3"] {
+            cluster
+                .world
+                .core()
+                .reads
+                .insert(node, vec![STALL; 10_000].into());
+        }
+        let scan = async || {
+            let begin = BeginRequest {
+                changes_tables: true,
+                ..BeginRequest::default()
+            };
+            let mut txn = cluster.begin_with(begin).await;
+            let mut request = tonic::Request::new(ScanRequest {
+                transaction: txn.handle(),
+                program: Bytes::from_static(b"program"),
+                ..ScanRequest::default()
+            });
+            request.set_timeout(Duration::from_millis(test_config().read_attempt_ms - 50));
+            let mut pages = txn.client.scan(request).await.ok()?.into_inner();
+            pages.message().await.ok()?
+        };
+        let answered = async {
+            loop {
+                if let Some(page) = scan().await {
+                    break page.outputs.concat();
+                }
+            }
+        };
+        let output = tokio::time::timeout(Duration::from_secs(30), answered).await;
+        assert_eq!(output.as_deref(), Ok(&b"a=1;"[..]), "near: {near}");
+    }
+}
+
+#[tokio::test]
+async fn reads_of_the_past_do_not_hide_a_stall() {
+    let cluster = with_far_replica(1).await;
+    let mut old = cluster.begin().await;
+    old.get("a").await.unwrap();
+    let script = [STALL, ReadScript::Slow(Duration::ZERO)].repeat(20);
+    cluster.world.core().reads.insert("st-2", script.into());
+    let mut new = cluster.begin().await;
+    for _ in 0..20 {
+        new.get("a").await.unwrap();
+        old.get("a").await.unwrap();
+    }
+    assert!(
+        cluster.world.core().reads["st-2"].len() > 20,
+        "few reads went to it"
+    );
+}

@@ -181,12 +181,17 @@ SQL
 }
 
 case_drop() {
-    node one 200m "$all"
+    # Only on a large disk does the journal begin with a segment of the default size.
+    node one 3g "$all"
     start one
+    ! takes_less one/data/journal 64 || fail "the first segment is small"
+    disk one 200m
     fill one
     sql "$url" -c 'DROP TABLE big' -c 'CREATE TABLE big (v text)'
-    patience=720 await "the space of storage" takes_less one/data/storage 4
-    await "the space of the journal" takes_less one/data/journal 12
+    local deadline=$((SECONDS + 720))
+    # At most one megabyte, because du rounds up.
+    patience=720 await "the space of the journal" takes_less one/data/journal 2
+    patience=$((deadline - SECONDS)) await "the space of storage" takes_less one/data/storage 4
     resumes "after DROP TABLE"
 }
 

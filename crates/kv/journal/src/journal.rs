@@ -45,8 +45,8 @@ use crate::config::Config;
 use crate::disk::DiskIdentity;
 use crate::files::Files;
 use crate::stream::{Replicas, Stream, Undo};
-use crate::wal::Segments;
 use crate::wal::format::Body;
+use crate::wal::{LogEnd, Segments};
 use checkpoints::Checkpoints;
 use closures::RecentClosures;
 use commits::CommittedStreams;
@@ -108,8 +108,10 @@ struct JournalState {
     holds: archive::Holds,
     slots: slots::SlotHolds,
     members: members::KnownMembers,
-    /// The segment that is being written.
-    active_segment: u32,
+    /// Where the completed writes end.
+    end: LogEnd,
+    /// Whether the trimmer waits for the writer to complete the active segment.
+    is_roll_due: bool,
     /// The content of the file `EPOCHS`.
     trimmed_histories: history::Histories,
     /// The streams in which another node's log contradicts this one.
@@ -157,6 +159,8 @@ enum PendingReply {
 pub enum Work {
     /// Write these records in order and sync them, then call `complete` or `refuse`.
     Write(Vec<Vec<Body>>),
+    /// Begin a new segment, then call `complete_roll`.
+    Roll,
     /// Wait.
     Idle,
     /// Stop.
@@ -175,8 +179,8 @@ pub struct JournalParts {
     pub clock: SharedClock,
     /// Reads the log's files.
     pub segments: Segments,
-    /// The segment that is being written.
-    pub active_segment: u32,
+    /// Where the recovered log ends.
+    pub end: LogEnd,
 }
 
 impl Journal {
@@ -188,7 +192,7 @@ impl Journal {
             replicas,
             clock,
             segments,
-            active_segment,
+            end,
         } = parts;
         let room = config
             .queue_bytes
@@ -218,7 +222,8 @@ impl Journal {
                 holds: archive::Holds::default(),
                 slots: slots::SlotHolds::default(),
                 members: members::KnownMembers::default(),
-                active_segment,
+                end,
+                is_roll_due: false,
                 trimmed_histories: BTreeMap::new(),
                 verdicts: BTreeMap::new(),
                 phase: Phase::Serving,

@@ -51,7 +51,7 @@ pub fn start(
             replicas: replicas.clone(),
             clock: env.clock.clone(),
             segments: Segments::new(files.clone()),
-            active_segment: wal.active(),
+            end: wal.end(),
         };
         let journal = Arc::new(Journal::new(parts, streams));
         journal.recover_committed();

@@ -21,20 +21,28 @@
 //!
 //! Whole segments go at a time, and what is still needed of them is copied to the base file. They
 //! stay for now if that is more than half of what would be freed, or over [`MAX_COPIED_BYTES`].
+//!
+//! The base file is only replaced together with a completed segment, and an idle log completes
+//! none. So if no segment can go although most of the log is garbage, the active one is rolled.
 
 use std::collections::BTreeMap;
 
 use meridian_types::Lsn;
 use meridian_types::mutation::{Rule, is_broken};
 
-use crate::wal::Location;
+use crate::wal::{Location, LogEnd};
 
 /// The limit on bytes that one trimming copies to the base file.
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
 /// Copying one part in this many of a segment costs less than keeping the segment for it.
 const CHEAP_PART: u64 = 64;
-/// A base file of this size is not worth replacing, however small the segments are.
-const SMALL_BASE_BYTES: u64 = 1 << 20;
+/// Less garbage than this is not worth an early roll.
+const MIN_GARBAGE_BYTES: u64 = 256 << 10;
+/// An upper bound on what a base file holds for a stream besides entries. If that counted as
+/// garbage, a log with many streams would roll for ever.
+const STREAM_BYTES: u64 = 512;
+/// Room for the next segment and the side files of a trimming, with a margin.
+const ROLL_ROOM_BYTES: u64 = 1 << 20;
 /// The limit on bytes that one trimming frees.
 pub const MAX_FREED_BYTES: u64 = 4 << 30;
 
@@ -80,6 +88,8 @@ pub fn trim_limit(known: &TrimState) -> Lsn {
 pub struct TrimCandidates {
     /// The size of each segment in bytes.
     pub sizes: BTreeMap<u32, u64>,
+    /// The active segment, unless it must stay.
+    pub active: Option<LogEnd>,
     /// The size of the current base file, which a new one replaces.
     pub base_bytes: u64,
     /// How many bytes of each segment have to be copied. Key 0 is the current base file.
@@ -92,7 +102,7 @@ impl TrimCandidates {
     /// Adds the entries of one stream that must stay, in order. Stops where too much would have to
     /// be copied: a busy log has millions of entries, and appends wait meanwhile.
     pub fn add_needed(&mut self, entries: impl Iterator<Item = Location>) {
-        let last = self.first_kept().saturating_sub(1);
+        let last = self.first_kept().map_or(u32::MAX, |kept| kept.saturating_sub(1));
         let mut copied = 0;
         for entry in entries.take_while(|entry| entry.is_up_to(last)) {
             let segment = if entry.is_in_base() { 0 } else { entry.segment };
@@ -106,6 +116,7 @@ impl TrimCandidates {
 
     /// Leaves only the oldest segments as candidates: as many as it takes to free these bytes.
     pub fn limit_to(&mut self, bytes: u64) {
+        self.active = None;
         let mut freed = 0;
         self.sizes.retain(|_, size| {
             let is_candidate = freed < bytes;
@@ -115,21 +126,21 @@ impl TrimCandidates {
     }
 
     /// The first segment that certainly stays, because too much would have to be copied before it.
-    fn first_kept(&self) -> u32 {
+    fn first_kept(&self) -> Option<u32> {
         let mut copied = 0;
         for (segment, bytes) in &self.needed {
             copied += bytes;
             if copied > MAX_COPIED_BYTES {
-                return *segment;
+                return Some(*segment);
             }
         }
-        self.sizes.keys().next_back().map_or(0, |last| last + 1)
+        None
     }
 
     /// The segment in which the needed part of a busy log begins. Its entries soon become old, so
     /// it is left to a later pass: copying them would rewrite much of the log.
     fn expiring(&self) -> Option<u32> {
-        let first_kept = self.first_kept();
+        let first_kept = self.first_kept()?;
         if !self.sizes.contains_key(&first_kept) {
             return None;
         }
@@ -163,17 +174,35 @@ impl TrimCandidates {
                 break;
             }
             let is_split = |(first, last): &(u32, u32)| first <= segment && segment < last;
-            // The base file is only replaced together with a segment, and an idle log gets no new
-            // one. So the last segment stays until the base file would be no larger than it.
-            let is_last = self.sizes.keys().next_back() == Some(segment);
-            if is_last && copied > SMALL_BASE_BYTES.max(*size) {
-                break;
-            }
             if copied <= freed / 2 && !self.spans.iter().any(is_split) {
                 chosen = Some(*segment);
             }
         }
         chosen
+    }
+
+    /// Whether the log is so small that nothing is trimmed, however little of it is needed.
+    pub fn is_negligible(&self) -> bool {
+        self.sizes.is_empty() && self.used_bytes() < MIN_GARBAGE_BYTES
+    }
+
+    /// Whether to complete the active segment of a log with this many streams early. If so,
+    /// [`Self::choose`] then trims the log, and drops more than it copies.
+    pub fn is_worth_rolling(&self, streams: usize, free_bytes: u64) -> bool {
+        let Some(active) = self.active else {
+            return false;
+        };
+        let copied = self.needed.values().sum::<u64>() + streams as u64 * STREAM_BYTES;
+        let is_split = self.spans.iter().any(|(_, last)| *last > active.segment);
+        // A roll gives up the preallocated rest of the segment, which only the trimming returns.
+        let fits = copied <= MAX_COPIED_BYTES && copied + ROLL_ROOM_BYTES <= free_bytes;
+        fits && !is_split && self.used_bytes() >= 2 * copied + MIN_GARBAGE_BYTES
+    }
+
+    /// The size of the log without the unused part of the active segment.
+    fn used_bytes(&self) -> u64 {
+        let active = self.active.map_or(0, |end| end.offset);
+        self.base_bytes + self.sizes.values().sum::<u64>() + active
     }
 }
 
@@ -193,20 +222,49 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_last_segment_stays_so_that_a_large_base_file_can_go_later() {
-        const SIZE: u64 = 4 << 20;
-        let segments = |numbers: std::ops::RangeInclusive<u32>| numbers.map(|at| (at, SIZE)).collect();
-        let mut log = TrimCandidates {
-            sizes: segments(1..=9),
-            needed: segments(7..=9),
+    const MIB: u64 = 1 << 20;
+
+    /// A log of only a base file and the active segment 9.
+    fn idle(base_bytes: u64, offset: u64, needed: u64) -> TrimCandidates {
+        TrimCandidates {
+            active: Some(LogEnd { segment: 9, offset }),
+            base_bytes,
+            needed: [(0, needed)].into(),
             ..TrimCandidates::default()
-        };
-        assert_eq!(log.choose(), Some(8));
-        log.sizes = segments(9..=9);
-        log.base_bytes = 2 * SIZE;
-        log.needed = [(9, SIZE / 2)].into();
-        assert_eq!(log.choose(), Some(9));
+        }
+    }
+
+    #[test]
+    fn a_log_rolls_early_only_if_most_of_it_can_then_go() {
+        let cases = [
+            ("garbage in the segment", idle(0, MIB, 0), true),
+            ("garbage in the base file", idle(9 * MIB, 512, MIB), true),
+            ("little garbage", idle(1_000, 200_000, 0), false),
+            (
+                "a trickle after a needed base file",
+                idle(9 * MIB, 8 * MIB, 9 * MIB),
+                false,
+            ),
+            ("too much to copy", idle(0, 900 * MIB, 65 * MIB), false),
+        ];
+        for (name, mut log, rolls) in cases {
+            assert_eq!(log.is_worth_rolling(1, u64::MAX), rolls, "{name}");
+            log.sizes.insert(9, log.active.unwrap().offset);
+            assert!(!rolls || log.choose() == Some(9), "{name}");
+        }
+    }
+
+    #[test]
+    fn many_streams_a_full_disk_an_unwritten_replacement_or_slots_prevent_a_roll() {
+        let mut log = idle(9 * MIB, 512, MIB);
+        assert!(!log.is_worth_rolling(30_000, u64::MAX));
+        assert!(!log.is_worth_rolling(1, MIB));
+        log.spans = vec![(0, u32::MAX)];
+        assert!(!log.is_worth_rolling(1, u64::MAX));
+        log.spans = vec![(0, 9)];
+        assert!(log.is_worth_rolling(1, u64::MAX));
+        log.limit_to(1);
+        assert!(!log.is_worth_rolling(1, u64::MAX));
     }
 
     #[test]
@@ -298,6 +356,7 @@ mod tests {
     fn segments(needed: &[(u32, u64)]) -> TrimCandidates {
         TrimCandidates {
             sizes: (3..=7).map(|segment| (segment, 1_000)).collect(),
+            active: None,
             base_bytes: 0,
             needed: needed.iter().copied().collect(),
             spans: Vec::new(),
@@ -336,8 +395,8 @@ mod tests {
 
     #[test]
     fn segments_beyond_the_copy_limit_are_not_considered() {
-        assert_eq!(segments(&[(5, 10)]).first_kept(), 8);
-        assert_eq!(segments(&[(4, MAX_COPIED_BYTES), (5, 1)]).first_kept(), 5);
+        assert_eq!(segments(&[(5, 10)]).first_kept(), None);
+        assert_eq!(segments(&[(4, MAX_COPIED_BYTES), (5, 1)]).first_kept(), Some(5));
     }
 
     fn large_segments() -> TrimCandidates {

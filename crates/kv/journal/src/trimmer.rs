@@ -4,9 +4,10 @@
 //! candidate every stream ── choose segments ── copy what is still needed to BASE.new, sync ── rename to BASE, sync ── move the index
 //!      ── remove the segments
 //! ```
-//! The active segment is never touched. A failure before the rename is harmless, and the next pass
-//! tries again. After a failure during or after the rename the node stops, because it is unknown
-//! which base file a restart would find.
+//! The active segment is never touched: to trim it, a pass asks the writer to roll, and leaves the
+//! rest to the next pass. A failure before the rename is harmless, and the next pass tries again.
+//! After a failure during or after the rename the node stops, because it is unknown which base file
+//! a restart would find.
 //!
 //! The first passes after a start trim nothing: they verify the segments that recovery skipped.
 
@@ -184,7 +185,7 @@ impl Trimmer {
         let mut segments = self.measure_segments(names)?;
         self.journal.measure_slots(segments.base_bytes, &segments.sizes);
         self.verify_unread()?;
-        if segments.sizes.is_empty() {
+        if segments.is_negligible() {
             return Err(TrimError::NothingToDo);
         }
         self.journal.learn_members();
@@ -204,10 +205,16 @@ impl Trimmer {
         let ids = self.journal.stream_ids();
         let candidate = |id| (id, self.journal.add_trim_candidates(id, horizon, &mut segments));
         let plan: TrimPlan = ids.into_iter().map(candidate).collect();
-        let last = segments.choose().ok_or(TrimError::NothingToDo)?;
         if self.journal.verdict() > Verdict::Upheld {
             return Err(TrimError::NothingToDo);
         }
+        let Some(last) = segments.choose() else {
+            let free_bytes = self.files.space().map_or(u64::MAX, |space| space.free);
+            if segments.is_worth_rolling(plan.len(), free_bytes) {
+                self.journal.request_roll();
+            }
+            return Err(TrimError::NothingToDo);
+        };
         self.journal.record_epochs(&plan)?;
         let next = segment_header(&*self.files, u64::from(last) + 1)?;
         let header = Header {
@@ -258,8 +265,12 @@ impl Trimmer {
 
     /// Finds the segments before the active one, and records the sizes of the files.
     fn measure_segments(&self, names: Vec<String>) -> io::Result<TrimCandidates> {
-        let active = self.journal.active_segment();
-        let mut segments = TrimCandidates::default();
+        let end = self.journal.log_end();
+        let active = end.segment;
+        let mut segments = TrimCandidates {
+            active: Some(end),
+            ..TrimCandidates::default()
+        };
         self.journal
             .note_replaced_bytes(replaced_bytes(&*self.files, &names));
         let mut all = 0;

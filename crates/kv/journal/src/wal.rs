@@ -50,6 +50,17 @@ pub const SPARE_SUFFIX: &str = ".spare";
 /// Smaller payloads are copied into one buffer with their frames. Larger ones are written without a
 /// copy.
 const GATHER_BYTES: usize = 4_096;
+/// The size of a segment on a nearly full disk, and of the one that follows an early roll.
+const SMALL_SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Where the log ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The number of the segment that is being written.
+    pub segment: u32,
+    /// The bytes that are used of that segment.
+    pub offset: u64,
+}
 
 /// The log, open for appending.
 pub struct Wal {
@@ -76,20 +87,33 @@ impl Wal {
     /// Writes and syncs the records: they are durable when this returns. After [`WriteError::Full`]
     /// the log is unchanged. After [`WriteError::Failed`] it refuses all further appends.
     pub fn append(&mut self, records: &[Body]) -> Result<Vec<Location>, WriteError> {
+        self.unless_failed(|wal| wal.try_append(records))
+    }
+
+    /// Completes the active segment before it is full, so that it can be trimmed. The next one is
+    /// small, or it would take the space that is freed. Fails like [`Self::append`].
+    pub fn roll_early(&mut self) -> Result<(), WriteError> {
+        self.unless_failed(|wal| wal.roll(SMALL_SEGMENT_BYTES.min(wal.segment_bytes)))
+    }
+
+    fn unless_failed<T>(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<T, WriteError>,
+    ) -> Result<T, WriteError> {
         if self.is_failed {
             return Err(WriteError::Failed("the log failed before".to_owned()));
         }
-        if records.is_empty() {
-            return Ok(Vec::new());
-        }
-        let result = self.try_append(records);
+        let result = write(self);
         self.is_failed |= matches!(result, Err(WriteError::Failed(_)));
         result
     }
 
-    /// The number of the segment that is being written.
-    pub fn active(&self) -> u32 {
-        u32::try_from(self.end.segment).unwrap_or_default()
+    /// Where the next record goes, if it fits.
+    pub fn end(&self) -> LogEnd {
+        LogEnd {
+            segment: u32::try_from(self.end.segment).unwrap_or_default(),
+            offset: self.end.offset,
+        }
     }
 
     /// See [`Files::delay`].
@@ -98,9 +122,13 @@ impl Wal {
     }
 
     fn try_append(&mut self, records: &[Body]) -> Result<Vec<Location>, WriteError> {
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut group = self.encode(records)?;
         if self.end.offset + group.bytes > self.active.capacity {
-            self.roll(&group)?;
+            let capacity = next_segment_bytes(&*self.files, self.segment_bytes);
+            self.roll(capacity.max(HEADER_BYTES + group.bytes))?;
             group = self.encode(records)?;
         }
         let start = self.end;
@@ -164,9 +192,8 @@ impl Wal {
         Ok(group)
     }
 
-    /// Rolls over to a new segment with room for the group. Everything before it is already
-    /// durable.
-    fn roll(&mut self, group: &Group) -> Result<(), WriteError> {
+    /// Rolls over to a new segment of this size. Everything before it is already durable.
+    fn roll(&mut self, capacity: u64) -> Result<(), WriteError> {
         let header = Header {
             label: self.label.clone(),
             number: self.end.segment + 1,
@@ -174,7 +201,6 @@ impl Wal {
             previous_crc: self.end.crc,
             tag: None,
         };
-        let capacity = next_segment_bytes(&*self.files, self.segment_bytes).max(HEADER_BYTES + group.bytes);
         let active = match Active::create(&*self.files, &header, capacity) {
             Ok(active) => active,
             Err(error) if is_full(&error) => {
@@ -252,7 +278,9 @@ impl Wal {
 /// The size of a new segment. On a disk with little space it is smaller than configured, so that
 /// the log can use the last megabytes, and is trimmed in small steps.
 fn next_segment_bytes(files: &dyn Files, configured: u64) -> u64 {
-    let fitting = files.space().map(|space| (space.free / 32).max(64 << 10));
+    let fitting = files
+        .space()
+        .map(|space| (space.free / 32).max(SMALL_SEGMENT_BYTES));
     fitting.map_or(configured, |fitting| fitting.min(configured))
 }
 

@@ -81,6 +81,7 @@ impl LogWriter {
                     self.busy.record(began.elapsed());
                     max_wait = idle;
                 }
+                Work::Roll => self.roll()?,
                 Work::Idle => {
                     self.sync_mark()?;
                     // Nothing to do until the next append.
@@ -111,6 +112,7 @@ impl LogWriter {
                     self.busy.record(began.elapsed());
                     tokio::task::yield_now().await;
                 }
+                Work::Roll => self.roll()?,
                 Work::Idle => {
                     if tokio::time::timeout(idle, self.journal.woken()).await.is_err() {
                         self.sync_mark()?;
@@ -157,6 +159,20 @@ impl LogWriter {
             Err(WriteError::Full(why)) => self.journal.refuse(&format!("disk full: {why}")),
             Err(WriteError::Failed(what)) => return self.fail(what),
         }
+        Ok(())
+    }
+
+    fn roll(&mut self) -> Result<(), String> {
+        self.journal.stall.begin();
+        let rolled = self.wal.roll_early();
+        self.journal.stall.end();
+        match rolled {
+            Ok(()) => {}
+            // Appends continue in the active segment, and the trimmer asks again.
+            Err(WriteError::Full(why)) => tracing::warn!(why, "no room to trim the active segment"),
+            Err(WriteError::Failed(what)) => return self.fail(what),
+        }
+        self.journal.complete_roll(self.wal.end());
         Ok(())
     }
 

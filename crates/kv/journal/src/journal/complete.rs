@@ -9,8 +9,8 @@ use meridian_rpc::internal::{AppendReply, AppendReplyBatch};
 use meridian_types::{LogBase, Position};
 
 use super::{Decision, Journal, JournalState, PendingMessage, PendingReply, Phase, Work};
-use crate::wal::Location;
 use crate::wal::format::Body;
+use crate::wal::{Location, LogEnd};
 
 impl Journal {
     /// Takes the next group without waiting.
@@ -21,7 +21,9 @@ impl Journal {
     /// Takes the next group. Blocks this thread until there is one, for at most `timeout`.
     pub fn wait_for_work(&self, timeout: Duration) -> Work {
         let state = self.lock();
-        let is_waiting = |state: &mut JournalState| state.queue.is_empty() && state.phase == Phase::Serving;
+        let is_waiting = |state: &mut JournalState| {
+            state.queue.is_empty() && !state.is_roll_due && state.phase == Phase::Serving
+        };
         let waited = self.work.wait_timeout_while(state, timeout, is_waiting);
         let (mut state, _) = waited.unwrap_or_else(|poisoned| {
             let (mut state, timeout) = poisoned.into_inner();
@@ -47,6 +49,7 @@ impl Journal {
         }
         match (group.is_empty(), &state.phase) {
             (false, _) => Work::Write(group),
+            (true, Phase::Serving) if state.is_roll_due => Work::Roll,
             (true, Phase::Serving) => Work::Idle,
             (true, Phase::Closing | Phase::Diverged | Phase::Failed(_)) => Work::Close,
         }
@@ -74,7 +77,10 @@ impl Journal {
         // Cuts are rare. Without one, the queued decisions need not be searched for each record.
         let has_cuts = queued(state).any(|decision| decision.undo.has_removed());
         if let Some(last) = locations.last() {
-            state.active_segment = state.active_segment.max(last.segment);
+            state.end = LogEnd {
+                segment: last.segment,
+                offset: last.end(),
+            };
         }
         for (record, location) in records.iter().zip(locations) {
             log_durable(record);
@@ -99,6 +105,13 @@ impl Journal {
         if progress {
             self.note_progress();
         }
+    }
+
+    /// Records where the log ends after the writer has tried to begin a new segment.
+    pub fn complete_roll(&self, end: LogEnd) {
+        let mut state = self.lock();
+        state.end = end;
+        state.is_roll_due = false;
     }
 
     /// Handles a durable decision. Returns whether the committed lsn rose.

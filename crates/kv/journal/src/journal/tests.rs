@@ -70,7 +70,7 @@ impl Bench {
             replicas: ["j1", "j2", "j3"].map(NodeName::from).to_vec(),
             clock: Arc::new(ManualClock::new(Timestamp(NOW), Duration::ZERO)),
             segments: Segments::new(files),
-            active_segment: wal.active(),
+            end: wal.end(),
         };
         let journal = Journal::new(parts, BTreeMap::new());
         let connection = journal.connect("a1".into());

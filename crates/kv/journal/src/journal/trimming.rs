@@ -13,7 +13,7 @@ use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 use super::{Journal, JournalState};
 use crate::stream::{DurableState, MovedEntry, Stream};
 use crate::trim_policy::{self, TrimCandidates, TrimState};
-use crate::wal::Location;
+use crate::wal::{Location, LogEnd};
 
 /// What a base file contains for one stream.
 pub struct BaseContent {
@@ -31,9 +31,15 @@ impl Journal {
         self.lock().streams.keys().copied().collect()
     }
 
-    /// The segment that is being written. Only earlier segments are trimmed.
-    pub fn active_segment(&self) -> u32 {
-        self.lock().active_segment
+    /// Where the log ends. Only earlier segments are trimmed.
+    pub fn log_end(&self) -> LogEnd {
+        self.lock().end
+    }
+
+    /// Asks the writer to complete the active segment as soon as it has nothing to write.
+    pub fn request_roll(&self) {
+        self.lock().is_roll_due = true;
+        self.wake_writer();
     }
 
     /// Adds to `segments` the entries of the stream that must stay. Returns the last entry that can

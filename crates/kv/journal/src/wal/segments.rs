@@ -78,7 +78,8 @@ impl Location {
         }
     }
 
-    fn end(&self) -> u64 {
+    /// The offset after the record.
+    pub fn end(&self) -> u64 {
         u64::from(self.offset) + u64::from(self.len)
     }
 }

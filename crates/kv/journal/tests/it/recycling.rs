@@ -25,7 +25,7 @@ fn released_log() -> (MemoryFiles, Vec<Body>) {
     let files = registered("j1", 1);
     let (mut wal, _) = open(&files).unwrap();
     let mut room = u32::MAX;
-    while wal.active() < 2 || room > 400 {
+    while wal.end().segment < 2 || room > 400 {
         let last = wal.append(&[entry(1, 50)]).unwrap()[0];
         room = 4_096 - last.offset - last.len;
     }
@@ -63,7 +63,7 @@ fn a_released_segment_of_format_2_opens_and_the_log_continues_in_a_new_one() {
     assert_eq!(found, records);
     assert!(files.list().unwrap().iter().all(|name| !name.ends_with(".spare")));
     wal.append(&[entry(5, 5)]).unwrap();
-    assert_eq!(u64::from(wal.active()), RECYCLED + 1);
+    assert_eq!(u64::from(wal.end().segment), RECYCLED + 1);
     assert_eq!(segment_header(&files, RECYCLED + 1).unwrap().tag, None);
     assert_eq!(files.content(&segment_name(RECYCLED)).unwrap(), RELEASED);
     assert_eq!(open(&files).unwrap().1, [records, vec![entry(5, 5)]].concat());

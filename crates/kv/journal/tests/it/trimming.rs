@@ -415,6 +415,122 @@ async fn a_crash_at_any_step_leaves_the_whole_or_the_trimmed_log() {
     assert!(seen.0 > 0 && seen.1 > 0, "{seen:?}");
 }
 
+/// [`log`] with 900 kB in the commits before its last lease.
+fn bulky_log() -> Vec<Entry> {
+    let mut log = log();
+    for entry in log
+        .iter_mut()
+        .take(50)
+        .filter(|entry| entry.kind() == Kind::Commit)
+    {
+        entry.payload = vec![7; 20_000].into();
+    }
+    log
+}
+
+/// An idle node that has all of [`bulky_log`] in its active segment, and in no checkpoint.
+async fn idle_in_one_segment() -> (World, MemoryFiles, Node, Link) {
+    let (world, files) = (World::default(), registered("j1", 1));
+    let config = Config {
+        segment_bytes: 1 << 20,
+        ..config()
+    };
+    let node = world
+        .try_start(config, "j1", Arc::new(files.clone()))
+        .await
+        .unwrap();
+    world.fence("j1", 1, "a1").await;
+    let mut link = Link::open(world.client("j1"), "a1").await;
+    assert_eq!(
+        link.append(append(1, (0, 0), bulky_log(), 60)).await,
+        matched(1, 60)
+    );
+    assert_untrimmed(&world).await;
+    assert_eq!(segments(&files), [1]);
+    (world, files, node, link)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_log_frees_its_active_segment_and_its_base_file_and_then_rests() {
+    let (world, files, _node, mut link) = idle_in_one_segment().await;
+    hold_for_slots(&world, 1, Some(1)).await;
+    report_all(&world).await;
+    assert_untrimmed(&world).await;
+    assert_eq!(segments(&files), [1], "a slot holds everything");
+
+    hold_for_slots(&world, 2, Some(NOW - AGE + 36)).await;
+    assert_eq!(trimmed(&world).await.position, Some(position(1, 34)));
+    assert_eq!(world.read_all("j1").await, bulky_log()[34..]);
+    assert_eq!(segments(&files), [2]);
+
+    hold_for_slots(&world, 3, None).await;
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    check_trimmed(&world, trimmed(&world).await).await;
+    assert!(files.used_bytes() < 128 << 10, "{}", files.used_bytes());
+
+    let before = (files.writes(), files.syncs());
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    assert_eq!((files.writes(), files.syncs()), before);
+    assert_eq!(segments(&files), [3]);
+    let large = vec![commit(1, 61, &[7; 100_000])];
+    assert_eq!(link.append(append(1, (1, 60), large, 61)).await, matched(1, 61));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_catches_up_from_a_base_frees_its_former_log() {
+    let (world, files, _node, mut link) = idle_in_one_segment().await;
+    let next = with_base(append(5, (4, 100), vec![opened(5, 101)], 0), NOW);
+    assert_eq!(link.append(next).await, matched(5, 101));
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    assert_eq!(segments(&files), [2]);
+    let world = World::default();
+    let _node = start(&world, &files.after_power_loss(|| false)).await;
+    assert_eq!(world.read_all("j1").await, [opened(5, 101)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_room_for_an_early_roll_appends_continue() {
+    let (world, files, _node, mut link) = idle_in_one_segment().await;
+    files.set_fault(Fault {
+        capacity_bytes: Some(files.used_bytes()),
+        ..Fault::default()
+    });
+    report_all(&world).await;
+    assert_untrimmed(&world).await;
+    let next = append(1, (1, 60), vec![old_commit(1, 61)], 61);
+    assert_eq!(link.append(next).await, matched(1, 61));
+    files.set_fault(Fault::default());
+    trimmed(&world).await;
+    assert_eq!(segments(&files), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_at_any_step_after_an_early_roll_begins_loses_nothing() {
+    let mut seen = std::collections::BTreeSet::new();
+    for step in 0..12 {
+        for is_sync in [false, true] {
+            let (world, files, _node, _link) = idle_in_one_segment().await;
+            report_all(&world).await;
+            files.set_fault(Fault {
+                fail_write_after: (!is_sync).then_some(step),
+                fail_sync_after: is_sync.then_some(step),
+                ..Fault::default()
+            });
+            tokio::time::sleep(std::time::Duration::from_millis(350)).await;
+            for survives in [false, true] {
+                let world = World::default();
+                let node = start(&world, &files.after_power_loss(|| survives)).await;
+                let gone = base(&world).await.map_or(0, |base| base.position.unwrap().lsn);
+                assert_eq!(world.read_all("j1").await, bulky_log()[gone as usize..]);
+                assert_eq!(world.fence("j1", 1, "a1").await.refused_by_epoch, 1);
+                seen.insert(gone);
+                node.stop().await;
+            }
+        }
+    }
+    assert_eq!(Vec::from_iter(seen), [0, 50]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn trimmed_segments_that_still_exist_are_ignored() {
     let (world, files, node) = about_to_trim().await;

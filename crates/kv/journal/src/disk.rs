@@ -4,11 +4,13 @@
 //! A replaced disk gets a new id: it has lost its promises and entries, and must not count before
 //! the owners have rebuilt it. So a node does not simply start on an empty directory.
 
+use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
 use meridian_types::{ClusterId, DiskId, NodeName};
 
+use crate::directory::{list, remove_if_present};
 use crate::divergence::Alarms;
 use crate::error::StartError;
 use crate::files::{Files, RealFiles, read_exact_at};
@@ -108,15 +110,15 @@ fn check_copied(files: &dyn Files) -> Result<(), StartError> {
     Err(StartError::io(
         "replace",
         &files.describe("."),
-        std::io::Error::other(why),
+        io::Error::other(why),
     ))
 }
 
 /// Records that the disk lacks entries that it has acknowledged. [`check_current`] then refuses it
 /// until it is replaced.
-pub fn mark_outdated(files: &dyn Files, what: &str) -> std::io::Result<()> {
+pub fn mark_outdated(files: &dyn Files, what: &str) -> io::Result<()> {
     let file = match files.create(OUTDATED_FILE) {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
         created => created?,
     };
     file.write_all_at(0, &[Bytes::from(what.to_owned())])?;
@@ -137,7 +139,7 @@ pub fn check_current(files: &dyn Files) -> Result<(), StartError> {
             dir: files.describe("."),
             what: String::from_utf8_lossy(&what).into_owned(),
         }),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(StartError::io("read", &name, error)),
     }
 }
@@ -158,7 +160,7 @@ fn is_log(name: &str) -> bool {
 pub fn load_from(files: &dyn Files) -> Result<DiskIdentity, StartError> {
     let name = files.describe(IDENTITY_FILE);
     let file = files.open(IDENTITY_FILE).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => StartError::NotRegistered {
+        io::ErrorKind::NotFound => StartError::NotRegistered {
             dir: files.describe("."),
         },
         _ => StartError::io("open", &name, error),
@@ -175,12 +177,6 @@ fn open_dir(dir: &Path) -> Result<RealFiles, StartError> {
     RealFiles::new(dir).map_err(|error| StartError::io("open", &dir.display().to_string(), error))
 }
 
-fn list(files: &dyn Files) -> Result<Vec<String>, StartError> {
-    files
-        .list()
-        .map_err(|error| StartError::io("list", &files.describe("."), error))
-}
-
 fn recreate_mark(files: &dyn Files, names: &[String]) -> Result<(), StartError> {
     let renewed = || {
         if names.iter().any(|name| name == MARK_FILE) {
@@ -194,10 +190,7 @@ fn recreate_mark(files: &dyn Files, names: &[String]) -> Result<(), StartError> 
 
 fn write(files: &dyn Files, identity: &DiskIdentity) -> Result<(), StartError> {
     let written = || {
-        match files.remove(NEW_IDENTITY_FILE) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        remove_if_present(files, NEW_IDENTITY_FILE)?;
         let file = files.create(NEW_IDENTITY_FILE)?;
         file.write_all_at(0, &[Bytes::from(encode(identity))])?;
         file.sync_data()?;

@@ -150,6 +150,17 @@ struct Decision {
     matched: Option<(Epoch, Position)>,
 }
 
+/// What reverts the decisions of these messages on one stream.
+fn undos_of<'a>(
+    messages: impl Iterator<Item = &'a mut PendingMessage>,
+    id: StreamId,
+) -> impl Iterator<Item = &'a mut Undo> {
+    messages
+        .flat_map(|pending| &mut pending.decisions)
+        .filter(move |decision| decision.stream == id)
+        .map(|decision| &mut decision.undo)
+}
+
 enum PendingReply {
     Append(ReplySlot, Vec<AppendReply>),
     Fence(oneshot::Sender<Result<FenceResponse, KvError>>, FenceResponse),
@@ -274,11 +285,6 @@ impl Journal {
         self.clock.now().earliest.saturating_sub(age)
     }
 
-    /// Notifies subscribers after a trimming: more entries may be committed, or gone.
-    pub fn note_trimmed(&self) {
-        self.note_progress();
-    }
-
     /// Closes the segments up to `last` before they are deleted.
     pub fn forget_segments(&self, last: u32) {
         self.segments.forget_up_to(last);
@@ -371,7 +377,8 @@ impl Journal {
         self.work_task.notify_one();
     }
 
-    fn note_progress(&self) {
+    /// Notifies subscribers: more entries may be committed, or trimmed.
+    pub fn note_progress(&self) {
         self.progress
             .send_modify(|version| *version = version.wrapping_add(1));
     }

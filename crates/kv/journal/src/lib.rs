@@ -27,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 mod config;
+mod directory;
 pub mod disk;
 mod divergence;
 mod error;

@@ -12,6 +12,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 
+use crate::directory;
 use crate::error::StartError;
 use crate::files::{File, Files, is_full, read_exact_at};
 
@@ -51,11 +52,7 @@ pub fn write<M: Message>(
     if let Err(error) = written() {
         if is_full(&error) || error.kind() == io::ErrorKind::Interrupted {
             // The log needs the room.
-            if let Err(error) = files.remove(&new)
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                tracing::debug!(file = %new, %error, "an unfinished file cannot be removed");
-            }
+            directory::discard(files, &new);
         }
         return Err(error);
     }

@@ -131,14 +131,12 @@ fn open_registered(
 ) -> Result<OpenLog, StartError> {
     let found = disk::load_from(&**files)?;
     if found != *identity || found.node != env.node {
-        let describe = |node: &NodeName, disk: &DiskIdentity| {
-            format!("disk {} of node {node} in cluster {}", disk.disk_id, disk.cluster)
+        let expected = DiskLabel {
+            node: env.node.clone(),
+            ..label_of(identity)
         };
-        return Err(StartError::WrongDisk {
-            file: files.describe("IDENTITY"),
-            found: describe(&found.node, &found),
-            expected: describe(&env.node, identity),
-        });
+        let file = files.describe("IDENTITY");
+        return Err(StartError::wrong_disk(file, &label_of(&found), &expected));
     }
     disk::check_current(&**files)?;
     let label = label_of(identity);

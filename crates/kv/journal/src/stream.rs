@@ -243,7 +243,7 @@ impl Stream {
         let mut undo = self.before();
         self.begin(base, &mut undo);
         self.replaced = ReplacedEntries::default();
-        if location.segment & Location::IN_BASE == 0 {
+        if !location.is_in_base() {
             self.replaced.on_restart(location.segment);
         }
     }

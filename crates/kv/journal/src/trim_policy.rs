@@ -105,8 +105,7 @@ impl TrimCandidates {
         let last = self.first_kept().map_or(u32::MAX, |kept| kept.saturating_sub(1));
         let mut copied = 0;
         for entry in entries.take_while(|entry| entry.is_up_to(last)) {
-            let segment = if entry.is_in_base() { 0 } else { entry.segment };
-            *self.needed.entry(segment).or_default() += u64::from(entry.len);
+            *self.needed.entry(entry.file_order()).or_default() += u64::from(entry.len);
             copied += u64::from(entry.len);
             if copied > MAX_COPIED_BYTES {
                 break;

@@ -355,7 +355,7 @@ impl Trimmer {
         for (id, (base, moved)) in &copied.streams {
             self.journal.switch_to_base(*id, *base, moved, copied.last);
         }
-        self.journal.note_trimmed();
+        self.journal.note_progress();
         Ok(())
     }
 

@@ -31,6 +31,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use meridian_types::mutation::{Rule, is_broken};
 
+use crate::directory;
 use crate::error::WriteError;
 use crate::files::{Files, is_full};
 use active::{Active, write_zeros};
@@ -232,10 +233,8 @@ impl Wal {
     /// Removes a segment that could not be created. Its header would name the current end as the
     /// end of the previous segment.
     fn remove_unfinished(&self, name: &str) -> Result<(), WriteError> {
-        match self.files.remove(name) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed("remove", name, error)),
-            _ => self.files.sync_dir().map_err(|error| failed("sync", name, error)),
-        }
+        directory::remove_if_present(&*self.files, name).map_err(|error| failed("remove", name, error))?;
+        self.files.sync_dir().map_err(|error| failed("sync", name, error))
     }
 
     /// Overwrites a partial write after the end with zeros, so that recovery does not find it.

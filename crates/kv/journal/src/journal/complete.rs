@@ -8,7 +8,7 @@ use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch};
 use meridian_types::{LogBase, Position};
 
-use super::{Decision, Journal, JournalState, PendingMessage, PendingReply, Phase, Work};
+use super::{Decision, Journal, JournalState, PendingMessage, PendingReply, Phase, Work, undos_of};
 use crate::wal::format::Body;
 use crate::wal::{Location, LogEnd};
 
@@ -184,14 +184,8 @@ fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: 
     if location.is_large(segment_bytes) {
         stream.large.note(entry);
     }
-    let later = state
-        .pending
-        .iter_mut()
-        .take(if has_cuts { usize::MAX } else { 0 })
-        .flat_map(|pending| &mut pending.decisions);
-    let undos = later
-        .filter(|decision| decision.stream == *id)
-        .map(|decision| &mut decision.undo);
+    let searched = if has_cuts { usize::MAX } else { 0 };
+    let undos = undos_of(state.pending.iter_mut().take(searched), *id);
     stream.place(Position::new(entry.epoch, entry.lsn), location, undos);
 }
 
@@ -208,13 +202,7 @@ fn note_durable(state: &mut JournalState, record: &Body, location: Location) {
         Body::Promise(_, epoch, owner) => stream.durable.on_promise(*epoch, owner.clone()),
         Body::Rejoined(_) => stream.durable.is_rebuilt = true,
         Body::Base(_, base) => {
-            let decisions = state
-                .pending
-                .iter_mut()
-                .flat_map(|pending| &mut pending.decisions);
-            let undos = decisions
-                .filter(|decision| decision.stream == *id)
-                .map(|decision| &mut decision.undo);
+            let undos = undos_of(state.pending.iter_mut(), *id);
             stream.on_base_durable(base.position, location, undos);
         }
         Body::Entry(..) | Body::End(_) => {}

@@ -10,7 +10,7 @@ use meridian_protocol::events;
 use meridian_rpc::internal::entry::Kind;
 use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 
-use super::{Journal, JournalState};
+use super::{Journal, JournalState, undos_of};
 use crate::stream::{DurableState, MovedEntry, Stream};
 use crate::trim_policy::{self, TrimCandidates, TrimState};
 use crate::wal::{Location, LogEnd};
@@ -112,13 +112,7 @@ impl Journal {
         let Some(stream) = state.streams.get_mut(&id) else {
             return;
         };
-        let decisions = state
-            .pending
-            .iter_mut()
-            .flat_map(|pending| &mut pending.decisions);
-        let undos = decisions
-            .filter(|decision| decision.stream == id)
-            .map(|decision| &mut decision.undo);
+        let undos = undos_of(state.pending.iter_mut(), id);
         let before = stream.index.base().position;
         stream.trim(base, last, moved, undos);
         let position = stream.index.base().position;

@@ -38,7 +38,7 @@ impl ReplacedEntries {
         let first = removed
             .chain(before)
             .filter(Location::is_placed)
-            .map(segment)
+            .map(|location| location.file_order())
             .min();
         let cut = Cut {
             from: first.unwrap_or(0),
@@ -86,7 +86,7 @@ impl ReplacedEntries {
             match by {
                 // The new entry is trimmed or copied, and so the replaced ones are gone.
                 None if cut.by <= index.base().position.lsn => None,
-                Some(location) if location.segment & Location::IN_BASE != 0 => None,
+                Some(location) if location.is_in_base() => None,
                 Some(location) if location.is_placed() => Some((cut.from, location.segment)),
                 _ => Some((cut.from, u32::MAX)),
             }
@@ -97,13 +97,6 @@ impl ReplacedEntries {
     /// Records that the segments up to `last` are trimmed.
     pub fn on_trimmed(&mut self, last: u32) {
         self.restarted_in = self.restarted_in.filter(|segment| *segment > last);
-    }
-}
-
-fn segment(location: Location) -> u32 {
-    match location.segment & Location::IN_BASE {
-        0 => location.segment,
-        _ => 0,
     }
 }
 

@@ -22,11 +22,12 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
 use super::format::{self, Body, Decoded, DiskLabel, Encoded, HEADER_BYTES, Header, HeaderFault};
 use super::mark::WalPosition;
 use super::{EachRecord, Location};
+use crate::directory::{self, read_whole};
 use crate::error::StartError;
 use crate::files::{File, Files, read_exact_at};
 
@@ -51,10 +52,7 @@ pub struct NewBase {
 impl NewBase {
     /// Creates a base file that replaces all segments up to the one in `header`.
     pub fn create(files: Arc<dyn Files>, header: &Header) -> io::Result<Self> {
-        match files.remove(NEW_BASE_FILE) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        directory::remove_if_present(&*files, NEW_BASE_FILE)?;
         let file = files.create(NEW_BASE_FILE)?;
         file.write_all_at(0, &[header.encode_base()])?;
         Ok(Self {
@@ -98,12 +96,11 @@ impl NewBase {
         Ok(())
     }
 
-    /// Completes the file and makes it durable under its temporary name. Returns its length.
-    pub fn finish(&mut self) -> io::Result<u64> {
+    /// Completes the file and makes it durable under its temporary name.
+    pub fn finish(&mut self) -> io::Result<()> {
         self.add(&Body::End(self.records))?;
         self.flush()?;
-        self.file.sync_data()?;
-        Ok(self.written)
+        self.file.sync_data()
     }
 
     /// Replaces the previous base file. Call [`Self::finish`] first.
@@ -115,11 +112,7 @@ impl NewBase {
     /// Deletes the unpublished file.
     pub fn discard(&self) {
         // If this fails, the next attempt deletes it.
-        if let Err(error) = self.files.remove(NEW_BASE_FILE)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::debug!(%error, "an unfinished base file cannot be removed");
-        }
+        directory::discard(&*self.files, NEW_BASE_FILE);
     }
 }
 
@@ -132,22 +125,13 @@ pub(super) fn read(
     records: &mut u64,
 ) -> Result<Option<WalPosition>, StartError> {
     let name = files.describe(BASE_FILE);
-    let bytes = match whole(files) {
+    let bytes = match files.open(BASE_FILE).and_then(|file| read_whole(&*file)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StartError::io("read", &name, error)),
     };
     let front = bytes.get(..HEADER_BYTES as usize).unwrap_or_default();
-    let header = match Header::decode_base(front) {
-        Ok(header) => header,
-        Err(HeaderFault::Version(found)) => {
-            return Err(StartError::version(&name, found, format::SEGMENT_FORMAT));
-        }
-        Err(HeaderFault::Damaged) => return Err(StartError::lost(&name, 0, "the header is damaged")),
-    };
-    if header.label != *label {
-        return Err(StartError::wrong_disk(name, &header.label, label));
-    }
+    let header = check_header(Header::decode_base(front), &name, label)?;
     let (mut offset, mut crc, mut found) = (HEADER_BYTES as usize, header.previous_crc, 0);
     loop {
         let lost = |what: &str| StartError::lost(&name, offset as u64, what);
@@ -184,10 +168,18 @@ pub(super) fn read(
     }))
 }
 
-fn whole(files: &dyn Files) -> io::Result<Bytes> {
-    let file = files.open(BASE_FILE)?;
-    let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
-    read_exact_at(&*file, 0, len)
+/// The header of the file `name`, if it is intact and belongs to this disk.
+pub(super) fn check_header(
+    decoded: Result<Header, HeaderFault>,
+    name: &str,
+    label: &DiskLabel,
+) -> Result<Header, StartError> {
+    match decoded {
+        Ok(header) if header.label == *label => Ok(header),
+        Ok(header) => Err(StartError::wrong_disk(name.to_owned(), &header.label, label)),
+        Err(HeaderFault::Version(found)) => Err(StartError::version(name, found, format::SEGMENT_FORMAT)),
+        Err(HeaderFault::Damaged) => Err(StartError::lost(name, 0, "the header is damaged")),
+    }
 }
 
 /// Reads the header of a completed segment.
@@ -199,6 +191,7 @@ pub fn segment_header(files: &dyn Files, number: u64) -> io::Result<Header> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use meridian_rpc::internal::Entry;
     use meridian_types::{ClusterId, DiskId, Epoch, LogBase, NodeName, Position, StreamId, Timestamp};
     use uuid::Uuid;

@@ -99,18 +99,18 @@ impl Mark {
             std::io::ErrorKind::NotFound => StartError::lost(&name, 0, "the sync mark is missing"),
             _ => StartError::io("open", &name, error),
         })?;
-        let mut valid: Option<(u64, WalPosition)> = None;
+        let mut valid = Vec::new();
         let mut version = None;
         for slot in [0, SLOT_BYTES] {
             match read_exact_at(&*file, slot, SLOT_LEN).map(|bytes| decode(&bytes)) {
-                Ok(Slot::Valid(sequence, position)) => valid = valid.max_by_sequence(sequence, position),
+                Ok(Slot::Valid(sequence, position)) => valid.push((sequence, position)),
                 Ok(Slot::Version(theirs)) => version = Some(theirs),
                 Ok(Slot::Damaged) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
                 Err(error) => return Err(StartError::io("read", &name, error)),
             }
         }
-        let Some((sequence, position)) = valid else {
+        let Some((sequence, position)) = valid.into_iter().max_by_key(|(sequence, _)| *sequence) else {
             return Err(match version {
                 Some(theirs) => StartError::version(&name, theirs, MARK_FORMAT),
                 None => StartError::lost(&name, 0, "both slots of the sync mark are damaged"),
@@ -143,19 +143,6 @@ impl Mark {
             self.is_synced = true;
         }
         Ok(())
-    }
-}
-
-trait MaxBySequence {
-    fn max_by_sequence(self, sequence: u64, position: WalPosition) -> Self;
-}
-
-impl MaxBySequence for Option<(u64, WalPosition)> {
-    fn max_by_sequence(self, sequence: u64, position: WalPosition) -> Self {
-        match self {
-            Some((best, _)) if best > sequence => self,
-            _ => Some((sequence, position)),
-        }
     }
 }
 

@@ -19,14 +19,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::active::{Active, ZEROS, write_zeros};
-use super::base::{self, BASE_FILE, NEW_BASE_FILE};
+use super::base::{self, BASE_FILE, NEW_BASE_FILE, check_header};
 use super::format::{self, Body, Decoded, DiskLabel, HEADER_BYTES, Header, HeaderFault};
 use super::mark::{MARK_FILE, Mark, WalPosition};
 use super::segment_index::{IndexBuilder, SegmentIndex, discard_index, segment_of_file};
 use super::segments::segment_number;
 use super::tail::{later_group, without_zeros, written_end};
 use super::{Location, SPARE_SUFFIX, Wal, segment_name};
-use crate::error::{StartError, WriteError};
+use crate::directory::{self, read_whole};
+use crate::error::StartError;
 use crate::files::{File, Files, is_full, read_exact_at};
 
 /// The newest segments are always read: a crash of the machine is most likely to damage these.
@@ -126,9 +127,7 @@ impl Wal {
 }
 
 fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
-    let names = files
-        .list()
-        .map_err(|error| StartError::io("list", &files.describe("."), error))?;
+    let names = directory::list(files)?;
     Ok(names.iter().filter_map(|name| segment_number(name)).collect())
 }
 
@@ -136,9 +135,7 @@ fn segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StartError> {
 /// their indexes, and an unfinished base file. Deletes the spares of earlier releases too.
 fn remove_trimmed(files: &dyn Files, begin_at: Option<WalPosition>) -> Result<(), StartError> {
     let last = begin_at.map_or(0, |position| position.segment);
-    let names = files
-        .list()
-        .map_err(|error| StartError::io("list", &files.describe("."), error))?;
+    let names = directory::list(files)?;
     let is_old = |name: &&String| {
         *name == NEW_BASE_FILE
             || name.ends_with(SPARE_SUFFIX)
@@ -362,16 +359,7 @@ fn open_segment(files: &dyn Files, label: &DiskLabel, number: u64) -> Result<Seg
         Ok((file, bytes))
     };
     let (file, front) = read().map_err(|error| StartError::io("read", &name, error))?;
-    let header = match Header::decode(&front) {
-        Ok(header) => header,
-        Err(HeaderFault::Version(found)) => {
-            return Err(StartError::version(&name, found, format::SEGMENT_FORMAT));
-        }
-        Err(HeaderFault::Damaged) => return Err(StartError::lost(&name, 0, "the header is damaged")),
-    };
-    if header.label != *label {
-        return Err(StartError::wrong_disk(name, &header.label, label));
-    }
+    let header = check_header(Header::decode(&front), &name, label)?;
     if header.number != number {
         return Err(StartError::lost(
             &name,
@@ -400,11 +388,7 @@ fn scan(
     each: &mut EachRecord<'_>,
     recovered: &mut Recovered,
 ) -> Result<Scanned, StartError> {
-    let read = |file: &dyn File| -> std::io::Result<Bytes> {
-        let len = usize::try_from(file.len()?).map_err(std::io::Error::other)?;
-        read_exact_at(file, 0, len)
-    };
-    let bytes = read(&*segment.file).map_err(|error| StartError::io("read", &segment.name, error))?;
+    let bytes = read_whole(&*segment.file).map_err(|error| StartError::io("read", &segment.name, error))?;
     let (mut offset, mut crc) = (HEADER_BYTES, segment.header.previous_crc);
     let tag = segment.header.tag;
     let lost = |offset: u64, what: &str| StartError::lost(&segment.name, offset, what);
@@ -505,10 +489,4 @@ fn finish(
         Ok(active)
     };
     finished().map_err(|error| StartError::io("finish the end of", &segment.name, error))
-}
-
-impl From<StartError> for WriteError {
-    fn from(error: StartError) -> Self {
-        Self::Failed(error.to_string())
-    }
 }

@@ -25,6 +25,7 @@ use super::Location;
 use super::format::{self, Body, Decoded, HEADER_BYTES, Reader};
 use super::mark::WalPosition;
 use super::segments::segment_number;
+use crate::directory;
 use crate::files::{Files, read_exact_at};
 
 /// The magic bytes and the version of the format.
@@ -51,11 +52,7 @@ pub fn segment_of_file(name: &str) -> Option<u64> {
 /// Removes the index of a segment, if there is one. An error does no harm: the next start removes
 /// the index of a trimmed segment, and damage in any other segment is found again.
 pub fn discard_index(files: &dyn Files, segment: u64) {
-    if let Err(error) = files.remove(&index_name(segment))
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::debug!(segment, %error, "the index of a segment cannot be removed");
-    }
+    directory::discard(files, &index_name(segment));
 }
 
 /// Gathers the index of the segment that is being written.

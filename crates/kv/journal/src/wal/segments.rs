@@ -65,9 +65,14 @@ impl Location {
         self.segment & Self::IN_BASE != 0
     }
 
+    /// The number of the segment, or 0 for the base file, which precedes all segments.
+    pub fn file_order(&self) -> u32 {
+        if self.is_in_base() { 0 } else { self.segment }
+    }
+
     /// Whether the record is in a segment up to `last` or in a base file.
     pub fn is_up_to(&self, last: u32) -> bool {
-        self.is_placed() && (self.is_in_base() || self.segment <= last)
+        self.is_placed() && self.file_order() <= last
     }
 
     /// The name of the file.

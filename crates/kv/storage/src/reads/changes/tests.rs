@@ -69,7 +69,8 @@ fn first_change(
 }
 
 fn agrees_with_the_history(engine: Arc<dyn VersionStore>) {
-    let store = HidingStore::new(cached::with_cache(engine, 4 << 10, Arc::default())).unwrap();
+    let cached = cached::CachedStore::new(engine, 4 << 10, Arc::default());
+    let store = HidingStore::new(Arc::new(cached)).unwrap();
     let history = history();
     store.apply(&history).unwrap();
     let written = history

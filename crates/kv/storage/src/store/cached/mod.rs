@@ -67,20 +67,6 @@ pub(crate) struct CachedStore {
     lookups: Arc<Lookups>,
 }
 
-/// Puts a cache of about `capacity` bytes in front of the engine. With 0, returns the engine
-/// itself.
-#[cfg(test)]
-pub(crate) fn with_cache(
-    engine: Arc<dyn VersionStore>,
-    capacity: u64,
-    lookups: Arc<Lookups>,
-) -> Arc<dyn VersionStore> {
-    match capacity {
-        0 => engine,
-        _ => Arc::new(CachedStore::new(engine, capacity, lookups)),
-    }
-}
-
 impl CachedStore {
     pub fn new(engine: Arc<dyn VersionStore>, capacity: u64, lookups: Arc<Lookups>) -> Self {
         let count = if capacity < MIN_SHARDED_BYTES { 1 } else { SHARDS };

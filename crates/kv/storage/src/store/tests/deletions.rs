@@ -4,7 +4,6 @@
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
 
 use super::*;
-use crate::store::cached::with_cache;
 
 /// Versions and deletions as they were applied.
 #[derive(Default)]
@@ -94,7 +93,8 @@ pub(super) fn check(name: &str, store: &dyn VersionStore, model: &Model, at: Tim
 
 fn run(name: &str, store: Arc<dyn VersionStore>, steps: &[Step]) {
     // The cache must not keep what was purged.
-    let store = HidingStore::new(with_cache(store, 1 << 20, Arc::default())).unwrap();
+    let cached = CachedStore::new(store, 1 << 20, Arc::default());
+    let store = HidingStore::new(Arc::new(cached)).unwrap();
     let (mut model, mut now, mut horizon) = (Model::default(), 0, 0);
     for step in steps {
         match step {

@@ -79,6 +79,7 @@ const PATHS: &[(&str, u64)] = &[
     ("log-cut", 200),
     ("log-restart", 200),
     ("base-recovered", 200),
+    ("early-roll", 200),
     ("older-positions", 300),
     ("deadlock-across", 200),
     ("other-history", 300),

@@ -36,8 +36,6 @@ use crate::wal::{Location, LogEnd};
 pub const MAX_COPIED_BYTES: u64 = 64 << 20;
 /// Copying one part in this many of a segment costs less than keeping the segment for it.
 const CHEAP_PART: u64 = 64;
-/// Less garbage than this is not worth an early roll.
-const MIN_GARBAGE_BYTES: u64 = 256 << 10;
 /// An upper bound on what a base file holds for a stream besides entries. If that counted as
 /// garbage, a log with many streams would roll for ever.
 const STREAM_BYTES: u64 = 512;
@@ -90,6 +88,8 @@ pub struct TrimCandidates {
     pub sizes: BTreeMap<u32, u64>,
     /// The active segment, unless it must stay.
     pub active: Option<LogEnd>,
+    /// The configured size of a segment.
+    pub segment_bytes: u64,
     /// The size of the current base file, which a new one replaces.
     pub base_bytes: u64,
     /// How many bytes of each segment have to be copied. Key 0 is the current base file.
@@ -182,7 +182,7 @@ impl TrimCandidates {
 
     /// Whether the log is so small that nothing is trimmed, however little of it is needed.
     pub fn is_negligible(&self) -> bool {
-        self.sizes.is_empty() && self.used_bytes() < MIN_GARBAGE_BYTES
+        self.sizes.is_empty() && self.used_bytes() < self.min_garbage_bytes()
     }
 
     /// Whether to complete the active segment of a log with this many streams early. If so,
@@ -195,7 +195,13 @@ impl TrimCandidates {
         let is_split = self.spans.iter().any(|(_, last)| *last > active.segment);
         // A roll gives up the preallocated rest of the segment, which only the trimming returns.
         let fits = copied <= MAX_COPIED_BYTES && copied + ROLL_ROOM_BYTES <= free_bytes;
-        fits && !is_split && self.used_bytes() >= 2 * copied + MIN_GARBAGE_BYTES
+        fits && !is_split && self.used_bytes() >= 2 * copied + self.min_garbage_bytes()
+    }
+
+    /// Less garbage than this is not worth an early roll. The lower bound exceeds the headers of the
+    /// files, which no trimming frees.
+    fn min_garbage_bytes(&self) -> u64 {
+        (self.segment_bytes / 4).clamp(4 << 10, 256 << 10)
     }
 
     /// The size of the log without the unused part of the active segment.
@@ -227,6 +233,7 @@ mod tests {
     fn idle(base_bytes: u64, offset: u64, needed: u64) -> TrimCandidates {
         TrimCandidates {
             active: Some(LogEnd { segment: 9, offset }),
+            segment_bytes: 64 * MIB,
             base_bytes,
             needed: [(0, needed)].into(),
             ..TrimCandidates::default()
@@ -250,6 +257,16 @@ mod tests {
             assert_eq!(log.is_worth_rolling(1, u64::MAX), rolls, "{name}");
             log.sizes.insert(9, log.active.unwrap().offset);
             assert!(!rolls || log.choose() == Some(9), "{name}");
+        }
+    }
+
+    #[test]
+    fn small_segments_roll_for_less_garbage() {
+        for (offset, rolls) in [(2 << 10, false), (8 << 10, true)] {
+            let mut log = idle(1_000, offset, 0);
+            log.segment_bytes = 16 << 10;
+            assert_eq!(log.is_worth_rolling(1, u64::MAX), rolls);
+            assert_eq!(log.is_negligible(), !rolls);
         }
     }
 
@@ -355,10 +372,8 @@ mod tests {
     fn segments(needed: &[(u32, u64)]) -> TrimCandidates {
         TrimCandidates {
             sizes: (3..=7).map(|segment| (segment, 1_000)).collect(),
-            active: None,
-            base_bytes: 0,
             needed: needed.iter().copied().collect(),
-            spans: Vec::new(),
+            ..TrimCandidates::default()
         }
     }
 

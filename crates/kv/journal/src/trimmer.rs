@@ -269,6 +269,7 @@ impl Trimmer {
         let active = end.segment;
         let mut segments = TrimCandidates {
             active: Some(end),
+            segment_bytes: self.journal.config().segment_bytes,
             ..TrimCandidates::default()
         };
         self.journal

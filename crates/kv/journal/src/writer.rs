@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use meridian_metrics::{Histogram, names};
 use meridian_rpc::Env;
+use meridian_types::mutation::PATHS;
 use tokio::time::Instant;
 
 use crate::error::WriteError;
@@ -167,7 +168,7 @@ impl LogWriter {
         let rolled = self.wal.roll_early();
         self.journal.stall.end();
         match rolled {
-            Ok(()) => {}
+            Ok(()) => tracing::trace!(target: PATHS, path = "early-roll"),
             // Appends continue in the active segment, and the trimmer asks again.
             Err(WriteError::Full(why)) => tracing::warn!(why, "no room to trim the active segment"),
             Err(WriteError::Failed(what)) => return self.fail(what),

@@ -45,8 +45,8 @@ use crate::config::Config;
 use crate::disk::DiskIdentity;
 use crate::files::Files;
 use crate::stream::{Replicas, Stream, Undo};
-use crate::wal::Segments;
 use crate::wal::format::Body;
+use crate::wal::{LogEnd, Segments};
 use checkpoints::Checkpoints;
 use closures::RecentClosures;
 use commits::CommittedStreams;
@@ -108,8 +108,10 @@ struct JournalState {
     holds: archive::Holds,
     slots: slots::SlotHolds,
     members: members::KnownMembers,
-    /// The segment that is being written.
-    active_segment: u32,
+    /// Where the completed writes end.
+    end: LogEnd,
+    /// Whether the trimmer waits for the writer to complete the active segment.
+    is_roll_due: bool,
     /// The content of the file `EPOCHS`.
     trimmed_histories: history::Histories,
     /// The streams in which another node's log contradicts this one.
@@ -148,6 +150,17 @@ struct Decision {
     matched: Option<(Epoch, Position)>,
 }
 
+/// What reverts the decisions of these messages on one stream.
+fn undos_of<'a>(
+    messages: impl Iterator<Item = &'a mut PendingMessage>,
+    id: StreamId,
+) -> impl Iterator<Item = &'a mut Undo> {
+    messages
+        .flat_map(|pending| &mut pending.decisions)
+        .filter(move |decision| decision.stream == id)
+        .map(|decision| &mut decision.undo)
+}
+
 enum PendingReply {
     Append(ReplySlot, Vec<AppendReply>),
     Fence(oneshot::Sender<Result<FenceResponse, KvError>>, FenceResponse),
@@ -157,6 +170,8 @@ enum PendingReply {
 pub enum Work {
     /// Write these records in order and sync them, then call `complete` or `refuse`.
     Write(Vec<Vec<Body>>),
+    /// Begin a new segment, then call `complete_roll`.
+    Roll,
     /// Wait.
     Idle,
     /// Stop.
@@ -175,8 +190,8 @@ pub struct JournalParts {
     pub clock: SharedClock,
     /// Reads the log's files.
     pub segments: Segments,
-    /// The segment that is being written.
-    pub active_segment: u32,
+    /// Where the recovered log ends.
+    pub end: LogEnd,
 }
 
 impl Journal {
@@ -188,7 +203,7 @@ impl Journal {
             replicas,
             clock,
             segments,
-            active_segment,
+            end,
         } = parts;
         let room = config
             .queue_bytes
@@ -218,7 +233,8 @@ impl Journal {
                 holds: archive::Holds::default(),
                 slots: slots::SlotHolds::default(),
                 members: members::KnownMembers::default(),
-                active_segment,
+                end,
+                is_roll_due: false,
                 trimmed_histories: BTreeMap::new(),
                 verdicts: BTreeMap::new(),
                 phase: Phase::Serving,
@@ -267,11 +283,6 @@ impl Journal {
     /// Timestamps below this are at least `age` old, whatever the error of the clock.
     pub fn old_before(&self, age: Duration) -> Timestamp {
         self.clock.now().earliest.saturating_sub(age)
-    }
-
-    /// Notifies subscribers after a trimming: more entries may be committed, or gone.
-    pub fn note_trimmed(&self) {
-        self.note_progress();
     }
 
     /// Closes the segments up to `last` before they are deleted.
@@ -366,7 +377,8 @@ impl Journal {
         self.work_task.notify_one();
     }
 
-    fn note_progress(&self) {
+    /// Notifies subscribers: more entries may be committed, or trimmed.
+    pub fn note_progress(&self) {
         self.progress
             .send_modify(|version| *version = version.wrapping_add(1));
     }

@@ -10,10 +10,10 @@ use meridian_protocol::events;
 use meridian_rpc::internal::entry::Kind;
 use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 
-use super::{Journal, JournalState};
+use super::{Journal, JournalState, undos_of};
 use crate::stream::{DurableState, MovedEntry, Stream};
 use crate::trim_policy::{self, TrimCandidates, TrimState};
-use crate::wal::Location;
+use crate::wal::{Location, LogEnd};
 
 /// What a base file contains for one stream.
 pub struct BaseContent {
@@ -31,9 +31,15 @@ impl Journal {
         self.lock().streams.keys().copied().collect()
     }
 
-    /// The segment that is being written. Only earlier segments are trimmed.
-    pub fn active_segment(&self) -> u32 {
-        self.lock().active_segment
+    /// Where the log ends. Only earlier segments are trimmed.
+    pub fn log_end(&self) -> LogEnd {
+        self.lock().end
+    }
+
+    /// Asks the writer to complete the active segment as soon as it has nothing to write.
+    pub fn request_roll(&self) {
+        self.lock().is_roll_due = true;
+        self.wake_writer();
     }
 
     /// Adds to `segments` the entries of the stream that must stay. Returns the last entry that can
@@ -106,13 +112,7 @@ impl Journal {
         let Some(stream) = state.streams.get_mut(&id) else {
             return;
         };
-        let decisions = state
-            .pending
-            .iter_mut()
-            .flat_map(|pending| &mut pending.decisions);
-        let undos = decisions
-            .filter(|decision| decision.stream == id)
-            .map(|decision| &mut decision.undo);
+        let undos = undos_of(state.pending.iter_mut(), id);
         let before = stream.index.base().position;
         stream.trim(base, last, moved, undos);
         let position = stream.index.base().position;

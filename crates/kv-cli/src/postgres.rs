@@ -27,7 +27,7 @@ pub async fn serve(client: Client, address: SocketAddr, is_read_committed: bool)
     let memory_bytes = None;
     let setting = is_read_committed.then(|| ("meridian.read_committed".to_owned(), "on".to_owned()));
     let options = meridian_sql_gateway::Options::for_process(memory_bytes).settings(setting);
-    meridian_sql_gateway::serve_with(options, socket, client, None, None, CancellationToken::new()).await?;
+    meridian_sql_gateway::serve(options, socket, client, None, None, CancellationToken::new()).await?;
     Ok(())
 }
 

@@ -272,7 +272,7 @@ async fn sql(
         )
         .journals(common.env.network.clone(), node.file.founders())
         .configured_members(common.configured.clone());
-    let started = meridian_sql_gateway::start_with(
+    let started = meridian_sql_gateway::start(
         options,
         config,
         common.env.clone(),

@@ -105,7 +105,7 @@ impl Cluster {
                 entrance: entrance.clone(),
             });
             let options = options.entrance(entrance);
-            let served = meridian_sql_gateway::serve_with(options, socket, client, access, tls, stop.clone());
+            let served = meridian_sql_gateway::serve(options, socket, client, access, tls, stop.clone());
             self.postgres.push(Listening {
                 region,
                 address,

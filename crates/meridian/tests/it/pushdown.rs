@@ -79,6 +79,7 @@ async fn start_fake() -> (FakeCluster, SocketAddr, CancellationToken) {
     let cluster = FakeCluster::new();
     let store = cluster.client_with(Builder::default().changes_tables());
     tokio::spawn(meridian_sql_gateway::serve(
+        Default::default(),
         socket,
         store,
         None,

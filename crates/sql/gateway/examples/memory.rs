@@ -19,5 +19,13 @@ async fn main() -> std::io::Result<()> {
         socket.local_addr()?.port()
     );
     let client = FakeCluster::new().client_with(Builder::default().changes_tables());
-    meridian_sql_gateway::serve(socket, client, None, None, CancellationToken::new()).await
+    meridian_sql_gateway::serve(
+        Default::default(),
+        socket,
+        client,
+        None,
+        None,
+        CancellationToken::new(),
+    )
+    .await
 }

@@ -68,7 +68,7 @@ pub use meridian_sql::engine::check_default;
 pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
 pub use responder::Responder;
-pub use service::{Config, start, start_with, start_within, verifying_engines};
+pub use service::{Config, start, verifying_engines};
 pub use simulated::Simulated;
 pub use store::ClientStore;
 use subscriptions::Node;
@@ -95,6 +95,12 @@ pub struct Options {
     responder: Responder,
     configured: Members,
     simulated: Option<Simulated>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self::within(budget(None))
+    }
 }
 
 impl Options {
@@ -176,7 +182,7 @@ impl Options {
         self
     }
 
-    /// The statistics views of a server from [`serve_with`] also show those of `peers`, which reach
+    /// The statistics views of a server from [`serve`] also show those of `peers`, which reach
     /// it through `responder`.
     #[must_use]
     pub fn peers(mut self, peers: Arc<dyn Peers>, responder: Responder) -> Self {
@@ -184,7 +190,7 @@ impl Options {
         self
     }
 
-    /// The nodes in the configuration of a node from [`start_with`]. It finds the other SQL nodes
+    /// The nodes in the configuration of a node from [`start`]. It finds the other SQL nodes
     /// among these and the stored members.
     #[must_use]
     pub fn configured_members(mut self, members: Members) -> Self {
@@ -201,23 +207,6 @@ impl Options {
     }
 }
 
-/// Serves clients of PostgreSQL until `shutdown`, and then their open transactions for [`DRAIN`].
-///
-/// `client`: must be allowed to change tables ([`meridian_client::Builder::changes_tables`]).
-/// `access`: the cluster's users, if it has any. Everyone then has to log in, over TLS.
-///
-/// # Errors
-/// If connections can no longer be accepted.
-pub fn serve(
-    socket: TcpListener,
-    client: Client,
-    access: Option<Access>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, io::Result<()>> {
-    serve_within(budget(None), socket, client, access, tls, shutdown)
-}
-
 /// The memory for SQL in a process that has `process_bytes`, if that is known. The rest is for its
 /// other services, and for what the allocator keeps beyond the bytes in use.
 pub fn budget(process_bytes: Option<u64>) -> Arc<Budget> {
@@ -230,26 +219,14 @@ pub const fn budget_bytes(process_bytes: u64) -> u64 {
     process_bytes / 3
 }
 
-/// Like [`serve`], within a [`budget`] that all servers of the process share.
+/// Serves clients of PostgreSQL until `shutdown`, and then their open transactions for [`DRAIN`].
+///
+/// `client`: must be allowed to change tables ([`meridian_client::Builder::changes_tables`]).
+/// `access`: the cluster's users, if it has any. Everyone then has to log in, over TLS.
 ///
 /// # Errors
 /// If connections can no longer be accepted.
-pub fn serve_within(
-    budget: Arc<Budget>,
-    socket: TcpListener,
-    client: Client,
-    access: Option<Access>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, io::Result<()>> {
-    serve_with(Options::within(budget), socket, client, access, tls, shutdown)
-}
-
-/// Like [`serve`], with options.
-///
-/// # Errors
-/// If connections can no longer be accepted.
-pub fn serve_with(
+pub fn serve(
     options: Options,
     socket: TcpListener,
     client: Client,

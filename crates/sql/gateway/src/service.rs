@@ -80,29 +80,6 @@ impl Service for SqlService {
 /// Starts to serve PostgreSQL clients. `access` and `tls`: the cluster's users and the node's
 /// certificate, if it has any.
 pub fn start(
-    config: Config,
-    env: Env,
-    access: Option<Access>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    start_within(super::budget(None), config, env, access, tls, shutdown)
-}
-
-/// Like [`start`], within a [`budget`](super::budget) of memory.
-pub fn start_within(
-    budget: Arc<Budget>,
-    config: Config,
-    env: Env,
-    access: Option<Access>,
-    tls: Option<Arc<NodeTls>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
-    start_with(Options::within(budget), config, env, access, tls, shutdown)
-}
-
-/// Like [`start`], with options.
-pub fn start_with(
     options: Options,
     config: Config,
     env: Env,

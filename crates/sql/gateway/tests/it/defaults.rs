@@ -2,7 +2,7 @@
 
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Options, budget, serve_with};
+use meridian_sql_gateway::{Options, budget, serve};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +21,7 @@ pub async fn node(cluster: &FakeCluster, settings: &[(&str, &str)]) -> Server {
         .iter()
         .map(|(name, value)| (name.to_string(), value.to_string()));
     let options = Options::within(budget(None)).settings(settings);
-    tokio::spawn(serve_with(
+    tokio::spawn(serve(
         options,
         socket,
         cluster.client_with(Builder::default().changes_tables()),

@@ -82,6 +82,7 @@ async fn run(cluster: &FakeCluster, text: &str) -> Result<Vec<String>, tokio_pos
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
     let served = meridian_sql_gateway::serve(
+        Default::default(),
         socket,
         cluster.client_with(Builder::default().changes_tables()),
         None,

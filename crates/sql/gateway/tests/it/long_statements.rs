@@ -118,7 +118,7 @@ async fn memory_that_is_not_accounted_for_has_a_limit() {
     );
     let store = server.store();
     let options = Options::for_process(Some(128 << 20));
-    tokio::spawn(meridian_sql_gateway::serve_with(
+    tokio::spawn(meridian_sql_gateway::serve(
         options, socket, store, None, None, shutdown,
     ));
     // Each level keeps the error that it handles.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Entrance, Options, Peer, Peers, Responder, budget, serve_with};
+use meridian_sql_gateway::{Entrance, Options, Peer, Peers, Responder, budget, serve};
 use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 use tokio_util::sync::CancellationToken;
@@ -86,7 +86,7 @@ async fn start(name: &'static str, cluster: &FakeCluster, network: &Arc<Network>
     let peers = Arc::new(Node(name, network.clone()));
     let options = Options::within(budget(None)).peers(peers, network.responders[name].clone());
     let entrance = Entrance::default();
-    tokio::spawn(serve_with(
+    tokio::spawn(serve(
         options.entrance(entrance.clone()),
         socket,
         client,

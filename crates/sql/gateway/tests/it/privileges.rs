@@ -324,6 +324,7 @@ async fn keys_of_other_programs_are_left_alone() {
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
     tokio::spawn(meridian_sql_gateway::serve(
+        Default::default(),
         socket,
         cluster.client_with(Builder::default().changes_tables()),
         None,

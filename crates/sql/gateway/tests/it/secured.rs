@@ -72,6 +72,7 @@ impl Secured {
             let access = Access::new(name.into(), true, clock.clone(), audit.clone());
             let client = store.client_with(Builder::default().changes_tables());
             tokio::spawn(meridian_sql_gateway::serve(
+                Default::default(),
                 socket,
                 client,
                 Some(access.clone()),

@@ -64,6 +64,7 @@ impl Server {
         let shutdown = CancellationToken::new();
         let client = cluster.client_with(builder.changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
+            Default::default(),
             socket,
             client,
             None,

@@ -5,7 +5,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Options, budget, serve_with};
+use meridian_sql_gateway::{Options, budget, serve};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
@@ -272,7 +272,7 @@ async fn the_configuration_limits_the_entries() {
     let stop = CancellationToken::new();
     let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), stop.clone());
     let options = Options::within(budget(None)).settings([("pg_stat_statements.max".into(), "3".into())]);
-    tokio::spawn(serve_with(options, socket, server.store(), None, None, stop));
+    tokio::spawn(serve(options, socket, server.store(), None, None, stop));
     let client = server.connect().await;
     run(
         &client,

@@ -63,7 +63,7 @@ async fn subscribing_with(cluster: &FakeCluster, key_file: Option<PathBuf>) -> S
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
     let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
-    tokio::spawn(meridian_sql_gateway::serve_with(
+    tokio::spawn(meridian_sql_gateway::serve(
         options.subscriptions("one".to_owned(), key_file),
         socket,
         cluster.client_with(Builder::default().changes_tables()),

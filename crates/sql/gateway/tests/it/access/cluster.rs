@@ -89,7 +89,12 @@ impl Cluster {
         let (access, shutdown) = (Some(self.access.clone()), self.shutdown.clone());
         let client = self.store.client_with(Builder::default().changes_tables());
         tokio::spawn(meridian_sql_gateway::serve(
-            socket, client, access, None, shutdown,
+            Default::default(),
+            socket,
+            client,
+            access,
+            None,
+            shutdown,
         ));
         format!("host=127.0.0.1 port={port}")
     }

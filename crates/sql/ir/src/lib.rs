@@ -17,6 +17,7 @@ pub mod logical;
 pub mod plan;
 pub mod privileges;
 pub mod pushdown;
+pub mod records;
 pub mod statistics;
 pub mod store;
 pub mod temp;

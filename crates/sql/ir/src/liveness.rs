@@ -30,6 +30,7 @@ use self::record::Lease;
 pub use self::record::{ClaimId, Stamp};
 use crate::catalog::keys;
 use crate::features::Feature;
+use crate::records::try_commit;
 use crate::store::{Begin, KeyValue, Store, Transaction, read_range};
 
 /// How often a claim is renewed within its term.
@@ -233,11 +234,7 @@ impl Liveness {
         for (key, _) in leases {
             txn.delete(key).await?;
         }
-        match txn.commit().await {
-            // Another node has deleted or renewed one.
-            Err(error) if error.is_refusal() => Ok(next),
-            committed => committed.map(|()| next),
-        }
+        try_commit(&*txn).await.map(|_| next)
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
-use meridian_sql_ir::catalog::subscriptions::{Subscription, encode, load_range};
+use meridian_sql_ir::catalog::subscriptions::Subscription;
 use meridian_sql_ir::catalog::{self, Database, Object, Survey, keys};
 use meridian_sql_ir::privileges::Acl;
+use meridian_sql_ir::records::{encode, load_range};
 use meridian_sql_ir::store::read_range;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{Catalog, keys};
 use crate::acl::Protected;
 use crate::liveness::{ClaimId, Stamp};
-use crate::store::{Transaction, read_range};
+use crate::records::{encode, load, load_range};
+use crate::store::Transaction;
 
 /// What computing the entry of a row commonly fails with. Other codes are reported as 22000.
 const ROW_ERRORS: [&str; 7] = [
@@ -157,32 +158,16 @@ impl Job {
 
     /// Reads the job of an index.
     pub async fn load(txn: &dyn Transaction, index: Oid) -> SqlResult<Option<Self>> {
-        let found = txn.get(vec![keys::job(index)], false).await?;
-        found
-            .into_iter()
-            .flatten()
-            .next()
-            .map(|bytes| Self::read(&bytes))
-            .transpose()
+        load(txn, keys::job(index)).await
     }
 
     /// Reads all jobs.
     pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
-        let all = read_range(txn, keys::all_jobs()).await?;
-        all.iter().map(|(_, value)| Self::read(value)).collect()
+        load_range(txn, keys::all_jobs()).await
     }
 
     /// Stores it.
     pub async fn store(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        let value = serde_json::to_vec(self).map_err(|error| damaged(&error))?;
-        txn.put(keys::job(self.index), value.into()).await
+        txn.put(keys::job(self.index), encode(self)?).await
     }
-
-    fn read(bytes: &[u8]) -> SqlResult<Self> {
-        serde_json::from_slice(bytes).map_err(|error| damaged(&error))
-    }
-}
-
-fn damaged(error: &serde_json::Error) -> SqlError {
-    SqlError::internal(format!("a job cannot be read or written: {error}"))
 }

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::roles::Roles;
-use meridian_sql_types::{SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
 use super::keys;
-use crate::store::{Transaction, read_range};
+use crate::records::{decode, encode, load_range};
+use crate::store::Transaction;
 
 /// The name that stands for all roles. No role has it.
 pub const ALL_ROLES: &str = "";
@@ -34,10 +35,6 @@ pub struct RoleSettings {
 }
 
 impl RoleSettings {
-    fn decode(value: &[u8]) -> SqlResult<Self> {
-        serde_json::from_slice(value).map_err(damaged)
-    }
-
     fn range() -> (Bytes, Bytes) {
         let start = keys::role_settings(ALL_ROLES);
         let end = keys::prefix_end(&start);
@@ -59,13 +56,12 @@ impl RoleSettings {
     pub async fn find(txn: &dyn Transaction, names: &[&str], for_update: bool) -> SqlResult<Vec<Self>> {
         let keys = names.iter().map(|name| keys::role_settings(name)).collect();
         let found = txn.get(keys, for_update).await?;
-        found.iter().flatten().map(|value| Self::decode(value)).collect()
+        found.iter().flatten().map(|value| decode(value)).collect()
     }
 
     /// All records. Not all of them [apply](Self::applies).
     pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
-        let all = read_range(txn, Self::range()).await?;
-        all.iter().map(|(_, value)| Self::decode(value)).collect()
+        load_range(txn, Self::range()).await
     }
 
     /// The record of one of these roles, or an empty one. The commit fails if others change it.
@@ -85,8 +81,7 @@ impl RoleSettings {
         if self.everywhere.is_empty() && self.in_database.is_empty() {
             return txn.delete(key).await;
         }
-        txn.put(key, serde_json::to_vec(&self).map_err(damaged)?.into())
-            .await
+        txn.put(key, encode(&self)?).await
     }
 
     /// Deletes the records of removed roles, because the cluster forgets old removals.
@@ -98,10 +93,4 @@ impl RoleSettings {
         }
         Ok(())
     }
-}
-
-fn damaged(error: impl std::fmt::Display) -> SqlError {
-    SqlError::internal(format!(
-        "the settings of a role cannot be read or written: {error}"
-    ))
 }

@@ -12,13 +12,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
-use serde::de::DeserializeOwned;
+use meridian_sql_types::{Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
 use super::keys;
 use crate::liveness::{ClaimId, Stamp};
-use crate::store::{Transaction, read_range};
+use crate::records::{load, load_range};
+use crate::store::Transaction;
 
 /// The definition of a subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,40 +181,10 @@ impl SubscriptionState {
     }
 }
 
-/// Reads a record.
-pub async fn load<T: DeserializeOwned>(txn: &dyn Transaction, key: Bytes) -> SqlResult<Option<T>> {
-    let found = txn.get(vec![key], false).await?.pop().flatten();
-    found.map(|bytes| decode(&bytes)).transpose()
-}
-
-/// Reads the records of a range.
-pub async fn load_range<T: DeserializeOwned>(
-    txn: &dyn Transaction,
-    range: (Bytes, Bytes),
-) -> SqlResult<Vec<T>> {
-    let all = read_range(txn, range).await?;
-    all.iter().map(|(_, value)| decode(value)).collect()
-}
-
-/// The stored form of a record.
-pub fn encode(record: &impl Serialize) -> SqlResult<Bytes> {
-    serde_json::to_vec(record).map(Bytes::from).map_err(damaged)
-}
-
-/// The reverse.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> SqlResult<T> {
-    serde_json::from_slice(bytes).map_err(damaged)
-}
-
-fn damaged(error: serde_json::Error) -> SqlError {
-    SqlError::internal(format!(
-        "a record of a subscription cannot be read or written: {error}"
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::records::decode;
 
     #[test]
     fn the_first_format_is_read() -> SqlResult<()> {

@@ -34,6 +34,7 @@ use std::sync::OnceLock;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
+use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
@@ -199,13 +200,9 @@ impl Engine {
                 for job in jobs.iter().filter(|job| is_old(job)) {
                     open.txn.delete(keys::job(job.index)).await?;
                 }
-                open.txn.commit().await
+                try_commit(&*open.txn).await.map(drop)
             };
-            let mut result = match forgotten.await {
-                // Another process has done it.
-                Err(error) if error.is_refusal() => Ok(()),
-                result => result,
-            };
+            let mut result = forgotten.await;
             for index in vacant {
                 result = result.and(self.take_over(index).await);
             }

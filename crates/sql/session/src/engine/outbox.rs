@@ -6,6 +6,7 @@
 
 use bytes::{Buf, Bytes};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 
@@ -31,7 +32,7 @@ impl Engine {
             self.jobs.garbage.wake();
             from = [last.as_ref(), &[0]].concat().into();
             self.advance_marks(&*txn, &marks, now).await?;
-            commit(&*txn).await?;
+            try_commit(&*txn).await?;
         }
     }
 
@@ -51,7 +52,7 @@ impl Engine {
             return Ok(());
         }
         txn.clear(start, end).await?;
-        commit(&*txn).await
+        try_commit(&*txn).await.map(drop)
     }
 
     /// `txn` has read the marks.
@@ -92,14 +93,6 @@ async fn first_keys(txn: &dyn Transaction, start: Bytes, end: Bytes, limit: u64)
     };
     let mut pages = txn.scan(scan).await?;
     pages.next().await
-}
-
-async fn commit(txn: &dyn Transaction) -> SqlResult<()> {
-    match txn.commit().await {
-        // Another process is at it.
-        Err(error) if error.is_refusal() => Ok(()),
-        result => result,
-    }
 }
 
 #[cfg(test)]

@@ -33,8 +33,9 @@ mod worker;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use meridian_sql_ir::catalog::subscriptions::{Status, Subscription, encode, load_range};
+use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::records::{encode, load_range, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::publisher::Subscriber;
@@ -78,13 +79,10 @@ impl Engines {
                     due.push(subscription);
                 }
             }
-            if !has_written {
+            if has_written {
+                try_commit(&*txn).await?;
+            } else {
                 txn.rollback().await;
-            } else if let Err(error) = txn.commit().await
-                // Otherwise another process has done the same.
-                && !error.is_refusal()
-            {
-                return Err(error);
             }
             let engines = if due.is_empty() {
                 Vec::new()

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::subscriptions::{Status, decode};
+use meridian_sql_ir::catalog::subscriptions::Status;
 use meridian_sql_ir::catalog::{Job, keys};
 use meridian_sql_ir::liveness::{Claim, Liveness, OldRecord, Stamp};
+use meridian_sql_ir::records::decode;
 use meridian_sql_ir::store::{Begin, Store, Transaction};
 
 use crate::liveness_of;

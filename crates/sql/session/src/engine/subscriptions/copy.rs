@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::subscriptions::{Copied, encode, load};
+use meridian_sql_ir::catalog::subscriptions::Copied;
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
+use meridian_sql_ir::records::{encode, load};
 use meridian_sql_replication::subscriber::source::{Source, failed, quoted};
 use meridian_sql_types::session::{Prepared, Session};
 use meridian_sql_types::{Oid, SqlResult};

@@ -1,10 +1,11 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION. They write the definition in the session's transaction.
 
 use meridian_sql_ir::catalog::databases::unknown;
-use meridian_sql_ir::catalog::subscriptions::{Position, Subscription, encode, load};
+use meridian_sql_ir::catalog::subscriptions::{Position, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::refusal;
+use meridian_sql_ir::records::{encode, load};
 use meridian_sql_parser::ast::{
     Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
 };

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::select;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::catalog::subscriptions::{Copied, Position, encode};
+use meridian_sql_ir::catalog::subscriptions::{Copied, Position};
+use meridian_sql_ir::records::encode;
 use meridian_sql_ir::store::{Transaction, yield_now};
 use meridian_sql_replication::subscriber::pgoutput::{
     Message, Received, Relation, decode, standby_status, violation,

@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_sql_ir::catalog::subscriptions::{
-    Failure, Position, Status, Subscription, decode, encode, load,
-};
+use meridian_sql_ir::catalog::subscriptions::{Failure, Position, Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::Claim;
+use meridian_sql_ir::records::{decode, encode, load, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::error::{Refusal, state};
@@ -107,9 +106,8 @@ impl Worker {
         (status.worker, status.until, status.copying) = (id, claim.stamp.until, None);
         status.claim = claim.stamp.id;
         txn.put(key, encode(&status)?).await?;
-        match txn.commit().await {
-            Err(error) if error.is_refusal() => return Ok(None),
-            committed => committed?,
+        if !try_commit(&*txn).await? {
+            return Ok(None);
         }
         Ok(Some(Self {
             applied_until: engine.monitor.metrics.worker(),

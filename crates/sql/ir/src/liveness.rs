@@ -16,6 +16,7 @@
 
 mod old_records;
 mod record;
+mod runner;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 pub use self::old_records::OldRecord;
 use self::record::Lease;
 pub use self::record::{ClaimId, Stamp};
+pub use self::runner::{JobRecord, Runner, is_vacant};
 use crate::catalog::keys;
 use crate::features::Feature;
 use crate::records::try_commit;

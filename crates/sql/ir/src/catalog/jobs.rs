@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, keys};
 use crate::acl::Protected;
-use crate::liveness::{ClaimId, Stamp};
+use crate::liveness::{ClaimId, JobRecord, Runner, Stamp};
 use crate::records::{encode, load, load_range};
 use crate::store::Transaction;
 
@@ -80,10 +80,26 @@ pub enum JobState {
     },
 }
 
-impl Job {
-    /// The term of a builder's claim. Each step begins a new one.
-    pub const TERM_MICROS: i64 = 10_000_000;
+impl JobRecord for Job {
+    fn stamp(&self) -> Stamp {
+        let until = match self.builder {
+            0 => i64::MIN,
+            _ => self.changed.saturating_add(Runner::TERM_MICROS),
+        };
+        Stamp {
+            until,
+            id: self.claim,
+        }
+    }
 
+    fn assign(&mut self, runner: u64, stamp: Stamp) {
+        self.builder = runner;
+        self.changed = stamp.until - Runner::TERM_MICROS;
+        self.claim = stamp.id;
+    }
+}
+
+impl Job {
     /// A job that nobody has begun.
     pub fn new(index: Oid, table: Oid, name: String, now: i64) -> Self {
         Self {
@@ -101,15 +117,6 @@ impl Job {
             began: now,
             changed: now,
         }
-    }
-
-    /// Whether any builder may take the job.
-    pub async fn is_vacant(&self, txn: &dyn Transaction, now: i64) -> SqlResult<bool> {
-        let stamp = Stamp {
-            until: self.changed.saturating_add(Self::TERM_MICROS),
-            id: self.claim,
-        };
-        Ok(self.builder == 0 || stamp.has_expired(txn, Self::TERM_MICROS, now).await?)
     }
 
     /// Whether a user may know of it. It tells the number of rows, and its error shows values.

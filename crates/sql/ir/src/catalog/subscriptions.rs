@@ -16,7 +16,7 @@ use meridian_sql_types::{Oid, SqlResult};
 use serde::{Deserialize, Serialize};
 
 use super::keys;
-use crate::liveness::{ClaimId, Stamp};
+use crate::liveness::{ClaimId, JobRecord, Runner, Stamp};
 use crate::records::{load, load_range};
 use crate::store::Transaction;
 
@@ -121,7 +121,7 @@ pub struct SubscriptionState {
     pub subscription: Subscription,
     /// Its position.
     pub position: Position,
-    /// Its status.
+    /// Its status, with the expiry of the claim as `until`.
     pub status: Status,
     /// Its complete copies, by their tables.
     pub copies: BTreeMap<Oid, Copied>,
@@ -144,21 +144,26 @@ impl Subscription {
     }
 }
 
-impl Status {
-    /// The term of a worker's claim.
-    pub const TERM_MICROS: i64 = 10_000_000;
+impl JobRecord for Status {
+    fn stamp(&self) -> Stamp {
+        Stamp {
+            until: self.until,
+            id: self.claim,
+        }
+    }
 
-    /// Reads the status of a subscription, with the expiry of its claim as `until`.
+    fn assign(&mut self, runner: u64, stamp: Stamp) {
+        self.worker = runner;
+        self.until = stamp.until;
+        self.claim = stamp.id;
+    }
+}
+
+impl Status {
+    /// Reads the status of a subscription.
     pub async fn load(txn: &dyn Transaction, subscription: Oid) -> SqlResult<Self> {
-        let mut status: Self = load(txn, keys::subscription_status(subscription))
-            .await?
-            .unwrap_or_default();
-        let stamp = Stamp {
-            until: status.until,
-            id: status.claim,
-        };
-        status.until = stamp.expiry(txn, Self::TERM_MICROS).await?;
-        Ok(status)
+        let stored: Option<Self> = load(txn, keys::subscription_status(subscription)).await?;
+        Ok(stored.unwrap_or_default())
     }
 }
 
@@ -168,7 +173,8 @@ impl SubscriptionState {
         let mut all = Vec::new();
         for subscription in load_range::<Subscription>(txn, keys::subscriptions(None)).await? {
             let position = load(txn, keys::subscription_position(subscription.oid)).await?;
-            let status = Status::load(txn, subscription.oid).await?;
+            let mut status = Status::load(txn, subscription.oid).await?;
+            status.until = status.stamp().expiry(txn, Runner::TERM_MICROS).await?;
             let copies = subscription.copies(txn).await?;
             all.push(Self {
                 subscription,

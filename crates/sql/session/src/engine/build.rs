@@ -34,6 +34,7 @@ use std::sync::OnceLock;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
+use meridian_sql_ir::liveness::is_vacant;
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
@@ -97,16 +98,14 @@ impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
     async fn build(&self, index: Oid, is_background: bool) -> SqlResult<()> {
         let background = is_background.then_some(&self.jobs.indexes);
-        let builder = meridian_sql_types::random::identifier().max(1);
         let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
-        let claim = OnceLock::new();
+        let runner = OnceLock::new();
         let mut total = None;
         let mut begin = Begin::default();
         loop {
             let work = Work {
                 index,
-                builder,
-                claim: &claim,
+                runner: &runner,
                 pace,
                 total,
             };
@@ -183,7 +182,7 @@ impl Engine {
             for job in &jobs {
                 if job.state == JobState::Running {
                     self.jobs.indexes.wake();
-                    if job.is_vacant(&*open.txn, now).await? {
+                    if is_vacant(&*open.txn, job, now).await? {
                         vacant.push(job.index);
                     }
                 } else {
@@ -215,8 +214,7 @@ impl Engine {
         let Err(error) = self.build(index, true).await else {
             return Ok(());
         };
-        let open = self.open(Begin::default()).await?;
-        match Job::load(&*open.txn, index).await? {
+        match self.job(index).await? {
             Some(job) if job.state == JobState::Running => Err(error),
             _ => Ok(()),
         }

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
+use meridian_sql_ir::liveness::is_vacant;
 use meridian_sql_ir::records::{encode, load_range, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::error::state;
@@ -75,7 +76,8 @@ impl Engines {
                     has_written = true;
                     continue;
                 }
-                if Status::load(&*txn, subscription.oid).await?.until <= (first.clock)() {
+                let status = Status::load(&*txn, subscription.oid).await?;
+                if is_vacant(&*txn, &status, (first.clock)()).await? {
                     due.push(subscription);
                 }
             }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_executor::{Tenure, Waiting, lock_on};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
-use meridian_sql_ir::liveness::Claim;
+use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -46,9 +46,8 @@ enum Written {
 #[derive(Clone, Copy)]
 pub(super) struct Work<'a> {
     pub(super) index: Oid,
-    pub(super) builder: u64,
-    /// The builder's claim, from its first step on.
-    pub(super) claim: &'a OnceLock<Claim>,
+    /// The builder, from its first step on.
+    pub(super) runner: &'a OnceLock<Runner>,
     pub(super) pace: Pace,
     /// How many rows there are, if they were counted.
     pub(super) total: Option<u64>,
@@ -92,8 +91,7 @@ impl Engine {
     async fn write_step(&self, open: &TransactionState, work: Work<'_>, rows: u64) -> SqlResult<Written> {
         let Work {
             index,
-            builder,
-            claim,
+            runner,
             pace,
             total,
         } = work;
@@ -107,7 +105,8 @@ impl Engine {
         if let Some(result) = job.result() {
             return Ok(Written::Nothing(Step::Ended(result)));
         }
-        let is_busy = job.builder != builder && !job.is_vacant(txn, (self.clock)()).await?;
+        let runner = runner.get_or_init(|| Runner::new(&self.liveness, txn));
+        let is_busy = job.builder != runner.number && !is_vacant(txn, &job, (self.clock)()).await?;
         let mut built = None;
         match open.catalog.index(index) {
             // With its table, the old index was rebuilt, too.
@@ -119,9 +118,6 @@ impl Engine {
                 return Ok(Written::Nothing(Step::Busy));
             }
             Some((table, _)) => {
-                let claim = claim.get_or_init(|| self.liveness.claim(txn, Job::TERM_MICROS));
-                job.claim = claim.stamp.id;
-                job.builder = builder;
                 job.rows_total = total.unwrap_or(job.rows_total);
                 if !(pace.is_steady() && self.add_batches(table, &mut job, rows).await?) {
                     self.add_next(open, table, &mut job, rows).await?;
@@ -129,8 +125,7 @@ impl Engine {
                 built = Some(table.storage);
             }
         }
-        job.changed = (self.clock)();
-        job.store(txn).await?;
+        runner.checkpoint(txn, keys::job(index), &mut job).await?;
         Ok(match (job.result(), built) {
             (Some(result), Some(storage)) => Written::Descriptor(Step::Ended(result), storage),
             (Some(result), None) => Written::Job(Step::Ended(result)),

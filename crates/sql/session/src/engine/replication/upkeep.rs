@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, Either, select};
 use meridian_sql_executor::slots::{Listing, Slot, WalReader, advance_head};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
-use meridian_sql_ir::records::{load, load_range};
+use meridian_sql_ir::records::load_range;
 use meridian_sql_ir::store::{Begin, Store};
 use meridian_sql_jobs::Kind;
 use meridian_sql_types::SqlResult;
@@ -115,9 +115,9 @@ async fn failing_subscriptions(store: &dyn Store) -> SqlResult<Vec<String>> {
     let txn = store.begin(Begin::default()).await?;
     let mut names = Vec::new();
     for subscription in load_range::<Subscription>(&*txn, keys::subscriptions(None)).await? {
-        let status: Option<Status> = load(&*txn, keys::subscription_status(subscription.oid)).await?;
+        let status = Status::load(&*txn, subscription.oid).await?;
         let is_wanted = subscription.is_enabled || subscription.disables_on_error;
-        if is_wanted && status.is_some_and(|status| status.failure.is_some()) {
+        if is_wanted && status.failure.is_some() {
             names.push(subscription.name);
         }
     }

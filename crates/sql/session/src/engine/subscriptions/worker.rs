@@ -8,12 +8,11 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::subscriptions::{Failure, Position, Status, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
-use meridian_sql_ir::liveness::Claim;
+use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::{decode, encode, load, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::error::{Refusal, state};
-use meridian_sql_types::random::identifier;
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -39,10 +38,9 @@ pub(super) struct Worker {
     pub(super) subscription: Subscription,
     /// The stored form of that.
     definition: Bytes,
-    id: u64,
     /// What the next report stores.
     pub(super) status: Mutex<Status>,
-    claim: Claim,
+    runner: Runner,
     /// The committed position.
     pub(super) position: AtomicU64,
     /// The commits of the first and the last of the publisher's transactions that are not committed
@@ -97,15 +95,13 @@ impl Worker {
         let subscription: Subscription = decode(&definition)?;
         let key = keys::subscription_status(subscription.oid);
         let mut status = Status::load(&*txn, subscription.oid).await?;
-        let (now, id) = ((engine.clock)(), identifier().max(1));
         let is_own = subscription.cluster == engine.subscriber()?.cluster();
-        if !subscription.is_enabled || !is_own || status.until > now {
+        if !subscription.is_enabled || !is_own || !is_vacant(&*txn, &status, (engine.clock)()).await? {
             return Ok(None);
         }
-        let claim = engine.liveness.claim(&*txn, Status::TERM_MICROS);
-        (status.worker, status.until, status.copying) = (id, claim.stamp.until, None);
-        status.claim = claim.stamp.id;
-        txn.put(key, encode(&status)?).await?;
+        let runner = Runner::new(&engine.liveness, &*txn);
+        status.copying = None;
+        runner.checkpoint(&*txn, key, &mut status).await?;
         if !try_commit(&*txn).await? {
             return Ok(None);
         }
@@ -114,9 +110,8 @@ impl Worker {
             engine,
             subscription,
             definition,
-            id,
             status: Mutex::new(status),
-            claim,
+            runner,
             position: AtomicU64::new(0),
             applying: Mutex::default(),
             careful_until: AtomicU64::new(0),
@@ -140,7 +135,7 @@ impl Worker {
     /// The stored status, unless another worker has taken over.
     async fn own_status(&self, txn: &dyn Transaction) -> SqlResult<Option<Status>> {
         let stored: Option<Status> = load(txn, keys::subscription_status(self.subscription.oid)).await?;
-        Ok(stored.filter(|stored| stored.worker == self.id))
+        Ok(stored.filter(|stored| stored.worker == self.runner.number))
     }
 
     /// Stores the status if it has changed. Returns whether the worker is to go on.
@@ -157,11 +152,10 @@ impl Worker {
             txn.rollback().await;
             return Ok(true);
         }
-        status.until = now + Status::TERM_MICROS;
-        txn.put(keys::subscription_status(self.subscription.oid), encode(&status)?)
-            .await?;
+        let key = keys::subscription_status(self.subscription.oid);
+        self.runner.checkpoint(&*txn, key, &mut status).await?;
         txn.commit().await?;
-        self.claim.note_renewal(now);
+        self.runner.claim.note_renewal(now);
         Ok(true)
     }
 
@@ -174,7 +168,7 @@ impl Worker {
 
     /// Apart from the reports, which may never get an answer.
     async fn watch_claim(&self) {
-        while self.claim.silence(self.now()) < ISOLATION_MICROS {
+        while self.runner.claim.silence(self.now()) < ISOLATION_MICROS {
             self.engine.store.wait().await;
         }
     }

@@ -70,6 +70,8 @@ struct Held {
     /// The longest time from the beginning of one renewal to the end of the next.
     longest_silence: i64,
     renewal: Renewal,
+    /// After this time the lease no longer renews the claim, because its holder has stalled.
+    stalls_at: i64,
 }
 
 /// What keeps a claim alive. It stays the same when the cluster version is raised.
@@ -96,7 +98,7 @@ impl State {
         let leased = self
             .held
             .iter()
-            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease));
+            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease) && now <= held.stalls_at);
         let is_due = self.is_in_doubt
             || self.listed.iter().any(|number| !self.held.contains_key(number))
             || leased.clone().any(|(_, held)| held.is_due(now));
@@ -134,6 +136,7 @@ impl Liveness {
             term_micros,
             renewed_at: now,
             longest_silence: 0,
+            stalls_at: i64::MAX,
             renewal: if has_lease {
                 Renewal::Lease
             } else {

@@ -14,6 +14,9 @@ use super::{Claim, Liveness, Stamp};
 use crate::records::encode;
 use crate::store::Transaction;
 
+/// A runner without a checkpoint for so long has stalled, and loses its job though its node lives.
+const STALL_MICROS: i64 = 120_000_000;
+
 /// The stored record of a job, which names its runner.
 pub trait JobRecord: Serialize {
     /// Until when no other runner may take the job.
@@ -61,6 +64,18 @@ impl Runner {
             id: self.claim.stamp.id,
         };
         record.assign(self.number, stamp);
+        self.stall_at(now.saturating_add(STALL_MICROS));
         txn.put(key, encode(&*record)?).await
+    }
+
+    /// Keeps the job until the next checkpoint, however late: another runner would only wait too.
+    pub fn note_waiting(&self) {
+        self.stall_at(i64::MAX);
+    }
+
+    fn stall_at(&self, time: i64) {
+        if let Some(held) = self.claim.liveness.state.lock().held.get_mut(&self.claim.number) {
+            held.stalls_at = time;
+        }
     }
 }

@@ -142,8 +142,8 @@ async fn staged_rows_outlast_their_node_by_their_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_dropped_builder() {
-    for dies in [true, false] {
+async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_stopped_builder() {
+    for fate in ["dies", "is dropped", "stalls"] {
         let (_cluster, mut a, b) = two_nodes(true);
         let mut builder = a
             .session("meridian", "CREATE TABLE t AS SELECT generate_series(1, 5000) n")
@@ -157,10 +157,10 @@ async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_dropped_builder
         // The builder stands still from now on.
         pass(60).await;
         assert!(is_true(&mut other, is_begun).await);
-        if dies {
-            a.running.abort_all();
-        } else {
-            drop(building);
+        match fate {
+            "dies" => a.running.abort_all(),
+            "is dropped" => drop(building),
+            _ => pass(70).await,
         }
         pass(25).await;
         assert!(is_true(&mut other, "(SELECT status FROM sys.jobs) = 'completed'").await);

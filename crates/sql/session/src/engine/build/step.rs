@@ -71,6 +71,9 @@ impl Engine {
             if let Some(storage) = changed.filter(|_| !is_locked && open.locking_snapshot().is_some()) {
                 // Waiting for the table while it holds a row could deadlock.
                 open.release_locks().await;
+                if let Some(runner) = work.runner.get() {
+                    runner.note_waiting();
+                }
                 open.lock_for_change(&[storage]).await?;
                 is_locked = true;
             } else {

@@ -149,6 +149,7 @@ impl Worker {
         status.until = stored.until;
         // Before cluster version 10, only these writes renew the claim.
         if status == stored && status.claim.is_some() {
+            self.runner.note_waiting();
             txn.rollback().await;
             return Ok(true);
         }

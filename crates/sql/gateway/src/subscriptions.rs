@@ -8,7 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join};
+use futures::future::BoxFuture;
 use meridian_postgres::client::Connection;
 use meridian_postgres::scheduler::Scheduler;
 use meridian_sql::conninfo::Conninfo;
@@ -21,7 +21,6 @@ use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
@@ -34,16 +33,11 @@ const MIN_KEY_BYTES: usize = 32;
 pub(crate) struct Node {
     cluster: String,
     key_file: Option<PathBuf>,
-    changed: Notify,
 }
 
 impl Node {
     pub(crate) fn new(cluster: String, key_file: Option<PathBuf>) -> Self {
-        Self {
-            cluster,
-            key_file,
-            changed: Notify::new(),
-        }
+        Self { cluster, key_file }
     }
 
     /// Starts workers for ever. They end when this is dropped.
@@ -72,14 +66,9 @@ impl Node {
             }
             .boxed()
         };
-        let follow_statements = async {
-            loop {
-                job.run_within(Duration::ZERO);
-                self.changed.notified().await;
-            }
-        };
-        let runs = job.repeat(job.kind.interval(), engines.jobs().commits(), &start_workers);
-        join(follow_statements, runs).await;
+        job.run_within(Duration::ZERO);
+        job.repeat(job.kind.interval(), engines.jobs().commits(), &start_workers)
+            .await;
     }
 
     /// The key from the file, which is read each time.
@@ -149,10 +138,6 @@ impl Subscriber for Node {
         let opened = key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut body);
         let password = opened.map_err(|_| other_key())?;
         Ok(String::from_utf8_lossy(password).into_owned())
-    }
-
-    fn wake(&self) {
-        self.changed.notify_one();
     }
 }
 

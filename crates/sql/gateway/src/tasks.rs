@@ -154,6 +154,7 @@ impl Tasks {
         let engine = &engine;
         let mut loops = Vec::new();
         for job in engine.jobs() {
+            job.wake();
             loops.push(async move {
                 self.repeat(job, &|| self.work_in(engine.clone(), job.kind).boxed())
                     .await;
@@ -192,7 +193,7 @@ impl Tasks {
 
     async fn work_of_node(&self, job: &Job) -> SqlResult<()> {
         match job.kind {
-            Kind::Databases => self.engines.read_all().await.map(drop),
+            Kind::Databases => self.engines.read_all().await.and(self.engines.find_work().await),
             Kind::Liveness => self.engines.renew_liveness().await,
             Kind::Removals => self.engines.apply_removals().await,
             Kind::RoleLimits => self.engines.publish_role_sessions().await,
@@ -230,6 +231,10 @@ impl Tasks {
         }
         if !hold.valid_slots.is_empty() {
             self.engines.jobs().of_node(Kind::WalHead).wake();
+        }
+        // The end of a session, or the trimming of the journal, is no event.
+        if !hold.valid_slots.is_empty() || !hold.lost_slots.is_empty() {
+            self.engines.jobs().of_node(Kind::SlotChecks).wake();
         }
         if !hold.is_complete {
             job.wake();

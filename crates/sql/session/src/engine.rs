@@ -366,7 +366,7 @@ impl Engine {
     /// Releases what ended sessions have left, and shows other processes what the open ones do.
     pub fn keep_sessions(&self) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            if self.has_open_transaction() {
+            if self.has_open_transaction() || !self.presence.sessions.reports().is_empty() {
                 self.jobs.wake_for_transaction();
             }
             // The end of a session with claims is no event.
@@ -396,6 +396,8 @@ impl Engine {
         // Plans belong to one copy of the catalog, so the first one of a version stays.
         if catalog.version > known.version || known.object_count() == 0 {
             *known = catalog.clone();
+            // The database may have got a connection limit.
+            self.jobs.sessions.wake();
             self.newest_version.fetch_max(catalog.version, Ordering::AcqRel);
         }
     }

@@ -41,6 +41,4 @@ pub trait Subscriber: Debug + Send + Sync {
     fn encrypt(&self, password: &str) -> SqlResult<String>;
     /// The reverse.
     fn decrypt(&self, stored: &str) -> SqlResult<String>;
-    /// Tells it that a subscription has changed, and may need a worker.
-    fn wake(&self);
 }

@@ -265,3 +265,30 @@ async fn users_that_arrive_in_an_idle_cluster_wake_their_jobs() {
     pass(10).await;
     assert_eq!(runs(), before.map(|count| count + 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn jobs_sleep_through_unrelated_commits_and_find_the_build_of_another_node() {
+    let cluster = FakeCluster::new();
+    let [mut a, b] = [(); 2].map(|()| Node::start(&cluster));
+    a.running.abort_all();
+    drop(a.session("meridian", "CREATE DATABASE shop").await);
+    let mut writer = a.session("shop", "CREATE TABLE t AS SELECT 1 n").await;
+    pass(200).await;
+    let runs = || {
+        let waiting = [Kind::Indexes, Kind::Layers, Kind::Sessions, Kind::SlotChecks].map(Kind::name);
+        let mut jobs = b.jobs();
+        jobs.retain(|status| waiting.contains(&status.job.as_str()));
+        Vec::from_iter(jobs.into_iter().map(|status| (status.job, status.runs)))
+    };
+    let before = runs();
+    for _ in 0..20 {
+        run(&mut writer, "INSERT INTO t VALUES (2)").await.unwrap();
+        pass(5).await;
+    }
+    assert_eq!(runs(), before);
+
+    run(&mut writer, "CREATE INDEX ASYNC ON t (n)").await.unwrap();
+    pass(15).await;
+    let is_built = "DO $$ BEGIN ASSERT (SELECT status FROM sys.jobs) = 'completed'; END $$";
+    run(&mut writer, is_built).await.unwrap();
+}

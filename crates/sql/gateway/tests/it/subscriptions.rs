@@ -269,8 +269,6 @@ impl Subscriber for Process {
     fn decrypt(&self, stored: &str) -> SqlResult<String> {
         Ok(stored.to_owned())
     }
-
-    fn wake(&self) {}
 }
 
 /// An engine whose clock stands at this minute, so that the leases of earlier ones have expired.

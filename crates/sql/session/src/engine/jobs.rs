@@ -1,16 +1,26 @@
-//! The background jobs of a database, and the local events that wake them.
+//! The background jobs of a database, and the events that wake them.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_jobs::{Job, Jobs, Kind};
+use meridian_sql_transaction::has_layers;
 use meridian_sql_types::SqlResult;
+use parking_lot::Mutex;
 
+use super::transaction::only_reading;
 use super::{Engine, Engines};
+
+/// For how many databases one request looks for work.
+const CHUNK: usize = 1_000;
 
 /// The jobs that a node runs for one database.
 pub(super) struct DatabaseJobs {
     pub(super) garbage: Arc<Job>,
     pub(super) indexes: Arc<Job>,
+    /// The stored version of the catalog in which `indexes` has last looked for builds.
+    pub(super) searched_version: Mutex<Option<Bytes>>,
     layers: Arc<Job>,
     pub(super) sessions: Arc<Job>,
     pub(super) statistics: Arc<Job>,
@@ -22,6 +32,7 @@ impl DatabaseJobs {
         Self {
             garbage: add(Kind::Garbage),
             indexes: add(Kind::Indexes),
+            searched_version: Mutex::default(),
             layers: add(Kind::Layers),
             sessions: add(Kind::Sessions),
             statistics: add(Kind::Statistics),
@@ -53,6 +64,46 @@ impl Engines {
     /// Keeps the claims of the node alive. If it is late, the holders of advisory locks are closed.
     pub async fn renew_liveness(&self) -> SqlResult<()> {
         self.first.liveness.renew().await
+    }
+
+    /// Wakes `indexes` where the schema has changed, and `layers` where there are any. Such commits
+    /// write these keys anyway, in every release, so no commit pays for the event.
+    pub async fn find_work(&self) -> SqlResult<()> {
+        let engines = self.opened();
+        let mut result = Ok(());
+        for chunk in engines.chunks(CHUNK) {
+            result = result.and(self.find_work_in(chunk).await);
+        }
+        if result.is_err() {
+            // One unreadable database must not hide the work of the others.
+            for engine in engines {
+                engine.jobs.indexes.wake();
+                engine.jobs.layers.wake();
+            }
+        }
+        result
+    }
+
+    async fn find_work_in(&self, engines: &[Arc<Engine>]) -> SqlResult<()> {
+        let mut wanted = Vec::new();
+        for engine in engines {
+            let database = engine.known_catalog().database.number;
+            wanted.push(keys::across(0, database, &keys::catalog_version()));
+            wanted.push(keys::across(0, database, &keys::layers()));
+        }
+        let txn = self.first.store.begin(only_reading()).await?;
+        let found = txn.get(wanted, false).await;
+        txn.rollback().await;
+        let mut found = found?.into_iter();
+        for engine in engines {
+            if found.next().flatten() != *engine.jobs.searched_version.lock() {
+                engine.jobs.indexes.wake();
+            }
+            if has_layers(found.next().flatten().as_ref()) {
+                engine.jobs.layers.wake();
+            }
+        }
+        Ok(())
     }
 
     /// The jobs of the node.

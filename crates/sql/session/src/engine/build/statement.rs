@@ -58,6 +58,7 @@ impl EngineSession {
             Err(error) => return Err(error),
         }
         if matches!(ddl(&prepared.statement), Some(Ddl::CreateIndex(create)) if create.is_async) {
+            self.engine.jobs.indexes.wake();
             return Ok(self.job_ids(&indexes));
         }
         // They stay here only if this future is dropped.

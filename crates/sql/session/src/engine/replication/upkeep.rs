@@ -9,7 +9,6 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::catalog::subscriptions::{Status, Subscription};
 use meridian_sql_ir::records::load_range;
 use meridian_sql_ir::store::{Begin, Store};
-use meridian_sql_jobs::Kind;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 
@@ -88,10 +87,6 @@ impl Engines {
             let Some(listing) = Listing::with_users(store).await? else {
                 return Ok(());
             };
-            // The end of a session, or the trimming of the journal, is no event.
-            if !listing.slots.is_empty() {
-                self.jobs().of_node(Kind::SlotChecks).wake();
-            }
             let slots = listing.slots.iter().cloned();
             let (mut existing, ended): (Vec<Slot>, Vec<Slot>) = slots.partition(|slot| listing.exists(slot));
             remove_ended(store, ended).await?;

@@ -1,11 +1,14 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION. They write the definition in the session's transaction.
 
+use std::time::Duration;
+
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::subscriptions::{Position, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::records::{encode, load};
+use meridian_sql_jobs::Kind;
 use meridian_sql_parser::ast::{
     Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
 };
@@ -86,7 +89,8 @@ impl EngineSession {
         if self.block.is_autocommit() {
             self.commit().await?;
         }
-        subscriber.wake();
+        let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
+        supervisor.run_within(Duration::ZERO);
         Ok(tag)
     }
 

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::{BoxFuture, Either, join3, select};
+use futures::future::{BoxFuture, join3};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_postgres::Listener;
@@ -310,14 +310,15 @@ async fn run(
         }
     };
     // Also during the drain: open transactions keep their advisory locks.
-    let work = async move {
-        join3(tasks.run(), tasks.follow_users(user_changes), subscriptions).await;
-    };
+    let work = join3(tasks.run(), tasks.follow_users(user_changes), subscriptions);
     let serving = meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
-    match select(Box::pin(serving), Box::pin(work)).await {
-        Either::Left((result, _)) => result,
-        Either::Right(((), serving)) => serving.await,
-    }
+    let result = tokio::select! {
+        biased;
+        result = serving => result,
+        _ = Box::pin(work) => unreachable!("the jobs run for ever"),
+    };
+    tasks.leave().await;
+    result
 }
 
 /// The time: microseconds since 2000-01-01 UTC.

@@ -14,7 +14,9 @@ use meridian_rpc::commit_observer::observe;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, SlotHold};
 use meridian_sql::jobs::{Commits, Job, Kind};
+use meridian_sql::transaction::logged;
 use tokio::sync::{Mutex, watch};
+use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
 use crate::changes::Journals;
@@ -34,6 +36,9 @@ const OF_NODE: [Kind; 8] = [
 const RUNS_FOR_FIRST_ROLE: u64 = 10;
 /// An idle node repeats its report this often, because journal nodes raise an alarm without any.
 const REPORT_MICROS: i64 = 60_000_000;
+/// For how long a node that shuts down tries to end its lease, and the pause between two attempts.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+const LEAVE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The work of the jobs.
 pub(crate) struct Tasks {
@@ -93,6 +98,19 @@ impl Tasks {
             );
         }
         all.collect().await
+    }
+
+    /// Ends the node's lease, after its sessions are closed and [`Self::run`] is cancelled.
+    pub(crate) async fn leave(&self) {
+        let ending = async {
+            // Cancelled tasks drop their claims a moment later.
+            while logged(self.engines.end_lease().await, "end the liveness lease") != Some(true) {
+                sleep(LEAVE_PAUSE).await;
+            }
+        };
+        if timeout(LEAVE_TIMEOUT, ending).await.is_err() {
+            tracing::warn!("this node leaves advisory locks, temporary tables or other claims to expire");
+        }
     }
 
     /// Wakes the jobs that use the roles. With TLS, `changes` may announce those only after the

@@ -465,9 +465,11 @@ async fn delete_records(store: &dyn Store, records: &[(Owner, SessionLock)]) -> 
     Ok(())
 }
 
-/// Releases the locks of sessions that have ended. After an error, their claims expire.
+/// Releases the locks of sessions that have ended. After an error, their claims expire. A
+/// cancelled call leaves them to the next. Calls must not overlap.
 pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
-    let left = std::mem::take(&mut *left.lock());
-    let records: Vec<_> = left.into_iter().map(|left| (left.owner, left.lock)).collect();
-    delete_records(store, &records).await
+    let records: Vec<_> = left.lock().iter().map(|left| (left.owner, left.lock)).collect();
+    let result = delete_records(store, &records).await;
+    left.lock().drain(..records.len());
+    result
 }

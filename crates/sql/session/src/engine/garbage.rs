@@ -25,11 +25,7 @@ impl Engine {
         Box::pin(async move {
             self.statistics.forget_dropped();
             let mut result = self.transactions.end_leases().await;
-            let ended = std::mem::take(&mut *self.ended.lock());
-            for schema in ended {
-                let dropped = self.drop_temporary(schema, None).await;
-                result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));
-            }
+            result = result.and(self.drop_ended().await);
             result = result.and(self.trim_outbox().await);
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
@@ -40,6 +36,17 @@ impl Engine {
             }
             result
         })
+    }
+
+    /// Drops the temporary tables of ended sessions. A failed or cancelled call forgets none.
+    pub(super) async fn drop_ended(self: &Arc<Self>) -> SqlResult<()> {
+        let ended = self.ended.lock().clone();
+        let mut result = Ok(());
+        for schema in ended {
+            let dropped = self.drop_temporary(schema, None).await;
+            result = result.and(dropped.map(|()| self.ended.lock().retain(|other| *other != schema)));
+        }
+        result
     }
 
     /// `expiry`: the schema is of another process, and stays unless its claim still expires then.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_jobs::{Job, Jobs, Kind};
 use meridian_sql_transaction::has_layers;
@@ -64,6 +65,24 @@ impl Engines {
     /// Keeps the claims of the node alive. If it is late, the holders of advisory locks are closed.
     pub async fn renew_liveness(&self) -> SqlResult<()> {
         self.first.liveness.renew().await
+    }
+
+    /// For a node whose jobs have stopped: releases what its ended sessions have left. Returns whether
+    /// its lease has ended. A claim that still has a holder stays, because that may be acting on it.
+    pub fn end_lease(&self) -> BoxFuture<'_, SqlResult<bool>> {
+        Box::pin(async move {
+            let mut result = self.publish_role_sessions().await;
+            for engine in self.opened() {
+                result = result.and(engine.keep_sessions().await);
+            }
+            let has_ended = self.first.liveness.claim_count() == 0;
+            result = result.and(self.renew_liveness().await);
+            // The tables come last, because they take longest and nobody waits for them.
+            for engine in self.opened() {
+                result = result.and(engine.drop_ended().await);
+            }
+            result.map(|()| has_ended)
+        })
     }
 
     /// Wakes `indexes` where the schema has changed, and `layers` where there are any. Such commits

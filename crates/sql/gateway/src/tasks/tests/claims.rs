@@ -187,3 +187,33 @@ async fn a_node_rests_after_its_claims_in_a_dropped_database() {
     pass(4_000).await;
     assert_eq!(cluster.counters().begun, begun);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leaves_frees_what_its_closed_sessions_had_and_nothing_else() {
+    for has_liveness in [true, false] {
+        let (cluster, mut a, b) = two_nodes(has_liveness);
+        let holder = a
+            .session("meridian", &format!("CREATE TEMP TABLE mine (); {LOCK}"))
+            .await;
+        let mut other = b.session("meridian", "").await;
+        pass(50).await;
+        a.running.shutdown().await;
+        a.tasks.leave().await;
+        // Only the record is left to keep the lock.
+        cluster.forget_locks();
+        assert!(is_true(&mut other, "NOT pg_try_advisory_lock(7)").await);
+
+        drop(holder);
+        a.tasks.leave().await;
+        assert_eq!(count(&cluster, keys::liveness_leases()).await, 0);
+        cluster.forget_locks();
+        assert!(is_true(&mut other, "pg_try_advisory_lock(7)").await);
+        assert!(
+            is_true(
+                &mut other,
+                "NOT EXISTS (SELECT FROM pg_class WHERE relname = 'mine')"
+            )
+            .await
+        );
+    }
+}

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::liveness::Stamp;
-use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Scan, Transaction};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
+use super::outbox::first_keys;
 use super::presence::TERM_MICROS;
 use super::replay::NoReplay;
 
@@ -79,7 +80,9 @@ impl Engine {
     async fn collect_marked(&self, (mut start, end): (Bytes, Bytes)) -> SqlResult<()> {
         let mut result = Ok(());
         loop {
-            let marks = self.marks(start, end.clone()).await?;
+            let txn = self.store.begin(Begin::default()).await?;
+            let marks = first_keys(&*txn, start, end.clone(), CHUNK).await?;
+            txn.rollback().await;
             let Some((last, _)) = marks.last() else {
                 return result;
             };
@@ -90,20 +93,6 @@ impl Engine {
                 }
             }
         }
-    }
-
-    /// The first marks of a range.
-    async fn marks(&self, start: Bytes, end: Bytes) -> SqlResult<Vec<KeyValue>> {
-        let txn = self.store.begin(Begin::default()).await?;
-        let marks = Scan {
-            start,
-            end,
-            limit: CHUNK,
-            ..Scan::default()
-        };
-        let page = txn.scan(marks).await?.next().await;
-        txn.rollback().await;
-        page
     }
 
     /// Whether this time has passed. If not, the job runs again then.

@@ -84,7 +84,13 @@ fn is_obsolete(mut found: &[u8], oldest_slot: Option<u64>, now: i64) -> bool {
     now.saturating_sub(micros) >= KEPT_MICROS && oldest_slot.is_none_or(|position| position >= snapshot)
 }
 
-async fn first_keys(txn: &dyn Transaction, start: Bytes, end: Bytes, limit: u64) -> SqlResult<Vec<KeyValue>> {
+/// The first page of a range, with at most `limit` keys.
+pub(super) async fn first_keys(
+    txn: &dyn Transaction,
+    start: Bytes,
+    end: Bytes,
+    limit: u64,
+) -> SqlResult<Vec<KeyValue>> {
     let scan = Scan {
         start,
         end,

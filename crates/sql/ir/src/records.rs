@@ -1,4 +1,4 @@
-//! Reads and writes the records that are stored as JSON, such as those of jobs.
+//! Reads and writes the JSON records of jobs, subscriptions and role settings.
 
 use bytes::Bytes;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -23,18 +23,19 @@ pub async fn load_range<T: DeserializeOwned>(
 }
 
 /// The stored form of a record.
-pub fn encode<T: Serialize>(record: &T) -> SqlResult<Bytes> {
-    serde_json::to_vec(record).map(Bytes::from).map_err(damaged::<T>)
+pub fn encode(record: &impl Serialize) -> SqlResult<Bytes> {
+    serde_json::to_vec(record).map(Bytes::from).map_err(damaged)
 }
 
 /// The record with this stored form.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> SqlResult<T> {
-    serde_json::from_slice(bytes).map_err(damaged::<T>)
+    serde_json::from_slice(bytes).map_err(damaged)
 }
 
-fn damaged<T>(error: serde_json::Error) -> SqlError {
-    let kind = std::any::type_name::<T>();
-    SqlError::internal(format!("a record ({kind}) cannot be read or written: {error}"))
+fn damaged(error: serde_json::Error) -> SqlError {
+    SqlError::internal(format!(
+        "a record of a job, a subscription or a role's settings cannot be read or written: {error}"
+    ))
 }
 
 /// Commits work that any node may do. Returns `false` if another one was faster.

@@ -46,7 +46,7 @@ enum Written {
 #[derive(Clone, Copy)]
 pub(super) struct Work<'a> {
     pub(super) index: Oid,
-    /// The builder, from its first step on.
+    /// The builder, from its first checkpoint on.
     pub(super) runner: &'a OnceLock<Runner>,
     pub(super) pace: Pace,
     /// How many rows there are, if they were counted.
@@ -108,8 +108,8 @@ impl Engine {
         if let Some(result) = job.result() {
             return Ok(Written::Nothing(Step::Ended(result)));
         }
-        let runner = runner.get_or_init(|| Runner::new(&self.liveness, txn));
-        let is_busy = job.builder != runner.number && !is_vacant(txn, &job, (self.clock)()).await?;
+        let is_own = runner.get().is_some_and(|runner| runner.number == job.builder);
+        let is_busy = !is_own && !is_vacant(txn, &job, (self.clock)()).await?;
         let mut built = None;
         match open.catalog.index(index) {
             // With its table, the old index was rebuilt, too.
@@ -128,6 +128,7 @@ impl Engine {
                 built = Some(table.storage);
             }
         }
+        let runner = runner.get_or_init(|| Runner::new(&self.liveness, txn));
         runner.checkpoint(txn, keys::job(index), &mut job).await?;
         Ok(match (job.result(), built) {
             (Some(result), Some(storage)) => Written::Descriptor(Step::Ended(result), storage),

@@ -16,6 +16,7 @@
 
 mod old_records;
 mod record;
+mod runner;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +29,10 @@ use parking_lot::Mutex;
 pub use self::old_records::OldRecord;
 use self::record::Lease;
 pub use self::record::{ClaimId, Stamp};
+pub use self::runner::{JobRecord, Runner, is_vacant};
 use crate::catalog::keys;
 use crate::features::Feature;
+use crate::records::try_commit;
 use crate::store::{Begin, KeyValue, Store, Transaction, read_range};
 
 /// How often a claim is renewed within its term.
@@ -67,6 +70,8 @@ struct Held {
     /// The longest time from the beginning of one renewal to the end of the next.
     longest_silence: i64,
     renewal: Renewal,
+    /// After this time the lease no longer renews the claim, because its holder has stalled.
+    stalls_at: i64,
 }
 
 /// What keeps a claim alive. It stays the same when the cluster version is raised.
@@ -93,7 +98,7 @@ impl State {
         let leased = self
             .held
             .iter()
-            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease));
+            .filter(|(_, held)| matches!(held.renewal, Renewal::Lease) && now <= held.stalls_at);
         let is_due = self.is_in_doubt
             || self.listed.iter().any(|number| !self.held.contains_key(number))
             || leased.clone().any(|(_, held)| held.is_due(now));
@@ -131,6 +136,7 @@ impl Liveness {
             term_micros,
             renewed_at: now,
             longest_silence: 0,
+            stalls_at: i64::MAX,
             renewal: if has_lease {
                 Renewal::Lease
             } else {
@@ -233,11 +239,7 @@ impl Liveness {
         for (key, _) in leases {
             txn.delete(key).await?;
         }
-        match txn.commit().await {
-            // Another node has deleted or renewed one.
-            Err(error) if error.is_refusal() => Ok(next),
-            committed => committed.map(|()| next),
-        }
+        try_commit(&*txn).await.map(|_| next)
     }
 }
 

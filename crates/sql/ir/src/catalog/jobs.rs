@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, keys};
 use crate::acl::Protected;
-use crate::liveness::{ClaimId, Stamp};
-use crate::store::{Transaction, read_range};
+use crate::liveness::{ClaimId, JobRecord, Runner, Stamp};
+use crate::records::{encode, load, load_range};
+use crate::store::Transaction;
 
 /// What computing the entry of a row commonly fails with. Other codes are reported as 22000.
 const ROW_ERRORS: [&str; 7] = [
@@ -79,10 +80,26 @@ pub enum JobState {
     },
 }
 
-impl Job {
-    /// The term of a builder's claim. Each step begins a new one.
-    pub const TERM_MICROS: i64 = 10_000_000;
+impl JobRecord for Job {
+    fn stamp(&self) -> Stamp {
+        let until = match self.builder {
+            0 => i64::MIN,
+            _ => self.changed.saturating_add(Runner::TERM_MICROS),
+        };
+        Stamp {
+            until,
+            id: self.claim,
+        }
+    }
 
+    fn assign(&mut self, runner: u64, stamp: Stamp) {
+        self.builder = runner;
+        self.changed = stamp.until - Runner::TERM_MICROS;
+        self.claim = stamp.id;
+    }
+}
+
+impl Job {
     /// A job that nobody has begun.
     pub fn new(index: Oid, table: Oid, name: String, now: i64) -> Self {
         Self {
@@ -100,15 +117,6 @@ impl Job {
             began: now,
             changed: now,
         }
-    }
-
-    /// Whether any builder may take the job.
-    pub async fn is_vacant(&self, txn: &dyn Transaction, now: i64) -> SqlResult<bool> {
-        let stamp = Stamp {
-            until: self.changed.saturating_add(Self::TERM_MICROS),
-            id: self.claim,
-        };
-        Ok(self.builder == 0 || stamp.has_expired(txn, Self::TERM_MICROS, now).await?)
     }
 
     /// Whether a user may know of it. It tells the number of rows, and its error shows values.
@@ -157,32 +165,16 @@ impl Job {
 
     /// Reads the job of an index.
     pub async fn load(txn: &dyn Transaction, index: Oid) -> SqlResult<Option<Self>> {
-        let found = txn.get(vec![keys::job(index)], false).await?;
-        found
-            .into_iter()
-            .flatten()
-            .next()
-            .map(|bytes| Self::read(&bytes))
-            .transpose()
+        load(txn, keys::job(index)).await
     }
 
     /// Reads all jobs.
     pub async fn load_all(txn: &dyn Transaction) -> SqlResult<Vec<Self>> {
-        let all = read_range(txn, keys::all_jobs()).await?;
-        all.iter().map(|(_, value)| Self::read(value)).collect()
+        load_range(txn, keys::all_jobs()).await
     }
 
     /// Stores it.
     pub async fn store(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        let value = serde_json::to_vec(self).map_err(|error| damaged(&error))?;
-        txn.put(keys::job(self.index), value.into()).await
+        txn.put(keys::job(self.index), encode(self)?).await
     }
-
-    fn read(bytes: &[u8]) -> SqlResult<Self> {
-        serde_json::from_slice(bytes).map_err(|error| damaged(&error))
-    }
-}
-
-fn damaged(error: &serde_json::Error) -> SqlError {
-    SqlError::internal(format!("a job cannot be read or written: {error}"))
 }

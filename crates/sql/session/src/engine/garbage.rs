@@ -7,10 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::liveness::Stamp;
-use meridian_sql_ir::store::{Begin, CommitOptions, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Scan, Transaction};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
+use super::outbox::first_keys;
 use super::presence::TERM_MICROS;
 use super::replay::NoReplay;
 
@@ -25,11 +26,7 @@ impl Engine {
         Box::pin(async move {
             self.statistics.forget_dropped();
             let mut result = self.transactions.end_leases().await;
-            let ended = std::mem::take(&mut *self.ended.lock());
-            for schema in ended {
-                let dropped = self.drop_temporary(schema, None).await;
-                result = result.and(dropped.inspect_err(|_| self.end_temporary(schema)));
-            }
+            result = result.and(self.drop_ended().await);
             result = result.and(self.trim_outbox().await);
             for marks in [keys::all_garbage(), keys::all_dropped_indexes()] {
                 result = result.and(self.collect_marked(marks).await);
@@ -40,6 +37,17 @@ impl Engine {
             }
             result
         })
+    }
+
+    /// Drops the temporary tables of ended sessions. A failed or cancelled call forgets none.
+    pub(super) async fn drop_ended(self: &Arc<Self>) -> SqlResult<()> {
+        let ended = self.ended.lock().clone();
+        let mut result = Ok(());
+        for schema in ended {
+            let dropped = self.drop_temporary(schema, None).await;
+            result = result.and(dropped.map(|()| self.ended.lock().retain(|other| *other != schema)));
+        }
+        result
     }
 
     /// `expiry`: the schema is of another process, and stays unless its claim still expires then.
@@ -72,7 +80,9 @@ impl Engine {
     async fn collect_marked(&self, (mut start, end): (Bytes, Bytes)) -> SqlResult<()> {
         let mut result = Ok(());
         loop {
-            let marks = self.marks(start, end.clone()).await?;
+            let txn = self.store.begin(Begin::default()).await?;
+            let marks = first_keys(&*txn, start, end.clone(), CHUNK).await?;
+            txn.rollback().await;
             let Some((last, _)) = marks.last() else {
                 return result;
             };
@@ -83,20 +93,6 @@ impl Engine {
                 }
             }
         }
-    }
-
-    /// The first marks of a range.
-    async fn marks(&self, start: Bytes, end: Bytes) -> SqlResult<Vec<KeyValue>> {
-        let txn = self.store.begin(Begin::default()).await?;
-        let marks = Scan {
-            start,
-            end,
-            limit: CHUNK,
-            ..Scan::default()
-        };
-        let page = txn.scan(marks).await?.next().await;
-        txn.rollback().await;
-        page
     }
 
     /// Whether this time has passed. If not, the job runs again then.

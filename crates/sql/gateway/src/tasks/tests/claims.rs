@@ -142,8 +142,8 @@ async fn staged_rows_outlast_their_node_by_their_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_dropped_builder() {
-    for dies in [true, false] {
+async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_stopped_builder() {
+    for fate in ["dies", "is dropped", "stalls"] {
         let (_cluster, mut a, b) = two_nodes(true);
         let mut builder = a
             .session("meridian", "CREATE TABLE t AS SELECT generate_series(1, 5000) n")
@@ -157,10 +157,10 @@ async fn an_index_build_is_taken_over_only_from_a_dead_node_or_a_dropped_builder
         // The builder stands still from now on.
         pass(60).await;
         assert!(is_true(&mut other, is_begun).await);
-        if dies {
-            a.running.abort_all();
-        } else {
-            drop(building);
+        match fate {
+            "dies" => a.running.abort_all(),
+            "is dropped" => drop(building),
+            _ => pass(70).await,
         }
         pass(25).await;
         assert!(is_true(&mut other, "(SELECT status FROM sys.jobs) = 'completed'").await);
@@ -186,4 +186,34 @@ async fn a_node_rests_after_its_claims_in_a_dropped_database() {
     let begun = cluster.counters().begun;
     pass(4_000).await;
     assert_eq!(cluster.counters().begun, begun);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leaves_frees_what_its_closed_sessions_had_and_nothing_else() {
+    for has_liveness in [true, false] {
+        let (cluster, mut a, b) = two_nodes(has_liveness);
+        let holder = a
+            .session("meridian", &format!("CREATE TEMP TABLE mine (); {LOCK}"))
+            .await;
+        let mut other = b.session("meridian", "").await;
+        pass(50).await;
+        a.running.shutdown().await;
+        a.tasks.leave().await;
+        // Only the record is left to keep the lock.
+        cluster.forget_locks();
+        assert!(is_true(&mut other, "NOT pg_try_advisory_lock(7)").await);
+
+        drop(holder);
+        a.tasks.leave().await;
+        assert_eq!(count(&cluster, keys::liveness_leases()).await, 0);
+        cluster.forget_locks();
+        assert!(is_true(&mut other, "pg_try_advisory_lock(7)").await);
+        assert!(
+            is_true(
+                &mut other,
+                "NOT EXISTS (SELECT FROM pg_class WHERE relname = 'mine')"
+            )
+            .await
+        );
+    }
 }

@@ -42,7 +42,7 @@ impl Ddl<'_> {
         let current = self.catalog.database.number;
         let version = database.store(&*self.run.txn, current).await?;
         if database.number == current {
-            // After a merge, the catalog can be ahead of the transaction's own record.
+            // Until the commit, the catalog can be ahead of the stored version.
             self.catalog.version = version.max(self.catalog.version);
             self.catalog.set_database(database);
         }

@@ -84,8 +84,6 @@ pub struct Ddl<'a> {
     numbers: &'a Numbers,
     /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
-    /// Whether it has raised the version of the catalog.
-    has_touched: bool,
     changed: BTreeSet<Oid>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
@@ -131,7 +129,6 @@ impl<'a> Ddl<'a> {
             completed_job: None,
             numbers,
             taken: 0..0,
-            has_touched: false,
             changed: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
@@ -250,8 +247,8 @@ impl<'a> Ddl<'a> {
 
     /// Raises the version of the catalog, once for the statement.
     async fn touch(&mut self) -> SqlResult<()> {
-        if !std::mem::replace(&mut self.has_touched, true) {
-            self.catalog.version = catalog::touch(&*self.run.txn, &self.catalog).await?;
+        if self.catalog.version == self.before.version {
+            self.catalog.version = catalog::next_version(&*self.run.txn, &self.catalog).await?;
         }
         Ok(())
     }

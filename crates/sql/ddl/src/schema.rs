@@ -51,7 +51,6 @@ impl Ddl<'_> {
                 context: &context,
                 search_path: &search_path,
                 taken: self.taken.clone(),
-                has_touched: self.has_touched,
                 ..Ddl::new(
                     self.frame,
                     self.numbers,

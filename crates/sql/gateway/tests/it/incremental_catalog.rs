@@ -344,3 +344,47 @@ async fn the_search_for_the_uses_of_a_role_visits_no_other_objects() {
     }
     assert_eq!(counts.len(), 1, "{counts:?}");
 }
+
+/// How many commits a block sends, if another node runs a text while it is open.
+async fn attempts_to_commit(block: &str, meanwhile: &str) -> u64 {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int)",
+    )
+    .await;
+    for session in [&mut here, &mut there] {
+        run(session, "CREATE TEMP TABLE old (a int)").await;
+    }
+    run(&mut here, block).await;
+    run(&mut there, meanwhile).await;
+    let before = cluster.counters().commits;
+    run(&mut here, "COMMIT").await;
+    cluster.counters().commits - before
+}
+
+#[tokio::test]
+async fn a_table_that_ends_with_its_transaction_conflicts_with_no_schema_change() {
+    let transient = "CREATE TEMP TABLE x (a int) ON COMMIT DROP; INSERT INTO x VALUES (1)";
+    let lasting = "ALTER TABLE t ADD a int";
+    for (block, meanwhile) in [
+        (transient, transient),
+        (transient, lasting),
+        (lasting, transient),
+        (lasting, "CREATE TEMP TABLE x AS SELECT 1 AS a; DROP TABLE x"),
+    ] {
+        let attempts = attempts_to_commit(&format!("BEGIN; {block}"), meanwhile).await;
+        assert_eq!(attempts, 1, "{block} | {meanwhile}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(&mut here, "CREATE TEMP TABLE old (a int)").await;
+    run(&mut here, "CREATE TEMP TABLE x (a int); DROP TABLE x").await;
+    run(&mut there, "CREATE TABLE t (a int); CREATE TABLE u (b int)").await;
+    run(&mut here, "SELECT a, b FROM t, u").await;
+}

@@ -87,7 +87,12 @@ struct Database {
 
 impl Database {
     fn new() -> Self {
-        let client = FakeCluster::new().client_with(Builder::default().changes_tables());
+        Self::on(&FakeCluster::new())
+    }
+
+    /// A session on a new node of this cluster.
+    fn on(cluster: &FakeCluster) -> Self {
+        let client = cluster.client_with(Builder::default().changes_tables());
         let reads = Arc::<Reads>::default();
         let store = Arc::new(Counting(ClientStore::new(client), reads.clone()));
         let engine = Engine::new(store, Arc::new(|| 0), Options::default());
@@ -218,5 +223,27 @@ async fn a_row_that_begins_to_refer_to_deleted_ones_stops_their_deletion() {
         ];
         assert!(codes.contains(&refused), "{index}: {refused:?}");
         assert_eq!(rows(&other, "SELECT count(*) FROM parent").await, ["3"]);
+    }
+}
+
+#[tokio::test]
+async fn another_node_reads_a_temporary_table_once_and_only_if_it_lasts() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
+    there
+        .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE old (a int)")
+        .await;
+    let statement = "DELETE FROM t WHERE id = 1";
+    here.run(statement).await;
+    let usual = here.run(statement).await;
+    for (change, further_reads) in [
+        ("CREATE TEMP TABLE x (a int) ON COMMIT DROP", 0),
+        ("BEGIN; CREATE TEMP TABLE x (a int); DROP TABLE x; COMMIT", 0),
+        ("CREATE TEMP TABLE x (a int)", 3),
+        ("DROP TABLE x", 3),
+    ] {
+        there.run(change).await;
+        assert_eq!(here.run(statement).await.0, usual.0 + further_reads, "{change}");
+        assert_eq!(here.run(statement).await, usual, "{change}");
     }
 }

@@ -102,8 +102,7 @@ pub fn decode_descriptor(value: &[u8]) -> SqlResult<Object> {
     serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()))
 }
 
-/// Stores an object, or deletes its record if `object` is `None`. The caller calls [`touch`] once
-/// per statement.
+/// Stores an object, or deletes its record if `object` is `None`. The caller raises the version.
 pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> SqlResult<()> {
     match object {
         Some(object) => {
@@ -119,15 +118,13 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
     }
 }
 
-/// Raises the version of the transaction's catalog, and returns the new one.
-pub async fn touch(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
-    // After a merge, the catalog can be ahead of the record that the transaction has written.
-    raise(txn, keys::catalog_version(), catalog.version).await
-}
-
-/// The same for the catalog with this key, which may be that of another database.
-pub async fn touch_at(txn: &dyn Transaction, version_key: Bytes) -> SqlResult<u64> {
-    raise(txn, version_key, 0).await
+/// The version that a session's catalog has after one more change. Its commit stores that.
+pub async fn next_version(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
+    match catalog.version {
+        // Without a record, the transaction's descriptors would look like another program's keys.
+        0 => touch_at(txn, keys::catalog_version()).await,
+        version => Ok(version + 1),
+    }
 }
 
 /// Raises the version for a job that writes only this descriptor, and never changes its snapshot
@@ -137,13 +134,14 @@ pub async fn touch_for(txn: &dyn Transaction, oid: Oid) -> SqlResult<()> {
     change_log::log_changes(txn, version - 1..version, &[oid].into()).await
 }
 
-async fn raise(txn: &dyn Transaction, key: Bytes, above: u64) -> SqlResult<u64> {
+/// Raises the stored version with this key, which may be that of another database, and returns it.
+pub async fn touch_at(txn: &dyn Transaction, key: Bytes) -> SqlResult<u64> {
     let found = txn.get(vec![key.clone()], true).await?.pop().flatten();
     let version = found.map(|bytes| catalog_version(&bytes)).transpose()?;
     if version.is_none() {
         check_unused(txn).await?;
     }
-    let version = version.unwrap_or(0).max(above) + 1;
+    let version = version.unwrap_or(0) + 1;
     txn.put(key, version_record(version)).await?;
     Ok(version)
 }

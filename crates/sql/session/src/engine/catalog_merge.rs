@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
 use meridian_sql_pg_catalog::dependencies::needed_objects;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::frame::env_of;
@@ -16,41 +15,34 @@ use super::transaction::TransactionState;
 impl TransactionState {
     /// Moves to `latest`, the committed catalog of a newer snapshot, and keeps the transaction's
     /// own changes. If they do not commute with the others, changes nothing and returns false.
-    pub(super) async fn follow_catalog(&mut self, latest: Arc<Catalog>) -> SqlResult<bool> {
-        if latest.version < self.before.version {
-            return Ok(false);
+    pub(super) fn follow_catalog(&mut self, latest: &Arc<Catalog>) -> bool {
+        let before = self.before.clone();
+        if latest.version <= before.version {
+            return latest.version == before.version;
         }
-        if latest.version > self.before.version {
-            let before = self.before.clone();
-            let follow = |own: &Arc<Catalog>| match own.version == before.version {
-                true => Some(latest.clone()),
-                false => catalog::merge(&before, own, &latest, &mentioned).map(Arc::new),
-            };
-            if !self.replace_catalogs(follow) {
-                return Ok(false);
-            }
-        }
-        match self.write_catalog_version().await {
-            // SET TRANSACTION READ ONLY has come after the changes. The commit writes it.
-            Err(error) if error.code == state::READ_ONLY_SQL_TRANSACTION => Ok(true),
-            written => written.map(|()| true),
-        }
+        self.replace_catalogs(|own| match own.version == before.version {
+            true => Some(latest.clone()),
+            false => catalog::merge(&before, own, latest, &mentioned).map(Arc::new),
+        })
     }
 
-    /// Writes the version of a changed catalog. The commit must do so again, because a rollback to
-    /// a savepoint brings back the record from before a merge.
-    async fn write_catalog_version(&self) -> SqlResult<()> {
-        if self.catalog.version == self.before.version {
-            return Ok(());
+    /// Before the commit: a transaction that has only created objects and dropped them again, as
+    /// with ON COMMIT DROP, returns to the committed catalog. No other session learns of them.
+    pub(super) async fn forget_transient_objects(&mut self) -> SqlResult<()> {
+        // Changes of roles and of the database need a new version even without a descriptor.
+        let has_stored_version = self.workspace.usage(&keys::catalog_version()).await?.is_written;
+        let needs_version = has_stored_version || !self.catalog.surveys.is_empty();
+        if !needs_version && self.catalog.differences(&self.before).is_empty() {
+            self.catalog = self.before.clone();
         }
-        let record = catalog::version_record(self.catalog.version);
-        self.txn.put(keys::catalog_version(), record).await
+        Ok(())
     }
 
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
-        self.write_catalog_version().await?;
+        let record = catalog::version_record(self.catalog.version);
+        self.txn.put(keys::catalog_version(), record).await?;
         let versions = self.before.version..self.catalog.version;
         catalog::log_changes(&*self.txn, versions, &self.catalog.differences(&self.before)).await
     }

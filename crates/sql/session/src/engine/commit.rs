@@ -125,6 +125,9 @@ impl EngineSession {
         let open = self.open.as_mut().ok_or_else(no_transaction)?;
         let began = self.contention.begin_step();
         open.savepoints.clear();
+        if open.catalog.version != open.before.version {
+            Box::pin(open.forget_transient_objects()).await?;
+        }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {

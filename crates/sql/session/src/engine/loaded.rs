@@ -136,7 +136,7 @@ impl TransactionState {
         };
         let placed = Arc::new(table.clone());
         let object = Object::Table(table);
-        let version = catalog::touch(&*self.txn, &self.catalog).await?;
+        let version = catalog::next_version(&*self.txn, &self.catalog).await?;
         catalog::store(&*self.txn, object.oid(), Some(&object)).await?;
         let mut catalog = (*self.catalog).clone();
         catalog.version = version;

@@ -165,6 +165,6 @@ impl Engine {
         open.locked = locked;
         open.redo = Redo::Done;
         // Its schema changes must not overwrite those of others.
-        Ok(!open.changes_schema() || open.follow_catalog(latest).await?)
+        Ok(!open.changes_schema() || open.follow_catalog(&latest))
     }
 }

@@ -36,7 +36,7 @@ impl Engine {
         let latest = self
             .load_catalog(&open.workspace.committed(), &open.before)
             .await?;
-        open.is_refreshing = latest.version != open.before.version && !open.follow_catalog(latest).await?;
+        open.is_refreshing = !open.follow_catalog(&latest);
         Ok(!open.is_refreshing)
     }
 

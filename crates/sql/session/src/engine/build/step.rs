@@ -211,7 +211,7 @@ impl Engine {
             let due = now.saturating_add(WRITERS_MICROS).to_be_bytes().to_vec();
             txn.put(keys::dropped_index(table.storage, found.id), due.into())
                 .await?;
-            catalog::touch(txn, &open.catalog).await?;
+            catalog::touch_for(txn, table.oid).await?;
             // Unlike `catalog::store`, this leaves the locked version key of the table alone.
             let descriptor = serde_json::to_vec(&Object::Table(without(table, index)))
                 .map_err(|error| SqlError::internal(error.to_string()))?;

@@ -173,10 +173,6 @@ impl Workspace {
             progress: None,
         };
         state.note_layers();
-        if begin.serializable && !begin.read_only {
-            // Every statement has read the catalog.
-            state.check((keys::catalog_version(), None), LAST);
-        }
         Ok(Arc::new_cyclic(|this| Self {
             this: this.clone(),
             shared: shared.clone(),

@@ -239,6 +239,11 @@ impl Locks {
         self.state().read.contains(&storage)
     }
 
+    /// The storage ids of all tables that the transaction [has read](Self::has_read).
+    pub fn read_tables(&self) -> BTreeSet<u32> {
+        self.state().read.clone()
+    }
+
     /// Whether the row with this key is locked.
     pub fn has_row(&self, key: &Bytes) -> bool {
         self.state().strongest.contains_key(key)

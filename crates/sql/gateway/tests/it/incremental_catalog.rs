@@ -388,3 +388,42 @@ async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
     run(&mut there, "CREATE TABLE t (a int); CREATE TABLE u (b int)").await;
     run(&mut here, "SELECT a, b FROM t, u").await;
 }
+
+#[tokio::test]
+async fn a_temporary_table_conflicts_with_no_writer() {
+    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+        let block = format!("BEGIN ISOLATION LEVEL {level}; TABLE u; INSERT INTO t VALUES (1)");
+        for meanwhile in ["CREATE TEMP TABLE x (a int)", "DROP TABLE old", "DISCARD TEMP"] {
+            assert_eq!(
+                attempts_to_commit(&block, meanwhile).await,
+                1,
+                "{level}: {meanwhile}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_writer_fails_only_if_a_schema_change_takes_the_rows_that_it_has_read() {
+    for (change, fails) in [
+        ("TRUNCATE u", true),
+        ("DROP TABLE u", true),
+        ("ALTER TABLE u ADD b int", false),
+    ] {
+        let cluster = FakeCluster::new();
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(
+            &mut here,
+            "CREATE TABLE t (a int); CREATE TABLE u (a int); INSERT INTO u VALUES (1)",
+        )
+        .await;
+        run(
+            &mut here,
+            "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1)",
+        )
+        .await;
+        run(&mut there, change).await;
+        let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
+        assert_eq!(code, fails.then_some("40001"), "{change}");
+    }
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
@@ -219,6 +220,14 @@ impl Engine {
         let lane = self.write_notifications(open).await?;
         if open.workspace.write_totals().0 == 0 {
             return Ok(None);
+        }
+        if open.begin.serializable && !open.begin.read_only {
+            // TRUNCATE and DROP write none of the rows that it has read.
+            for storage in open.scope.locks.read_tables() {
+                if let Some(table) = open.shared_table(storage) {
+                    open.txn.check_at_commit(keys::descriptor(table.oid)).await?;
+                }
+            }
         }
         if open.needs_write_locks(context) {
             Box::pin(open.take_write_locks(context)).await?;

@@ -305,6 +305,18 @@ pub(super) fn last_plan(prepared: &Prepared) -> Option<Arc<StatementPlan>> {
     Some(syntax::plan(&prepared.statement)?.as_ref()?.plan.clone())
 }
 
+/// The plan of an earlier run of a statement, if it is still cached and suits this catalog.
+pub(super) fn kept_plan(
+    prepared: &Prepared,
+    used: &Weak<StatementPlan>,
+    catalog: &Arc<Catalog>,
+) -> Option<Arc<StatementPlan>> {
+    let place = syntax::plan(&prepared.statement)?;
+    let cached = place.as_ref()?;
+    used.upgrade()
+        .filter(|used| Arc::ptr_eq(used, &cached.plan) && cached.basis.holds(catalog))
+}
+
 impl EngineSession {
     pub(super) fn cached_plan(
         &self,

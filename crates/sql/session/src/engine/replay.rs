@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 
 use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
-use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::order;
@@ -23,7 +22,7 @@ use parking_lot::Mutex;
 pub(super) use self::log::{NoReplay, ReplayLog};
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::plans::{Plannable, StatementPlan};
+use super::plans::{Plannable, StatementPlan, kept_plan};
 use super::statement::Outcome;
 use super::transaction::{TransactionState, no_transaction};
 use super::{Engine, lock_table};
@@ -33,8 +32,8 @@ use crate::syntax;
 #[derive(Clone)]
 pub(super) struct Step {
     pub(super) prepared: Arc<Prepared>,
-    /// Its plan, while the session keeps it, with the catalog for which it was made.
-    pub(super) plan: Option<(Weak<StatementPlan>, Weak<Catalog>)>,
+    /// Its plan, while the session keeps it.
+    pub(super) plan: Weak<StatementPlan>,
     pub(super) params: Arc<[Datum]>,
     pub(super) context: Arc<Context>,
     pub(super) search_path: Arc<[Oid]>,
@@ -54,7 +53,7 @@ impl Step {
     pub(super) fn of(frame: &Frame) -> Self {
         Self {
             prepared: frame.prepared.clone(),
-            plan: None,
+            plan: Weak::new(),
             params: frame.env.params.clone(),
             context: frame.env.context.clone(),
             search_path: frame.search_path.clone(),
@@ -219,11 +218,7 @@ impl Engine {
             }
             return Ok(checksum_of(&done.tag));
         };
-        let known = step
-            .plan
-            .as_ref()
-            .filter(|(_, catalog)| std::ptr::eq(catalog.as_ptr(), &*open.catalog));
-        let plan = match known.and_then(|(plan, _)| plan.upgrade()) {
+        let plan = match kept_plan(&step.prepared, &step.plan, &open.catalog) {
             Some(plan) => plan,
             None => Box::pin(frame.plan_prepared(body)).await?,
         };

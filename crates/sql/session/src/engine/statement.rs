@@ -348,7 +348,7 @@ impl EngineSession {
         let run = &frame.run;
         self.apply_requested_settings()?;
         let step = Step {
-            plan: Some((Arc::downgrade(plan), Arc::downgrade(&frame.env.catalog))),
+            plan: Arc::downgrade(plan),
             is_load,
             ..Step::of(frame)
         };

@@ -20,7 +20,7 @@ impl Ddl<'_> {
         let is_part = |object: &Object| object.as_sequence().is_some_and(|found| found.owned_by.is_some());
         let own = self
             .catalog
-            .objects()
+            .objects_naming_any(&roles)
             .filter(|object| roles.contains(object.owner()) && !is_part(object));
         let mut targets: Vec<Target> = own.map(|object| Target::Object(object.oid())).collect();
         for (_, extension) in extensions::installed(&self.catalog) {
@@ -84,12 +84,9 @@ impl Ddl<'_> {
             .extend(roles.iter().cloned().map(Survey::Role));
         // A session would lose the use of its temporary schema.
         let is_temporary = |oid| heir.is_some() && self.catalog.is_temporary_schema(oid);
-        let objects = self.catalog.objects();
-        let objects = objects.filter(|object| match &***object {
-            Object::Schema(schema) => !is_temporary(schema.oid),
-            other => !is_temporary(other.schema()),
-        });
-        let changed = objects.filter_map(|object| self.given_up(&**object, roles, heir));
+        let objects = self.catalog.objects_naming_any(roles);
+        let objects = objects.filter(|object| !is_temporary(object.schema()));
+        let changed = objects.filter_map(|object| self.given_up(object, roles, heir));
         for object in changed.collect::<Vec<_>>() {
             self.put(object);
         }
@@ -110,7 +107,7 @@ impl Ddl<'_> {
             return self.role_named(role);
         };
         let written = name.value.clone();
-        let is_left = self.catalog.objects().any(|object| object.names(&written))
+        let is_left = self.catalog.objects_naming(&written).next().is_some()
             || databases.iter().any(|database| database.names(&written));
         match self.role_named(role) {
             Err(_) if is_left && !written.is_empty() => Ok(written),

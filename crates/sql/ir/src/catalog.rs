@@ -329,6 +329,12 @@ impl Catalog {
         self.table(self.contents.last(Term::Storage(storage))?)
     }
 
+    /// The table or view with this [`Object::lock_id`].
+    pub fn relation_locked_as(&self, id: u32) -> Option<Oid> {
+        let oid = self.contents.last(Term::Storage(id)).unwrap_or(Oid(id));
+        (self.object(oid)?.lock_id() == Some(id)).then_some(oid)
+    }
+
     /// The tables of a schema that have a constraint with this name.
     pub fn tables_with_constraint(&self, schema: Oid, name: &str) -> impl Iterator<Item = &Table> {
         self.find(Term::Constraint(name.to_owned(), schema))

@@ -190,6 +190,15 @@ pub(crate) enum Detail {
     Rows,
 }
 
+impl Detail {
+    fn key(self) -> Bytes {
+        match self {
+            Self::Counts => Bytes::from_static(b"counts of relations"),
+            Self::Rows => Bytes::from_static(b"rows of relations"),
+        }
+    }
+}
+
 /// The figures of the relations in a scope.
 pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>, Scope);
 
@@ -202,17 +211,12 @@ impl RelationFigures {
         detail: Detail,
     ) -> BoxFuture<'a, SqlResult<Arc<Self>>> {
         Box::pin(async move {
-            let key = Bytes::from_static(match detail {
-                Detail::Counts => b"counts of relations".as_slice(),
-                Detail::Rows => b"rows of relations".as_slice(),
-            });
-            let known = run
-                .statistics_snapshot()
-                .answers
-                .get(&key)
-                .map(|known| known.0.clone());
-            let figures = Arc::new(match known.and_then(|known| known.downcast::<Self>().ok()) {
-                Some(known) if known.1 == Scope::ALL || known.1 == *scope => return Ok(known),
+            // The figures with rows have the counts too, which must agree within a statement.
+            let known = [detail, Detail::Rows].map(|detail| Self::known(run, detail));
+            if let Some(known) = known.iter().flatten().find(|known| known.1.includes(scope)) {
+                return Ok(known.clone());
+            }
+            let figures = Arc::new(match &known[0] {
                 Some(known) => {
                     let mut all = Self::compute(run, env, &Scope::ALL, detail).await?;
                     // The figures that the statement has seen stay the same.
@@ -225,9 +229,15 @@ impl RelationFigures {
             held.add(figures.0.len() * size_of::<(Oid, Figures)>())?;
             run.statistics_snapshot()
                 .answers
-                .insert(key, (figures.clone(), held));
+                .insert(detail.key(), (figures.clone(), held));
             Ok(figures)
         })
+    }
+
+    /// The figures that the statement has gathered before.
+    fn known(run: &ExecutionContext, detail: Detail) -> Option<Arc<Self>> {
+        let known = run.statistics_snapshot().answers.get(&detail.key())?.0.clone();
+        known.downcast().ok()
     }
 
     async fn compute(run: &ExecutionContext, env: &Env, scope: &Scope, detail: Detail) -> SqlResult<Self> {

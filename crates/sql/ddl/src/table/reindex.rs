@@ -82,10 +82,7 @@ impl Ddl<'_> {
         target: ReindexTarget,
         name: &QualifiedName,
     ) -> SqlResult<(Vec<Table>, Option<Oid>)> {
-        let all = self
-            .catalog
-            .tables()
-            .filter(|table| !self.catalog.is_of_other_session(table.schema, self.context));
+        let is_open = |table: &&Table| !self.catalog.is_of_other_session(table.schema, self.context);
         let tables = match target {
             ReindexTarget::Index => {
                 let (table, index) = self.owned_index(name)?;
@@ -98,8 +95,9 @@ impl Ddl<'_> {
                 vec![table.clone()]
             }
             ReindexTarget::Schema => {
-                let schema = self.owned_schema(name)?;
-                all.filter(|table| table.schema == schema).cloned().collect()
+                let objects = self.catalog.objects_in(self.owned_schema(name)?);
+                let tables = objects.filter_map(|object| object.as_table());
+                tables.filter(is_open).cloned().collect()
             }
             ReindexTarget::Database | ReindexTarget::System => {
                 if name.name != self.context.database {
@@ -108,9 +106,11 @@ impl Ddl<'_> {
                     ));
                 }
                 Protected::database(&self.catalog.database).require_owner(self.context)?;
-                all.filter(|_| target == ReindexTarget::Database)
-                    .cloned()
-                    .collect()
+                let tables = self
+                    .catalog
+                    .tables()
+                    .filter(|_| target == ReindexTarget::Database);
+                tables.filter(is_open).cloned().collect()
             }
         };
         Ok((tables, None))

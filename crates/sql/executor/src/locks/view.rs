@@ -59,30 +59,24 @@ impl ExecutionContext {
         let with_tables = shown.iter().filter(|lock| lock.storage.is_some());
         let numbers: BTreeSet<u32> = with_tables.map(|lock| lock.database).collect();
         let mut tables = BTreeMap::new();
-        for number in numbers {
-            tables.insert(number, self.tables_by_storage(number, env).await?);
+        let own = env.catalog.database.number;
+        for number in numbers.into_iter().filter(|number| *number != own) {
+            tables.insert(number, self.tables_by_storage(number, own).await?);
         }
         let rows = shown.iter().map(|lock| {
             let database = databases.iter().find(|database| database.number == lock.database);
-            let relation = lock
-                .storage
-                .and_then(|storage| tables.get(&lock.database)?.get(&storage));
-            row(lock, database.map(Database::oid), relation.copied(), self.now())
+            let relation = lock.storage.and_then(|id| match tables.get(&lock.database) {
+                Some(of_other) => of_other.get(&id).copied(),
+                None => env.catalog.relation_locked_as(id),
+            });
+            row(lock, database.map(Database::oid), relation, self.now())
         });
         Ok(rows.collect())
     }
 
-    /// The tables of a database. Those of another one are read at a snapshot of their own, so that
-    /// its DDL does not conflict with a serializable reader of the view.
-    async fn tables_by_storage(&self, database: u32, env: &Env) -> SqlResult<BTreeMap<u32, Oid>> {
-        let own = env.catalog.database.number;
-        if database == own {
-            return Ok(env
-                .catalog
-                .objects()
-                .filter_map(|object| Some((object.lock_id()?, object.oid())))
-                .collect());
-        }
+    /// The tables of another database. They are read at a snapshot of their own, so that its DDL
+    /// does not conflict with a serializable reader of the view.
+    async fn tables_by_storage(&self, database: u32, own: u32) -> SqlResult<BTreeMap<u32, Oid>> {
         let begin = Begin {
             read_only: true,
             ..Begin::default()

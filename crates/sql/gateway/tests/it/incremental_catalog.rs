@@ -194,6 +194,15 @@ const ABOUT_ONE_OBJECT: &str = "
     DROP CAST (humour AS text)
     CREATE EXTENSION hstore
     ALTER EXTENSION hstore UPDATE
+    CREATE TABLE z.tagged (id int PRIMARY KEY, tags hstore)
+    DROP EXTENSION hstore CASCADE
+    REINDEX SCHEMA z
+    ALTER TABLE z.tagged OWNER TO carol
+    REASSIGN OWNED BY carol TO dave
+    DROP OWNED BY dave
+    SELECT pg_stat_get_numscans('i'::regclass), pg_stat_get_live_tuples('t'::regclass)
+    SELECT pg_get_userbyid(7)
+    BEGIN; LOCK t; TABLE pg_locks; COMMIT
     SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)
     SELECT * FROM pg_class WHERE oid = 't'::regclass
     SELECT *, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 't'::regclass
@@ -426,4 +435,19 @@ async fn a_serializable_writer_fails_only_if_a_schema_change_takes_the_rows_that
         let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
         assert_eq!(code, fails.then_some("40001"), "{change}");
     }
+}
+
+#[tokio::test]
+async fn the_index_finds_the_users_of_an_extension_that_do_not_name_it() {
+    let session = &mut node(&FakeCluster::new());
+    let schema = "CREATE EXTENSION hstore; CREATE TABLE t (id int, h hstore[]);
+        CREATE VIEW by_column AS SELECT h[1] = 'a=>b' AS b FROM t;
+        CREATE VIEW by_function AS SELECT akeys('a=>b') AS k;
+        CREATE VIEW by_operator AS SELECT %% 'a=>b' AS k;
+        CREATE VIEW by_literal AS SELECT 'hstore[]'::regtype::text AS k";
+    run(session, schema).await;
+    let views = "SELECT relname FROM pg_class WHERE relname LIKE 'by%'";
+    assert_eq!(run(session, views).await.len(), 4);
+    run(session, "DROP EXTENSION hstore CASCADE").await;
+    assert_eq!(run(session, views).await, Vec::<String>::new());
 }

@@ -10,7 +10,8 @@ use meridian_sql_types::Oid;
 
 use super::contents::Search;
 use super::operators_and_casts::Notation;
-use super::terms::{Term, word, words};
+use super::owned::Owned;
+use super::terms::{Group, Term, word, words};
 use super::{Catalog, FIRST_OID, Object, Table, UserType};
 
 impl Catalog {
@@ -34,6 +35,18 @@ impl Catalog {
         }
         found.extend(terms.into_iter().flat_map(search));
         found.into_iter().filter_map(|oid| self.object(oid)).collect()
+    }
+
+    /// At least all objects that directly depend on the extension with this OID.
+    pub fn possible_users_of_extension(&self, oid: Oid) -> Vec<&Arc<Object>> {
+        let installed = self
+            .holders(oid)
+            .flat_map(Owned::extensions)
+            .filter(|found| found.oid == oid);
+        let users = installed.flat_map(|found| self.find(Term::UsesExtension(found.name.clone())));
+        let mut all = self.possible_dependents(users.map(|object| object.oid()));
+        all.extend(self.find(Term::Group(Group::Inverted)));
+        all
     }
 
     /// The tables among the possible dependents of one object.

@@ -240,6 +240,21 @@ impl Catalog {
         found.into_iter().map(AsRef::as_ref)
     }
 
+    /// The objects that name one of these roles, in the order of their OIDs.
+    pub fn objects_naming_any(&self, roles: &BTreeSet<String>) -> impl Iterator<Item = &Object> + use<'_> {
+        let found = roles.iter().flat_map(|role| self.objects_naming(role));
+        BTreeMap::from_iter(found.map(|object| (object.oid(), object))).into_values()
+    }
+
+    /// The roles that its objects name beside their owners.
+    pub fn grantees(&self) -> impl Iterator<Item = &str> {
+        let after = |name: &str| match self.contents.term_after(Term::Role(name.to_owned())) {
+            Some(Term::Role(next)) => Some(next.as_str()),
+            _ => None,
+        };
+        std::iter::successors(after(""), move |name| after(name))
+    }
+
     /// The owners of its objects and databases. Not all are users or roles: an owner may have been
     /// removed, or have connected before the cluster had users.
     pub fn owners(&self) -> impl Iterator<Item = &str> {

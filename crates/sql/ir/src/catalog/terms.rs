@@ -5,12 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use meridian_sql_functions::extensions;
 use meridian_sql_types::Oid;
 use meridian_sql_types::types::text::truncate_name;
 
 use super::owned::Owned;
 use super::routine::Support;
 use super::{FIRST_OID, Index, Object, Trigger, TypeDefinition};
+
+/// The operators that can read a literal as `hstore` although nothing else has that type.
+const HSTORE_OPERATORS: [&str; 4] = ["%%", "%#", "#=", "->"];
 
 /// A key of the index. Unless a variant says otherwise, its values are the OIDs of objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +41,8 @@ pub(super) enum Term {
     References(Oid),
     /// An enum, a domain, an array of one, or the object that defines any other type.
     UsesType(Oid),
+    /// An extension whose types, functions or views the object may use.
+    UsesExtension(String),
     /// The hash of a word in a definition.
     Word(u64),
     /// A number that the object has taken from the counter.
@@ -51,6 +57,8 @@ pub(super) enum Group {
     /// Composite types, domains and range types.
     Types,
     Domains,
+    /// Tables with an inverted index, whose operator classes may be those of extensions.
+    Inverted,
     /// Enums to which the open transaction has added labels.
     UncommittedEnums,
 }
@@ -84,6 +92,9 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);
             terms.extend(table.constraints().map(|(name, _)| constraint(name)));
             terms.extend(table.foreign_keys.iter().map(|key| Term::References(key.to)));
+            if table.indexes.iter().any(Index::is_inverted) {
+                terms.push(Term::Group(Group::Inverted));
+            }
             uses.extend(table.of_type.and_then(Oid::defining_object));
             uses.extend(table.materialized.iter().flat_map(|view| &view.uses));
         }
@@ -119,15 +130,31 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             }
         }
     }
+    let mut needed = BTreeSet::from_iter(types.iter().filter_map(|ty| ty.extension()));
     for text in object.definitions() {
         terms.extend(words(text).map(word));
+        needed.extend(words(text).filter_map(extension_of));
+        if HSTORE_OPERATORS.into_iter().any(|symbol| text.contains(symbol)) {
+            needed.insert("hstore");
+        }
     }
+    terms.extend(needed.into_iter().map(str::to_owned).map(Term::UsesExtension));
     let types = types.into_iter().filter(|ty| ty.0 >= FIRST_OID);
     terms.extend(types.map(|ty| Term::UsesType(ty.defining_object().unwrap_or(ty))));
     terms.extend(uses.into_iter().map(Term::Uses));
     terms.extend(object.numbers().into_iter().map(Term::Number));
     entries.extend(terms.into_iter().map(|term| (term, object.oid())));
     entries
+}
+
+/// The extension that has a function or view with this name, or a type with this name or OID.
+fn extension_of(word: &str) -> Option<&'static str> {
+    let name = word.trim_start_matches('_').to_ascii_lowercase();
+    if let Ok(number) = name.parse() {
+        return Oid(number).extension();
+    }
+    let of_type = ["citext", "hstore"].into_iter().find(|ty| *ty == name);
+    of_type.or_else(|| Some(extensions::of_function(&name)?.0))
 }
 
 /// The runs of letters and digits in a text, also within quotes.

@@ -50,14 +50,12 @@ pub fn role_oid(context: &Context, name: &str) -> Oid {
 /// The name of the role with this OID.
 pub fn role_name<'a>(context: &'a Context, catalog: &'a Catalog, oid: Oid) -> Option<&'a str> {
     let roles = context.roles.all().map(|role| role.name.as_str());
-    let lists = catalog.objects().map(|object| object.acl());
-    let grantees = lists.flat_map(|acl| &acl.0).map(|entry| entry.to.as_str());
     let mut all = [bootstrap_user(context), DATABASE_OWNER]
         .into_iter()
         .chain(roles)
         .chain(PREDEFINED.map(|(name, _)| name))
         .chain(catalog.owners())
-        .chain(grantees);
+        .chain(catalog.grantees());
     all.find(|name| *name != PUBLIC && role_oid(context, name) == oid)
 }
 

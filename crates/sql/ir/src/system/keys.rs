@@ -92,6 +92,14 @@ impl Scope {
         self.0.as_ref().is_none_or(|oids| oids.contains(&oid))
     }
 
+    /// Whether it has all that another scope has.
+    pub fn includes(&self, other: &Self) -> bool {
+        match &other.0 {
+            Some(oids) => oids.iter().all(|oid| self.has(*oid)),
+            None => self.0.is_none(),
+        }
+    }
+
     /// Its objects, in the order of their OIDs.
     pub fn objects<'c>(&self, catalog: &'c Catalog) -> std::vec::IntoIter<&'c Arc<Object>> {
         let objects: Vec<_> = match &self.0 {

@@ -2,6 +2,7 @@
 
 use futures::future::{BoxFuture, ready};
 use meridian_sql_executor::{ExecutionContext, WaitingFunction, declare, void};
+use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::Scope;
 use meridian_sql_pg_catalog::arguments::oid_at;
@@ -135,11 +136,9 @@ fn of_relation<'a>(
     figure: fn(Figures) -> Datum,
 ) -> Call<'a> {
     Box::pin(async move {
-        Ok(figure(
-            RelationFigures::gather(run, env, &Scope::ALL, detail)
-                .await?
-                .of(oid),
-        ))
+        let scope = Scope::from_iter(env.catalog.holders(oid).map(Object::oid));
+        let figures = RelationFigures::gather(run, env, &scope, detail).await?;
+        Ok(figure(figures.of(oid)))
     })
 }
 

@@ -42,8 +42,10 @@ impl<'a> Graph<'a> {
                 self.load(other);
             }
         }
-        if matches!(target, Target::Extension(_)) {
-            self.env.catalog.objects().for_each(|object| self.load(object));
+        if let Target::Extension(oid) = target {
+            for user in self.env.catalog.possible_users_of_extension(oid) {
+                self.load(user);
+            }
         }
         self.dependents.get(&target).cloned().unwrap_or_default()
     }

@@ -58,8 +58,8 @@ pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
 pub use key_form::KeyForm;
 pub use load::{
-    Loaded, decode_descriptor, is_current, load, load_from, next_version, store, take_numbers, touch_at,
-    touch_for, version_record,
+    Loaded, decode_descriptor, encode_descriptor, is_current, load, load_from, next_version, read_objects,
+    store, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};

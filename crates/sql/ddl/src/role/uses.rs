@@ -7,7 +7,6 @@ use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::subscriptions::{Subscription, encode, load_range};
 use meridian_sql_ir::catalog::{self, Database, Object, Survey, keys};
 use meridian_sql_ir::privileges::Acl;
-use meridian_sql_ir::store::read_range;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
@@ -144,9 +143,8 @@ impl Ddl<'_> {
             let (mut has_changed, number) = (database.names(old), database.number);
             for mut object in objects.into_iter().filter(|object| object.names(old)) {
                 object.rename_role(old, new);
-                let value = serde_json::to_vec(&object).map_err(damaged)?;
                 let key = keys::across(current, number, &keys::descriptor(object.oid()));
-                run.txn.put(key, value.into()).await?;
+                run.txn.put(key, catalog::encode_descriptor(&object)?).await?;
                 if let Object::Table(table) = &object {
                     let version = keys::across(current, number, &keys::table_version(table.storage));
                     run.txn.put(version, bytes::Bytes::new()).await?;
@@ -198,10 +196,7 @@ impl Ddl<'_> {
                 .await?;
             let mut objects = Vec::new();
             if number != current {
-                let (start, end) = keys::descriptors();
-                for (_, value) in read_range(txn, keys::outer_range(number, &start, &end)).await? {
-                    objects.push(serde_json::from_slice(&value).map_err(damaged)?);
-                }
+                objects = catalog::read_objects(txn, current, number).await?;
             }
             all.push((database, objects));
         }
@@ -212,10 +207,4 @@ impl Ddl<'_> {
 /// The schema of a session's temporary tables outlives them, and keeps no role from being dropped.
 fn is_use(object: &Object, name: &str) -> bool {
     object.names(name) && !(object.as_schema().is_some() && object.name().starts_with("pg_temp_"))
-}
-
-fn damaged(error: serde_json::Error) -> SqlError {
-    SqlError::internal(format!(
-        "the catalog of another database cannot be read or written: {error}"
-    ))
 }

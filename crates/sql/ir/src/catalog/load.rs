@@ -59,15 +59,12 @@ pub async fn load_from(txn: &dyn Transaction, known: &Loaded, likely: &Loaded) -
 
 /// Gives a committed catalog the descriptors of the snapshot, which has this version.
 async fn update(txn: &dyn Transaction, catalog: &mut Catalog, version: u64) -> SqlResult<()> {
+    let own = catalog.database.number;
     match read_changed(txn, catalog.version..version).await {
         Ok(Some(changed)) => catalog.apply(changed),
         Err(error) if error.code != state::PROGRAM_LIMIT_EXCEEDED => return Err(error),
         // A scan has pages, so it also reads what is too large for one answer.
-        Ok(None) | Err(_) => {
-            let all = read_range(txn, keys::descriptors()).await?;
-            let objects = all.iter().map(|(_, value)| decode_descriptor(value));
-            catalog.apply_all(objects.collect::<SqlResult<Vec<_>>>()?);
-        }
+        Ok(None) | Err(_) => catalog.apply_all(read_objects(txn, own, own).await?),
     }
     catalog.version = version;
     Ok(())
@@ -97,6 +94,22 @@ async fn read_changed(
     Ok(Some(changed))
 }
 
+/// All stored descriptors of the database `of`, in a transaction of the database `from`.
+pub async fn read_objects(txn: &dyn Transaction, from: u32, of: u32) -> SqlResult<Vec<Object>> {
+    let mut range = keys::descriptors();
+    if from != of {
+        range = keys::outer_range(of, &range.0, &range.1);
+    }
+    let all = read_range(txn, range).await?;
+    all.iter().map(|(_, value)| decode_descriptor(value)).collect()
+}
+
+/// Encodes the value of a [`keys::descriptor`] key.
+pub fn encode_descriptor(object: &Object) -> SqlResult<Bytes> {
+    let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
+    Ok(value.into())
+}
+
 /// Decodes the value of a [`keys::descriptor`] key.
 pub fn decode_descriptor(value: &[u8]) -> SqlResult<Object> {
     serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()))
@@ -106,8 +119,7 @@ pub fn decode_descriptor(value: &[u8]) -> SqlResult<Object> {
 pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> SqlResult<()> {
     match object {
         Some(object) => {
-            let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
-            txn.put(keys::descriptor(oid), value.into()).await?;
+            txn.put(keys::descriptor(oid), encode_descriptor(object)?).await?;
             if let Object::Table(table) = object {
                 // Every transaction that writes the table checks this key at its commit.
                 txn.put(keys::table_version(table.storage), Bytes::new()).await?;

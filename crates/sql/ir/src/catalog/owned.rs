@@ -248,21 +248,24 @@ impl Catalog {
 
     /// The roles that its objects name beside their owners.
     pub fn grantees(&self) -> impl Iterator<Item = &str> {
-        let after = |name: &str| match self.contents.term_after(Term::Role(name.to_owned())) {
-            Some(Term::Role(next)) => Some(next.as_str()),
-            _ => None,
-        };
-        std::iter::successors(after(""), move |name| after(name))
+        self.names_under(Term::Role)
     }
 
     /// The owners of its objects and databases. Not all are users or roles: an owner may have been
     /// removed, or have connected before the cluster had users.
     pub fn owners(&self) -> impl Iterator<Item = &str> {
         let databases = self.databases.iter().map(|database| database.owner.as_str());
-        let after = |name: &str| match self.contents.term_after(Term::Owner(name.to_owned())) {
-            Some(Term::Owner(next)) => Some(next.as_str()),
+        self.names_under(Term::Owner).chain(databases)
+    }
+
+    /// The roles that the index has under one kind of term.
+    fn names_under(&self, term: fn(String) -> Term) -> impl Iterator<Item = &str> {
+        let after = move |name: &str| match self.contents.term_after(term(name.to_owned()))? {
+            found @ (Term::Owner(next) | Term::Role(next)) if *found == term(next.clone()) => {
+                Some(next.as_str())
+            }
             _ => None,
         };
-        std::iter::successors(after(""), move |name| after(name)).chain(databases)
+        std::iter::successors(after(""), move |name| after(name))
     }
 }

@@ -17,16 +17,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use bytes::Bytes;
 use futures::lock::Mutex;
 use meridian_sql_ddl::applied_removals;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
-use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::Roles;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlResult};
 
 /// How many descriptors one transaction changes.
 const BATCH: usize = 2_000;
@@ -179,10 +178,10 @@ impl Removals {
     }
 }
 
-/// The record of a database, and its descriptors with their keys.
+/// The record of a database, and its descriptors.
 struct Stored {
     database: Database,
-    objects: Vec<(Bytes, Object)>,
+    objects: Vec<Object>,
 }
 
 impl Stored {
@@ -191,15 +190,7 @@ impl Stored {
         // Every change of the schema or of the record writes it, and may have stored a name.
         txn.check_at_commit(keys::across(0, number, &keys::catalog_version()))
             .await?;
-        let (start, end) = keys::descriptors();
-        let range = match number {
-            0 => (start, end),
-            _ => keys::outer_range(number, &start, &end),
-        };
-        let mut objects = Vec::new();
-        for (key, value) in read_range(txn, range).await? {
-            objects.push((key, serde_json::from_slice(&value).map_err(damaged)?));
-        }
+        let objects = catalog::read_objects(txn, 0, number).await?;
         Ok(Self { database, objects })
     }
 }
@@ -208,11 +199,7 @@ impl Stored {
 /// views of one would read the tables of the other. So unless the plain name is free and one
 /// transaction does all, it includes `applied`, which stays the same until the last batch.
 fn heirs<'a>(names: &BTreeSet<&'a str>, all: &[Stored], applied: u64) -> BTreeMap<&'a str, String> {
-    let objects = || {
-        all.iter()
-            .flat_map(|stored| &stored.objects)
-            .map(|(_, object)| object)
-    };
+    let objects = || all.iter().flat_map(|stored| &stored.objects);
     let is_used = |name: &str| {
         objects().any(|object| object.names(name)) || all.iter().any(|stored| stored.database.names(name))
     };
@@ -242,11 +229,11 @@ async fn forget_in(
         objects,
     } = stored;
     let (number, before) = (database.number, *room);
-    for (key, mut object) in objects {
+    for mut object in objects {
         if *room > 0 && object.forget(heirs) {
             *room -= 1;
-            txn.put(key, serde_json::to_vec(&object).map_err(damaged)?.into())
-                .await?;
+            let key = keys::across(0, number, &keys::descriptor(object.oid()));
+            txn.put(key, catalog::encode_descriptor(&object)?).await?;
         }
     }
     if database.forget(heirs) {
@@ -255,10 +242,4 @@ async fn forget_in(
         catalog::touch_at(txn, keys::across(0, number, &keys::catalog_version())).await?;
     }
     Ok(())
-}
-
-fn damaged(error: impl std::fmt::Display) -> SqlError {
-    SqlError::internal(format!(
-        "the privileges of removed users cannot be taken away: {error}"
-    ))
 }

@@ -451,3 +451,28 @@ async fn the_index_finds_the_users_of_an_extension_that_do_not_name_it() {
     run(session, "DROP EXTENSION hstore CASCADE").await;
     assert_eq!(run(session, views).await, Vec::<String>::new());
 }
+
+#[tokio::test]
+async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (a int); CREATE VIEW v AS SELECT 1 AS a",
+    )
+    .await;
+    for session in [&mut here, &mut there] {
+        run(session, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    }
+    run(
+        &mut here,
+        "INSERT INTO t SELECT a FROM v; SHOW meridian.commit_token",
+    )
+    .await;
+    run(
+        &mut there,
+        "TABLE t; CREATE OR REPLACE VIEW v AS SELECT 2 AS a; COMMIT",
+    )
+    .await;
+    assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
+}

@@ -192,6 +192,21 @@ impl EngineSession {
     }
 }
 
+impl TransactionState {
+    /// The keys of the catalog that the commit of a serializable writer checks.
+    fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
+        if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
+            // Nothing records which views, routines and system tables it has used.
+            return vec![keys::catalog_version()];
+        }
+        // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
+        // has read.
+        let read = self.scope.locks.read_tables().into_iter();
+        let tables = read.filter_map(|storage| self.shared_table(storage));
+        tables.map(|table| keys::descriptor(table.oid)).collect()
+    }
+}
+
 impl Engine {
     /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
@@ -222,11 +237,8 @@ impl Engine {
             return Ok(None);
         }
         if open.begin.serializable && !open.begin.read_only {
-            // TRUNCATE and DROP write none of the rows that it has read.
-            for storage in open.scope.locks.read_tables() {
-                if let Some(table) = open.shared_table(storage) {
-                    open.txn.check_at_commit(keys::descriptor(table.oid)).await?;
-                }
+            for key in open.read_definitions(is_block) {
+                open.txn.check_at_commit(key).await?;
             }
         }
         if open.needs_write_locks(context) {

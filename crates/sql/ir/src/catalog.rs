@@ -58,8 +58,8 @@ pub use index::{Index, IndexColumn, InvertedMethod, covering_value};
 pub use jobs::{Job, JobState};
 pub use key_form::KeyForm;
 pub use load::{
-    Loaded, decode_descriptor, is_current, load, load_from, store, take_numbers, touch, touch_at, touch_for,
-    version_record,
+    Loaded, decode_descriptor, encode_descriptor, is_current, load, load_from, next_version, read_objects,
+    store, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
 pub use merge::{Mentioned, Survey, created_since, merge};
@@ -327,6 +327,12 @@ impl Catalog {
     /// The table with this storage id.
     pub fn table_stored_at(&self, storage: u32) -> Option<&Table> {
         self.table(self.contents.last(Term::Storage(storage))?)
+    }
+
+    /// The table or view with this [`Object::lock_id`].
+    pub fn relation_locked_as(&self, id: u32) -> Option<Oid> {
+        let oid = self.contents.last(Term::Storage(id)).unwrap_or(Oid(id));
+        (self.object(oid)?.lock_id() == Some(id)).then_some(oid)
     }
 
     /// The tables of a schema that have a constraint with this name.

@@ -194,6 +194,15 @@ const ABOUT_ONE_OBJECT: &str = "
     DROP CAST (humour AS text)
     CREATE EXTENSION hstore
     ALTER EXTENSION hstore UPDATE
+    CREATE TABLE z.tagged (id int PRIMARY KEY, tags hstore)
+    DROP EXTENSION hstore CASCADE
+    REINDEX SCHEMA z
+    ALTER TABLE z.tagged OWNER TO carol
+    REASSIGN OWNED BY carol TO dave
+    DROP OWNED BY dave
+    SELECT pg_stat_get_numscans('i'::regclass), pg_stat_get_live_tuples('t'::regclass)
+    SELECT pg_get_userbyid(7)
+    BEGIN; LOCK t; TABLE pg_locks; COMMIT
     SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)
     SELECT * FROM pg_class WHERE oid = 't'::regclass
     SELECT *, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 't'::regclass
@@ -343,4 +352,127 @@ async fn the_search_for_the_uses_of_a_role_visits_no_other_objects() {
         counts.insert(basis.visits());
     }
     assert_eq!(counts.len(), 1, "{counts:?}");
+}
+
+/// How many commits a block sends, if another node runs a text while it is open.
+async fn attempts_to_commit(block: &str, meanwhile: &str) -> u64 {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int)",
+    )
+    .await;
+    for session in [&mut here, &mut there] {
+        run(session, "CREATE TEMP TABLE old (a int)").await;
+    }
+    run(&mut here, block).await;
+    run(&mut there, meanwhile).await;
+    let before = cluster.counters().commits;
+    run(&mut here, "COMMIT").await;
+    cluster.counters().commits - before
+}
+
+#[tokio::test]
+async fn a_table_that_ends_with_its_transaction_conflicts_with_no_schema_change() {
+    let transient = "CREATE TEMP TABLE x (a int) ON COMMIT DROP; INSERT INTO x VALUES (1)";
+    let lasting = "ALTER TABLE t ADD a int";
+    for (block, meanwhile) in [
+        (transient, transient),
+        (transient, lasting),
+        (lasting, transient),
+        (lasting, "CREATE TEMP TABLE x AS SELECT 1 AS a; DROP TABLE x"),
+    ] {
+        let attempts = attempts_to_commit(&format!("BEGIN; {block}"), meanwhile).await;
+        assert_eq!(attempts, 1, "{block} | {meanwhile}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(&mut here, "CREATE TEMP TABLE old (a int)").await;
+    run(&mut here, "CREATE TEMP TABLE x (a int); DROP TABLE x").await;
+    run(&mut there, "CREATE TABLE t (a int); CREATE TABLE u (b int)").await;
+    run(&mut here, "SELECT a, b FROM t, u").await;
+}
+
+#[tokio::test]
+async fn a_temporary_table_conflicts_with_no_writer() {
+    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+        let block = format!("BEGIN ISOLATION LEVEL {level}; TABLE u; INSERT INTO t VALUES (1)");
+        for meanwhile in ["CREATE TEMP TABLE x (a int)", "DROP TABLE old", "DISCARD TEMP"] {
+            assert_eq!(
+                attempts_to_commit(&block, meanwhile).await,
+                1,
+                "{level}: {meanwhile}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_writer_fails_only_if_a_schema_change_takes_the_rows_that_it_has_read() {
+    for (change, fails) in [
+        ("TRUNCATE u", true),
+        ("DROP TABLE u", true),
+        ("ALTER TABLE u ADD b int", false),
+    ] {
+        let cluster = FakeCluster::new();
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(
+            &mut here,
+            "CREATE TABLE t (a int); CREATE TABLE u (a int); INSERT INTO u VALUES (1)",
+        )
+        .await;
+        run(
+            &mut here,
+            "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1)",
+        )
+        .await;
+        run(&mut there, change).await;
+        let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
+        assert_eq!(code, fails.then_some("40001"), "{change}");
+    }
+}
+
+#[tokio::test]
+async fn the_index_finds_the_users_of_an_extension_that_do_not_name_it() {
+    let session = &mut node(&FakeCluster::new());
+    let schema = "CREATE EXTENSION hstore; CREATE TABLE t (id int, h hstore[]);
+        CREATE VIEW by_column AS SELECT h[1] = 'a=>b' AS b FROM t;
+        CREATE VIEW by_function AS SELECT akeys('a=>b') AS k;
+        CREATE VIEW by_operator AS SELECT %% 'a=>b' AS k;
+        CREATE VIEW by_literal AS SELECT 'hstore[]'::regtype::text AS k";
+    run(session, schema).await;
+    let views = "SELECT relname FROM pg_class WHERE relname LIKE 'by%'";
+    assert_eq!(run(session, views).await.len(), 4);
+    run(session, "DROP EXTENSION hstore CASCADE").await;
+    assert_eq!(run(session, views).await, Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (a int); CREATE VIEW v AS SELECT 1 AS a",
+    )
+    .await;
+    for session in [&mut here, &mut there] {
+        run(session, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    }
+    run(
+        &mut here,
+        "INSERT INTO t SELECT a FROM v; SHOW meridian.commit_token",
+    )
+    .await;
+    run(
+        &mut there,
+        "TABLE t; CREATE OR REPLACE VIEW v AS SELECT 2 AS a; COMMIT",
+    )
+    .await;
+    assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
 }

@@ -59,15 +59,12 @@ pub async fn load_from(txn: &dyn Transaction, known: &Loaded, likely: &Loaded) -
 
 /// Gives a committed catalog the descriptors of the snapshot, which has this version.
 async fn update(txn: &dyn Transaction, catalog: &mut Catalog, version: u64) -> SqlResult<()> {
+    let own = catalog.database.number;
     match read_changed(txn, catalog.version..version).await {
         Ok(Some(changed)) => catalog.apply(changed),
         Err(error) if error.code != state::PROGRAM_LIMIT_EXCEEDED => return Err(error),
         // A scan has pages, so it also reads what is too large for one answer.
-        Ok(None) | Err(_) => {
-            let all = read_range(txn, keys::descriptors()).await?;
-            let objects = all.iter().map(|(_, value)| decode_descriptor(value));
-            catalog.apply_all(objects.collect::<SqlResult<Vec<_>>>()?);
-        }
+        Ok(None) | Err(_) => catalog.apply_all(read_objects(txn, own, own).await?),
     }
     catalog.version = version;
     Ok(())
@@ -97,18 +94,32 @@ async fn read_changed(
     Ok(Some(changed))
 }
 
+/// All stored descriptors of the database `of`, in a transaction of the database `from`.
+pub async fn read_objects(txn: &dyn Transaction, from: u32, of: u32) -> SqlResult<Vec<Object>> {
+    let mut range = keys::descriptors();
+    if from != of {
+        range = keys::outer_range(of, &range.0, &range.1);
+    }
+    let all = read_range(txn, range).await?;
+    all.iter().map(|(_, value)| decode_descriptor(value)).collect()
+}
+
+/// Encodes the value of a [`keys::descriptor`] key.
+pub fn encode_descriptor(object: &Object) -> SqlResult<Bytes> {
+    let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
+    Ok(value.into())
+}
+
 /// Decodes the value of a [`keys::descriptor`] key.
 pub fn decode_descriptor(value: &[u8]) -> SqlResult<Object> {
     serde_json::from_slice(value).map_err(|error| damaged(&error.to_string()))
 }
 
-/// Stores an object, or deletes its record if `object` is `None`. The caller calls [`touch`] once
-/// per statement.
+/// Stores an object, or deletes its record if `object` is `None`. The caller raises the version.
 pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> SqlResult<()> {
     match object {
         Some(object) => {
-            let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
-            txn.put(keys::descriptor(oid), value.into()).await?;
+            txn.put(keys::descriptor(oid), encode_descriptor(object)?).await?;
             if let Object::Table(table) = object {
                 // Every transaction that writes the table checks this key at its commit.
                 txn.put(keys::table_version(table.storage), Bytes::new()).await?;
@@ -119,15 +130,13 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
     }
 }
 
-/// Raises the version of the transaction's catalog, and returns the new one.
-pub async fn touch(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
-    // After a merge, the catalog can be ahead of the record that the transaction has written.
-    raise(txn, keys::catalog_version(), catalog.version).await
-}
-
-/// The same for the catalog with this key, which may be that of another database.
-pub async fn touch_at(txn: &dyn Transaction, version_key: Bytes) -> SqlResult<u64> {
-    raise(txn, version_key, 0).await
+/// The version that a session's catalog has after one more change. Its commit stores that.
+pub async fn next_version(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
+    match catalog.version {
+        // Without a record, the transaction's descriptors would look like another program's keys.
+        0 => touch_at(txn, keys::catalog_version()).await,
+        version => Ok(version + 1),
+    }
 }
 
 /// Raises the version for a job that writes only this descriptor, and never changes its snapshot
@@ -137,13 +146,14 @@ pub async fn touch_for(txn: &dyn Transaction, oid: Oid) -> SqlResult<()> {
     change_log::log_changes(txn, version - 1..version, &[oid].into()).await
 }
 
-async fn raise(txn: &dyn Transaction, key: Bytes, above: u64) -> SqlResult<u64> {
+/// Raises the stored version with this key, which may be that of another database, and returns it.
+pub async fn touch_at(txn: &dyn Transaction, key: Bytes) -> SqlResult<u64> {
     let found = txn.get(vec![key.clone()], true).await?.pop().flatten();
     let version = found.map(|bytes| catalog_version(&bytes)).transpose()?;
     if version.is_none() {
         check_unused(txn).await?;
     }
-    let version = version.unwrap_or(0).max(above) + 1;
+    let version = version.unwrap_or(0) + 1;
     txn.put(key, version_record(version)).await?;
     Ok(version)
 }

@@ -240,14 +240,32 @@ impl Catalog {
         found.into_iter().map(AsRef::as_ref)
     }
 
+    /// The objects that name one of these roles, in the order of their OIDs.
+    pub fn objects_naming_any(&self, roles: &BTreeSet<String>) -> impl Iterator<Item = &Object> + use<'_> {
+        let found = roles.iter().flat_map(|role| self.objects_naming(role));
+        BTreeMap::from_iter(found.map(|object| (object.oid(), object))).into_values()
+    }
+
+    /// The roles that its objects name beside their owners.
+    pub fn grantees(&self) -> impl Iterator<Item = &str> {
+        self.names_under(Term::Role)
+    }
+
     /// The owners of its objects and databases. Not all are users or roles: an owner may have been
     /// removed, or have connected before the cluster had users.
     pub fn owners(&self) -> impl Iterator<Item = &str> {
         let databases = self.databases.iter().map(|database| database.owner.as_str());
-        let after = |name: &str| match self.contents.term_after(Term::Owner(name.to_owned())) {
-            Some(Term::Owner(next)) => Some(next.as_str()),
+        self.names_under(Term::Owner).chain(databases)
+    }
+
+    /// The roles that the index has under one kind of term.
+    fn names_under(&self, term: fn(String) -> Term) -> impl Iterator<Item = &str> {
+        let after = move |name: &str| match self.contents.term_after(term(name.to_owned()))? {
+            found @ (Term::Owner(next) | Term::Role(next)) if *found == term(next.clone()) => {
+                Some(next.as_str())
+            }
             _ => None,
         };
-        std::iter::successors(after(""), move |name| after(name)).chain(databases)
+        std::iter::successors(after(""), move |name| after(name))
     }
 }

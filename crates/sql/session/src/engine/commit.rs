@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
@@ -125,6 +126,9 @@ impl EngineSession {
         let open = self.open.as_mut().ok_or_else(no_transaction)?;
         let began = self.contention.begin_step();
         open.savepoints.clear();
+        if open.catalog.version != open.before.version {
+            Box::pin(open.forget_transient_objects()).await?;
+        }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {
@@ -188,6 +192,21 @@ impl EngineSession {
     }
 }
 
+impl TransactionState {
+    /// The keys of the catalog that the commit of a serializable writer checks.
+    fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
+        if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
+            // Nothing records which views, routines and system tables it has used.
+            return vec![keys::catalog_version()];
+        }
+        // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
+        // has read.
+        let read = self.scope.locks.read_tables().into_iter();
+        let tables = read.filter_map(|storage| self.shared_table(storage));
+        tables.map(|table| keys::descriptor(table.oid)).collect()
+    }
+}
+
 impl Engine {
     /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
@@ -216,6 +235,11 @@ impl Engine {
         let lane = self.write_notifications(open).await?;
         if open.workspace.write_totals().0 == 0 {
             return Ok(None);
+        }
+        if open.begin.serializable && !open.begin.read_only {
+            for key in open.read_definitions(is_block) {
+                open.txn.check_at_commit(key).await?;
+            }
         }
         if open.needs_write_locks(context) {
             Box::pin(open.take_write_locks(context)).await?;

@@ -176,6 +176,17 @@ impl Resumable {
     /// of this process gets them in one call. It does not buffer the writes if they are the only
     /// ones, and their keys ascend.
     pub async fn commit_with(&self, writes: Vec<Write>, checks: Vec<CheckRequest>) -> Result<Committed> {
+        self.commit_reporting(writes, checks, &|| ()).await
+    }
+
+    /// Like [`Self::commit_with`], and calls `on_commit` before it requests the commit. If the
+    /// future fails or is dropped before that call, nothing is applied.
+    pub async fn commit_reporting(
+        &self,
+        writes: Vec<Write>,
+        checks: Vec<CheckRequest>,
+        on_commit: &(dyn Fn() + Sync),
+    ) -> Result<Committed> {
         let attached = self.attach().await;
         let options = self.shared.lock().commit_options.take();
         let source = self.shared.end();
@@ -185,6 +196,7 @@ impl Resumable {
             source.txn.set_commit_options(*options);
         }
         let carried = source.txn.carry_or_send((writes, checks)).await?;
+        on_commit();
         source.txn.commit_shared(carried).await
     }
 

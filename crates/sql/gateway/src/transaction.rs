@@ -17,7 +17,8 @@ use meridian_rpc::disk::SpaceHint;
 use meridian_rpc::v1::CheckRequest;
 use meridian_sql::error::state;
 use meridian_sql::store::{
-    self, Begin, ChecksSince, Hop, Observer, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+    self, Begin, ChecksSince, Hop, Observer, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Transaction,
+    Validation,
 };
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, limits};
@@ -100,7 +101,12 @@ impl ClientTransaction {
         Ok(found)
     }
 
-    async fn commit_changes(&self, writes: Vec<Write>, checks: ChecksSince) -> SqlResult<()> {
+    async fn commit_changes(
+        &self,
+        writes: Vec<Write>,
+        checks: ChecksSince,
+        on_commit: OnCommit<'_>,
+    ) -> SqlResult<()> {
         let checks = checks.into_iter().map(|(since, (keys, ranges))| {
             let ranges = ranges.into_iter().map(range).filter(|range| !range.is_empty());
             let spans = ranges.map(Into::into).collect();
@@ -109,7 +115,8 @@ impl ClientTransaction {
         let checks = checks.collect();
         // Only until the commit can it be attached.
         let attached = self.observer.get().and_then(|_| self.txn.try_attach());
-        self.txn.commit_with(writes, checks).await.map_err(error)?;
+        let committed = self.txn.commit_reporting(writes, checks, on_commit);
+        committed.await.map_err(error)?;
         if let Some((observer, txn)) = self.observer.get().zip(attached) {
             for key in txn.repeated_additions() {
                 observer.repeated(&key.0);
@@ -235,7 +242,7 @@ impl Transaction for ClientTransaction {
     }
 
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
-        self.commit_with(Vec::new(), ChecksSince::new())
+        self.commit_with(Vec::new(), ChecksSince::new(), &|| ())
     }
 
     fn rollback(&self) -> BoxFuture<'_, ()> {
@@ -257,7 +264,12 @@ impl Validation for ClientTransaction {
         self.txn.refresh(Timestamp(min_start)).map_err(error).boxed()
     }
 
-    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with<'a>(
+        &'a self,
+        writes: Vec<Write>,
+        checks: ChecksSince,
+        on_commit: OnCommit<'a>,
+    ) -> BoxFuture<'a, SqlResult<()>> {
         async move {
             if self.has_ended.swap(true, Relaxed) {
                 return Err(SqlError::new(
@@ -266,8 +278,9 @@ impl Validation for ClientTransaction {
                 ));
             }
             if !writes.is_empty() || self.needs_commit.load(Relaxed) {
-                return self.commit_changes(writes, checks).await;
+                return self.commit_changes(writes, checks, on_commit).await;
             }
+            on_commit();
             self.txn.end();
             Ok(())
         }

@@ -272,6 +272,9 @@ impl dyn Transaction + '_ {
 /// For each snapshot, the keys and the ranges that no other transaction may have written after it.
 pub type ChecksSince = BTreeMap<u64, (Vec<Bytes>, Vec<(Bytes, Bytes)>)>;
 
+/// Called before a commit is requested. Until then, dropping the commit's future commits nothing.
+pub type OnCommit<'a> = &'a (dyn Fn() + Sync);
+
 /// What the commit of a transaction is validated against.
 pub trait Validation: Send + Sync {
     /// The timestamp of the snapshot that was read last. `None`: there was no read, or the cluster
@@ -281,7 +284,12 @@ pub trait Validation: Send + Sync {
     /// from the last snapshot on, unless they are named to [`Self::commit_with`].
     fn refresh(&self, min_start: u64) -> BoxFuture<'_, SqlResult<()>>;
     /// Like [`Transaction::commit`], after these writes and checks. Ascending keys cost the least.
-    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>>;
+    fn commit_with<'a>(
+        &'a self,
+        writes: Vec<Write>,
+        checks: ChecksSince,
+        on_commit: OnCommit<'a>,
+    ) -> BoxFuture<'a, SqlResult<()>>;
     /// A key among these that was written or deleted after `since`, up to the snapshot, with the
     /// timestamp of that write. Storage answers, so `since` may be as old as a pinned snapshot.
     /// `keys` and `ranges` are ascending. Needs [`ClusterVersion::LARGE_TRANSACTIONS`].

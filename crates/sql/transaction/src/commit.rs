@@ -384,14 +384,10 @@ impl Commit {
         if let Some(validation) = txn.validation() {
             validation.set_commit_options(self.commit_options());
         }
-        self.set_may_be_committed(true);
-        let committed = commit(&*txn, writes, checks).await;
-        // The store also refuses a write that is too large, or whose database was dropped.
-        let definite = [
-            state::DISK_FULL,
-            state::PROGRAM_LIMIT_EXCEEDED,
-            state::INVALID_CATALOG_NAME,
-        ];
+        let on_commit = || self.set_may_be_committed(true);
+        let committed = commit(&*txn, writes, checks, &on_commit).await;
+        // The store also refuses writes for which it has no room.
+        let definite = [state::DISK_FULL, state::PROGRAM_LIMIT_EXCEEDED];
         if committed
             .as_ref()
             .is_err_and(|error| error.is_refusal() || definite.contains(&error.code))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::{Begin, ChecksSince, Store, Transaction};
+use meridian_sql_ir::store::{Begin, ChecksSince, OnCommit, Store, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Key, Write};
@@ -20,25 +20,31 @@ pub(crate) fn write(key: Bytes, value: Option<Bytes>) -> Write {
 }
 
 /// Commits a transaction with its last writes and checks, in one call if the store allows it.
-pub(crate) fn commit(
-    txn: &dyn Transaction,
+pub(crate) fn commit<'a>(
+    txn: &'a dyn Transaction,
     writes: Vec<Write>,
     checks: ChecksSince,
-) -> BoxFuture<'_, SqlResult<()>> {
+    on_commit: OnCommit<'a>,
+) -> BoxFuture<'a, SqlResult<()>> {
     if let Some(validation) = txn.validation() {
-        return validation.commit_with(writes, checks);
+        return validation.commit_with(writes, checks, on_commit);
     }
     assert!(checks.is_empty(), "this store has no earlier snapshots");
-    Box::pin(commit_key_by_key(txn, writes))
+    Box::pin(commit_key_by_key(txn, writes, on_commit))
 }
 
-pub(crate) async fn commit_key_by_key(txn: &dyn Transaction, writes: Vec<Write>) -> SqlResult<()> {
+pub(crate) async fn commit_key_by_key(
+    txn: &dyn Transaction,
+    writes: Vec<Write>,
+    on_commit: OnCommit<'_>,
+) -> SqlResult<()> {
     for Write { key, value } in writes {
         match value {
             Some(value) => txn.put(key.0, value).await?,
             None => txn.delete(key.0).await?,
         }
     }
+    on_commit();
     txn.commit().await
 }
 
@@ -64,7 +70,9 @@ pub(crate) async fn persist<T, F: Future<Output = SqlResult<(T, Vec<Write>)>>>(
         let committed = async {
             let txn: Arc<dyn Transaction> = store.begin(Begin::default()).await?.into();
             let (result, writes) = work(txn.clone()).await?;
-            commit(&*txn, writes, ChecksSince::new()).await.map(|()| result)
+            commit(&*txn, writes, ChecksSince::new(), &|| ())
+                .await
+                .map(|()| result)
         };
         match committed.await {
             Err(error) if may_pass(&error) && attempt < ATTEMPTS => {

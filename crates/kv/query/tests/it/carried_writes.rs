@@ -2,6 +2,7 @@
 //! get the same results.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use futures::poll;
 use meridian_client::{Client, KvError, Resumable, Timestamp, TxnOptions, Write};
@@ -114,4 +115,28 @@ async fn a_refused_write_or_check_fails_the_whole_commit() {
         assert!(matches!(error, KvError::ReadOnly), "{error}");
     }
     assert_eq!(cluster.world.core().records, 0);
+}
+
+#[tokio::test]
+async fn a_remote_commit_can_be_dropped_while_its_writes_are_sent() {
+    let cluster = Cluster::start().await.with_locks();
+    let is_reported = AtomicBool::new(false);
+    let report = || is_reported.store(true, Relaxed);
+    // More than the session's queue holds.
+    let writes = (0..2_000).map(|key| put(&format!("{key:04}"), "1")).collect();
+    let txn = begin(&cluster, false, TxnOptions::default()).await;
+    let mut commit = Box::pin(txn.commit_reporting(writes, Vec::new(), &report));
+    assert!(poll!(&mut commit).is_pending());
+    drop(commit);
+    assert!(!is_reported.load(Relaxed));
+    assert!(txn.commit().await.is_err(), "some of its writes are missing");
+    assert_eq!(cluster.world.core().records, 0);
+
+    for is_local in [true, false] {
+        let txn = begin(&cluster, is_local, TxnOptions::default()).await;
+        let mut commit = Box::pin(txn.commit_reporting(vec![put("a", "1")], Vec::new(), &report));
+        assert!(poll!(&mut commit).is_pending());
+        assert!(is_reported.swap(false, Relaxed));
+        commit.await.unwrap();
+    }
 }

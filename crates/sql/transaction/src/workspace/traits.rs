@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    ChecksSince, CommitOptions, Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation,
+    ChecksSince, CommitOptions, Hop, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Transaction,
+    Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Write};
@@ -143,14 +144,19 @@ impl Validation for Workspace {
         Self::refresh(self, min_start).boxed()
     }
 
-    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with<'a>(
+        &'a self,
+        writes: Vec<Write>,
+        checks: ChecksSince,
+        on_commit: OnCommit<'a>,
+    ) -> BoxFuture<'a, SqlResult<()>> {
         for (since, (keys, ranges)) in checks {
             keys.into_iter().for_each(|key| self.check_key_since(key, since));
             ranges
                 .into_iter()
                 .for_each(|span| self.check_span_since(span, since));
         }
-        commit_key_by_key(self, writes).boxed()
+        commit_key_by_key(self, writes, on_commit).boxed()
     }
 
     fn first_change(

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    Begin, ChecksSince, CommitOptions, KeyValue, Locker, Pages, Scan, Store, Transaction, Validation,
+    Begin, ChecksSince, CommitOptions, KeyValue, Locker, OnCommit, Pages, Scan, Store, Transaction,
+    Validation,
 };
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -290,7 +291,12 @@ impl Validation for Txn {
         ready(Ok(())).boxed()
     }
 
-    fn commit_with(&self, writes: Vec<Write>, checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with<'a>(
+        &'a self,
+        writes: Vec<Write>,
+        checks: ChecksSince,
+        on_commit: OnCommit<'a>,
+    ) -> BoxFuture<'a, SqlResult<()>> {
         for Write { key, value } in writes {
             assert!(value.as_ref().map_or(0, Bytes::len) <= meridian_types::limits::MAX_VALUE_BYTES);
             self.own().writes.insert(key.0, value);
@@ -299,6 +305,7 @@ impl Validation for Txn {
             let spans = keys.iter().map(point).chain(ranges);
             self.own().checks.extend(spans.map(|span| (span, since)));
         }
+        on_commit();
         self.commit()
     }
 

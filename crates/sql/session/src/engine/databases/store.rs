@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, ChecksSince, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, Outcome, Pages,
+    Begin, ChecksSince, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, OnCommit, Outcome, Pages,
     ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::error::Refusal;
@@ -264,7 +264,12 @@ impl Validation for DatabaseTransaction {
         async move { self.inner_validation()?.refresh(min_start).await }.boxed()
     }
 
-    fn commit_with(&self, mut writes: Vec<Write>, mut checks: ChecksSince) -> BoxFuture<'_, SqlResult<()>> {
+    fn commit_with<'a>(
+        &'a self,
+        mut writes: Vec<Write>,
+        mut checks: ChecksSince,
+        on_commit: OnCommit<'a>,
+    ) -> BoxFuture<'a, SqlResult<()>> {
         async move {
             let is_checked = |write: &Write| write.value.is_some() && needs_database(&write.key.0);
             if writes.iter().any(is_checked) {
@@ -279,8 +284,8 @@ impl Validation for DatabaseTransaction {
                     *range = self.outer_range(&range.0, &range.1);
                 }
             }
-            let committed = self.inner_validation()?.commit_with(writes, checks).await;
-            committed.map_err(|error| self.inner_error(error))
+            let committed = self.inner_validation()?.commit_with(writes, checks, on_commit);
+            committed.await.map_err(|error| self.inner_error(error))
         }
         .boxed()
     }

@@ -81,6 +81,10 @@ impl Processor {
             trace: request.trace,
             ..BeginRequest::default()
         };
+        if is_plain_read(&request) {
+            let (values, committed) = Box::pin(self.read(&begin, request.reads, client, deadline)).await?;
+            return Ok(executed(values, committed, None));
+        }
         let mut backoff = self.retry.backoff();
         let mut attempts = 0;
         loop {
@@ -267,6 +271,12 @@ impl Processor {
         }
         Ok(())
     }
+}
+
+/// Whether a request only reads the present, so that it needs no transaction.
+fn is_plain_read(request: &ExecuteRequest) -> bool {
+    let writes = !request.mutations.is_empty() || !request.expiries.is_empty();
+    !writes && request.preconditions.is_empty() && request.min_start == 0 && !request.trace
 }
 
 /// Takes the atomic operations out of a request. Their mutations get their keys.

@@ -6,6 +6,7 @@
 //! | `session`, `unary` | the public interface: streams and single calls |
 //! | `txn` | one transaction: what must happen in the client's order |
 //! | `buffer`, `read_set`, `overlay`, `scan`, `cursor` | own writes, checked reads, and reads through both |
+//! | `stateless` | reads without a transaction |
 //! | `plan` | which ranges a commit touches, and its home |
 //! | `commit`, `outcome`, `execute` | commit attempts and their outcomes |
 //! | `range_changes` | prepares for the streams that follow a split or merge |
@@ -53,6 +54,7 @@ mod retry;
 mod scan;
 mod session;
 mod shards;
+mod stateless;
 mod storage;
 mod tables;
 mod trace;

@@ -28,7 +28,7 @@ use crate::figures::Figures;
 use crate::leases::Wakers;
 use crate::locks::RecentWaits;
 use crate::mux::MuxLimits;
-use crate::registry::{IdPurpose, Registry};
+use crate::registry::{IdPurpose, OpenSlot, Registry};
 use crate::retry::Retry;
 use crate::scan::{Scan, ScanSpec};
 use crate::shards::StorageNode;
@@ -206,6 +206,27 @@ impl Processor {
         purpose: IdPurpose,
         client: &Client,
     ) -> KvResult<Arc<Txn>> {
+        let (id, options, now) = self.check_begin(request, purpose, client)?;
+        let held = self.budget.reserve(client.usage.clone());
+        self.count_begin(self.registry.begin(id, purpose, client.usage.clone(), |slot| {
+            Txn::new(id, options, client.rights.clone(), now, held, slot)
+        }))
+    }
+
+    /// Admits a stateless read if a transaction could begin.
+    pub(crate) fn admit_read(&self, request: &BeginRequest, client: &Client) -> KvResult<(TxnId, OpenSlot)> {
+        let (id, ..) = self.check_begin(request, IdPurpose::Read, client)?;
+        let slot = self.count_begin(self.registry.admit_read(id, client.usage.clone()))?;
+        Ok((id, slot))
+    }
+
+    /// The id and the options of a transaction that may begin, and the time.
+    fn check_begin(
+        &self,
+        request: &BeginRequest,
+        purpose: IdPurpose,
+        client: &Client,
+    ) -> KvResult<(TxnId, Options, Timestamp)> {
         self.check_accepts_transactions()?;
         self.env.network.activity().note();
         let now = self.env.clock.now().latest;
@@ -220,10 +241,10 @@ impl Processor {
             check_id(id, purpose, now)?;
             id
         };
-        let held = self.budget.reserve(client.usage.clone());
-        let begun = self.registry.begin(id, purpose, client.usage.clone(), |slot| {
-            Txn::new(id, options, client.rights.clone(), now, held, slot)
-        });
+        Ok((id, options, now))
+    }
+
+    fn count_begin<T>(&self, begun: KvResult<T>) -> KvResult<T> {
         match &begun {
             Ok(_) => self.figures.begun.fetch_add(1, Ordering::Relaxed),
             Err(_) => self.figures.refused.fetch_add(1, Ordering::Relaxed),
@@ -322,8 +343,10 @@ impl Processor {
         let activity = self.env.network.activity();
         loop {
             activity.sleep(interval).await;
-            for txn in self.registry.unfinished() {
+            if self.registry.open() > 0 {
                 activity.note();
+            }
+            for txn in self.registry.unfinished() {
                 txn.reap(self.config.max_age());
             }
         }

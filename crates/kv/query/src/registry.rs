@@ -139,6 +139,26 @@ impl Registry {
         make: impl FnOnce(OpenSlot) -> Txn,
     ) -> KvResult<Arc<Txn>> {
         let mut known = self.lock();
+        let slot = self.take_slot(&mut known, id, purpose, client)?;
+        let generation = slot.generation;
+        let txn = Arc::new(make(slot));
+        known.finished.remove(&id);
+        known.unfinished.insert(id, (generation, txn.clone()));
+        Ok(txn)
+    }
+
+    /// Counts a stateless read like an open transaction, for the limits and for draining.
+    pub(crate) fn admit_read(self: &Arc<Self>, id: TxnId, client: Arc<ClientUsage>) -> KvResult<OpenSlot> {
+        self.take_slot(&mut self.lock(), id, IdPurpose::Read, client)
+    }
+
+    fn take_slot(
+        self: &Arc<Self>,
+        known: &mut RegistryState,
+        id: TxnId,
+        purpose: IdPurpose,
+        client: Arc<ClientUsage>,
+    ) -> KvResult<OpenSlot> {
         known.check_unused(id, purpose)?;
         let free = self.max_open.saturating_sub(self.open.load(Ordering::Relaxed));
         if free == 0 {
@@ -158,16 +178,13 @@ impl Registry {
         client.transactions.fetch_add(1, Ordering::Relaxed);
         let generation = known.next_generation;
         known.next_generation += 1;
-        let txn = Arc::new(make(OpenSlot {
+        Ok(OpenSlot {
             registry: Arc::downgrade(self),
             client,
             id,
             generation,
             purpose,
-        }));
-        known.finished.remove(&id);
-        known.unfinished.insert(id, (generation, txn.clone()));
-        Ok(txn)
+        })
     }
 
     /// Finds an open or recently ended transaction.

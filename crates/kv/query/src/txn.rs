@@ -38,8 +38,10 @@ use crate::read_set::ReadSet;
 use crate::registry::OpenSlot;
 use crate::trace::{Recorder, Span};
 
+pub(crate) use read::{check_keys, check_values};
 pub(crate) use refresh::SnapshotRef;
 use refresh::Snapshots;
+pub(crate) use start::{log_first_start, present};
 
 /// A transaction that committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,18 +246,6 @@ impl Txn {
     /// Sets the stream that will record the commit.
     pub(crate) fn set_home(&self, home: StreamId) {
         self.lock().home = Some(home);
-    }
-
-    fn log_ended(&self, ending: &Ending) {
-        let (outcome, commit) = match ending {
-            Ok(committed) => ("committed", committed.commit),
-            Err(error) if error.is_definite() => ("aborted", Timestamp::ZERO),
-            Err(_) => ("unknown", Timestamp::ZERO),
-        };
-        tracing::trace!(
-            target: events::TARGET, event = "ended", txn = self.id.0.as_u128(), start = self.last_start().0, outcome,
-            commit = commit.0
-        );
     }
 
     /// Marks an operation as in progress until the guard is dropped. Refused if the transaction is
@@ -482,7 +472,7 @@ impl Txn {
         let released = (buffer, reads, repeatable, state.earlier.take(), state.slot.take());
         drop(state);
         tracing::debug!(txn = %self.id, ending = ?ending, "transaction ended");
-        self.log_ended(&ending);
+        log_ended(self.id, self.last_start(), &ending);
         let _ = self.ending.set(ending);
         self.ended.notify_waiters();
         // Free the memory outside the lock. Dropping the slot informs the registry.
@@ -528,6 +518,17 @@ impl Txn {
         tracing::info!(txn = %self.id, %why, "transaction rolled back");
         self.abort(&why);
     }
+}
+
+/// Logs the event `ended`. `start`: the last snapshot.
+pub(crate) fn log_ended(txn: TxnId, start: Timestamp, ending: &Ending) {
+    let (outcome, commit) = match ending {
+        Ok(committed) => ("committed", committed.commit),
+        Err(error) if error.is_definite() => ("aborted", Timestamp::ZERO),
+        Err(_) => ("unknown", Timestamp::ZERO),
+    };
+    let txn = txn.0.as_u128();
+    tracing::trace!(target: events::TARGET, event = "ended", txn, start = start.0, outcome, commit = commit.0);
 }
 
 impl TxnState {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_access::Rights;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::{KvError, v1};
 use meridian_types::mutation::{Rule, is_broken};
@@ -20,6 +21,21 @@ use crate::trace::Span;
 const MAX_BATCH_KEY_BYTES: usize = 8 << 20;
 /// Most bytes of values in one batch read, for the same reason.
 const MAX_BATCH_VALUE_BYTES: usize = 14 << 20;
+
+/// Refuses a read of keys that are malformed, too many, or not the user's.
+pub(crate) fn check_keys(keys: &[Bytes], rights: &Rights) -> KvResult<()> {
+    check_limit("keys of one batch read", keys.len(), limits::MAX_BATCH_KEYS)?;
+    let key_bytes = keys.iter().map(Bytes::len).sum();
+    check_limit("bytes of keys of one batch read", key_bytes, MAX_BATCH_KEY_BYTES)?;
+    keys.iter().try_for_each(|key| check_key(key))?;
+    keys.iter().try_for_each(|key| rights.read(key))
+}
+
+/// Refuses values that do not fit into one answer.
+pub(crate) fn check_values(values: &[v1::GetResponse]) -> KvResult<()> {
+    let bytes = values.iter().flat_map(|got| &got.value).map(Bytes::len).sum();
+    check_limit("bytes of values of one batch read", bytes, MAX_BATCH_VALUE_BYTES)
+}
 
 impl Txn {
     /// Whether reads are checked at commit.
@@ -38,11 +54,7 @@ impl Txn {
 
     /// Issues a read of single keys. Later writes do not affect it.
     pub(crate) fn issue_get(self: &Arc<Self>, keys: Vec<Bytes>, for_update: bool) -> KvResult<IssuedGet> {
-        check_limit("keys of one batch read", keys.len(), limits::MAX_BATCH_KEYS)?;
-        let key_bytes = keys.iter().map(Bytes::len).sum();
-        check_limit("bytes of keys of one batch read", key_bytes, MAX_BATCH_KEY_BYTES)?;
-        keys.iter().try_for_each(|key| check_key(key))?;
-        keys.iter().try_for_each(|key| self.rights.read(key))?;
+        check_keys(&keys, &self.rights)?;
         let checked = self.checks_reads(for_update)?;
         let busy = self.enter()?;
         let span = self.span(v1::hop::Kind::Get);
@@ -202,11 +214,7 @@ impl IssuedGet {
                 None => values.next().unwrap_or_default(),
             })
             .collect();
-        let bytes = merged
-            .iter()
-            .map(|got| got.value.as_ref().map_or(0, Bytes::len))
-            .sum();
-        check_limit("bytes of values of one batch read", bytes, MAX_BATCH_VALUE_BYTES)?;
+        check_values(&merged)?;
         Ok(merged)
     }
 }

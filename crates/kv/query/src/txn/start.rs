@@ -6,7 +6,7 @@ use meridian_protocol::events;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, v1};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, Timestamp};
+use meridian_types::{KeyRange, Timestamp, TxnId};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -167,14 +167,19 @@ impl Txn {
     }
 
     fn log_started(&self, snapshot: &SnapshotRef, start: Timestamp, present: bool) -> Timestamp {
-        let txn = self.id.0.as_u128();
         if snapshot.later.is_some() {
+            let txn = self.id.0.as_u128();
             tracing::trace!(target: events::TARGET, event = "refreshed", txn, start = start.0);
         } else {
-            tracing::trace!(target: events::TARGET, event = "started", txn, start = start.0, present);
+            log_first_start(self.id, start, present);
         }
         start
     }
+}
+
+/// Logs the event `started`.
+pub(crate) fn log_first_start(txn: TxnId, start: Timestamp, present: bool) {
+    tracing::trace!(target: events::TARGET, event = "started", txn = txn.0.as_u128(), start = start.0, present);
 }
 
 /// A timestamp that can be read without waiting, even if this region is cut off. Prefers one at
@@ -198,7 +203,7 @@ async fn find_closed(
 }
 
 /// R1: at or above every commit that was acknowledged before.
-fn present(processor: &Processor) -> Timestamp {
+pub(crate) fn present(processor: &Processor) -> Timestamp {
     let now = processor.env.clock.now();
     match is_broken(Rule::StartLatest) {
         true => now.earliest,

@@ -142,3 +142,21 @@ async fn an_answer_that_arrives_during_the_handover_is_not_lost() {
     }
     try_join_all(callers).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_stateless_read_counts_against_the_limit_of_transactions() {
+    let config = Config {
+        max_open_transactions: 1,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await;
+    cluster.world.put("a", "1");
+    let client = connect(&cluster).await;
+    let mut read = pin!(client.get("a"));
+    assert!(poll!(&mut read).is_pending());
+    assert_eq!(cluster.figure("transactions_open"), 1);
+    let _refused = client.get("a").now_or_never();
+    assert_eq!(cluster.figure("refused_overloaded"), 1);
+    assert_eq!(read.await.unwrap().unwrap(), "1");
+    assert_eq!(cluster.figure("transactions_open"), 0);
+}

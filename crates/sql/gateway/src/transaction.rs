@@ -35,7 +35,7 @@ const BATCH: usize = 1_000;
 const SAFE_BATCH: usize = 8;
 
 pub(crate) struct ClientTransaction {
-    txn: Resumable,
+    txn: Arc<Resumable>,
     /// Keeps the measurements after the commit.
     traced: Option<Txn>,
     /// Set if the commit may have something to tell it.
@@ -68,7 +68,7 @@ impl ClientTransaction {
             has_ended: AtomicBool::new(false),
             observer: OnceLock::new(),
             traced,
-            txn,
+            txn: Arc::new(txn),
         })
     }
 
@@ -130,8 +130,9 @@ impl ClientTransaction {
 
     async fn open_ranges(&self, request: RangesRequest) -> SqlResult<Box<ClientPages>> {
         self.needs_commit.fetch_or(request.for_update, Relaxed);
-        let pages = self.txn.scan_ranges(request).await.map_err(read_error)?;
-        Ok(Box::new(ClientPages(pages)))
+        let scan = self.txn.scan_ranges(request).await.map_err(read_error)?;
+        let _txn = self.txn.clone();
+        Ok(Box::new(ClientPages { scan, _txn }))
     }
 }
 
@@ -179,7 +180,9 @@ impl Transaction for ClientTransaction {
                 ..ScanOptions::default()
             };
             let pages = self.txn.scan(range((scan.start, scan.end)), options).await;
-            Ok(Box::new(ClientPages(pages.map_err(read_error)?)) as Box<dyn Pages>)
+            let scan = pages.map_err(read_error)?;
+            let _txn = self.txn.clone();
+            Ok(Box::new(ClientPages { scan, _txn }) as Box<dyn Pages>)
         }
         .boxed()
     }

@@ -193,7 +193,7 @@ pub trait Transaction: Send + Sync {
             Ok(())
         })
     }
-    /// Begins a scan. It does not see later writes.
+    /// Begins a scan. It does not see later writes, and goes on if the transaction is dropped.
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>>;
     /// Begins a scan of many ascending, disjoint ranges of one index. It reads what a scan of each
     /// would, in the order of the keys.

@@ -328,21 +328,3 @@ impl ProgramPages for Interleaved {
         self.next_page().boxed()
     }
 }
-
-/// Pages whose transaction lives as long as they are read.
-pub(crate) struct HeldPages<P: ?Sized> {
-    pub(crate) pages: Box<P>,
-    pub(crate) _txn: Arc<dyn Transaction>,
-}
-
-impl ProgramPages for HeldPages<dyn ProgramPages> {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
-        self.pages.next()
-    }
-}
-
-impl Pages for HeldPages<dyn Pages> {
-    fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
-        self.pages.next()
-    }
-}

@@ -14,7 +14,7 @@ use crate::Span;
 use crate::buffer::{Mark, Reading, Visibility};
 use crate::load::Chunks;
 use crate::merge::Source;
-use crate::overlay::{HeldPages, Interleaved, Overlay, Writes, hull};
+use crate::overlay::{Interleaved, Overlay, Writes, hull};
 
 /// With more reads, a transaction's additions conflict like other writes.
 const MAX_READS: usize = 64;
@@ -50,25 +50,8 @@ impl Sight {
 /// Where a scan reads.
 struct Sources {
     txn: Arc<dyn Transaction>,
-    /// The transaction is not that of the snapshot, so the scan must keep it.
-    is_load: bool,
     /// `None`: nothing lies over its keys.
     reading: Option<Reading>,
-}
-
-impl Sources {
-    fn held<P: ?Sized>(&self, pages: Box<P>) -> HeldPages<P> {
-        let _txn = self.txn.clone();
-        HeldPages { pages, _txn }
-    }
-
-    fn pages(&self, pages: Box<dyn Pages>) -> Box<dyn Pages> {
-        if self.is_load {
-            Box::new(self.held(pages))
-        } else {
-            pages
-        }
-    }
 }
 
 impl Workspace {
@@ -199,7 +182,6 @@ impl Workspace {
                 true => Box::pin(self.loaded()).await?,
                 false => snapshot.txn.clone(),
             },
-            is_load,
             reading: Some(reading).filter(|reading| !reading.sources.is_empty()),
         })
     }
@@ -207,26 +189,21 @@ impl Workspace {
     pub(super) async fn read_range(&self, sight: &Sight, mut scan: Scan) -> SqlResult<Box<dyn Pages>> {
         let span = [(scan.start.clone(), scan.end.clone())];
         self.note_spans(sight, &span, std::mem::take(&mut scan.for_update))?;
-        let mut sources = self.sources(sight, &span[0]).await?;
-        let pages = match sources.reading.take() {
-            Some(reading) => Box::new(Box::pin(Overlay::of_scan(&sources.txn, scan, reading)).await?),
-            None => sources.txn.scan(scan).await?,
+        let Sources { txn, reading } = self.sources(sight, &span[0]).await?;
+        let Some(reading) = reading else {
+            return txn.scan(scan).await;
         };
-        Ok(sources.pages(pages))
+        Ok(Box::new(Box::pin(Overlay::of_scan(&txn, scan, reading)).await?))
     }
 
     pub(super) async fn read_ranges(&self, sight: &Sight, ranges: Vec<Span>) -> SqlResult<Box<dyn Pages>> {
         self.note_spans(sight, &ranges, false)?;
-        let mut sources = self.sources(sight, &hull(&ranges)).await?;
-        let writes = sources
-            .reading
-            .take()
-            .map(|reading| Writes::new(reading, &ranges, false));
-        let pages = sources.txn.scan_ranges(ranges).await?;
-        Ok(sources.pages(match writes {
-            Some(writes) => Box::new(Overlay::new(pages, writes)),
-            None => pages,
-        }))
+        let Sources { txn, reading } = self.sources(sight, &hull(&ranges)).await?;
+        let Some(reading) = reading else {
+            return txn.scan_ranges(ranges).await;
+        };
+        let writes = Writes::new(reading, &ranges, false);
+        Ok(Box::new(Overlay::new(txn.scan_ranges(ranges).await?, writes)))
     }
 
     pub(super) async fn read_with_program(
@@ -235,19 +212,12 @@ impl Workspace {
         mut scan: ProgramScan,
     ) -> SqlResult<Option<Box<dyn ProgramPages>>> {
         self.note_spans(sight, &scan.ranges, std::mem::take(&mut scan.for_update))?;
-        let mut sources = self.sources(sight, &hull(&scan.ranges)).await?;
-        if let Some(reading) = sources.reading.take() {
-            let pages = Box::pin(Interleaved::begin(&sources.txn, scan, reading)).await?;
-            return Ok(pages.map(|pages| Box::new(pages) as _));
-        }
-        let pages = sources.txn.scan_with_program(scan).await?;
-        Ok(pages.map(|pages| {
-            if sources.is_load {
-                Box::new(sources.held(pages))
-            } else {
-                pages
-            }
-        }))
+        let Sources { txn, reading } = self.sources(sight, &hull(&scan.ranges)).await?;
+        let Some(reading) = reading else {
+            return txn.scan_with_program(scan).await;
+        };
+        let pages = Box::pin(Interleaved::begin(&txn, scan, reading)).await?;
+        Ok(pages.map(|pages| Box::new(pages) as _))
     }
 
     pub(super) async fn count_keys(&self, sight: &Sight, span: Span) -> SqlResult<Option<u64>> {

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::lease::{Expiry, expiry_unsupported};
 use crate::options::Isolation;
 use crate::outcome::{Outcome, resolve_commit};
+use crate::scan::unexpected;
 use crate::session::{Failure, Need};
 use crate::trace::{self, Trace};
 use crate::transaction::Committed;
@@ -255,7 +256,7 @@ impl Execute {
         };
         let doubt = match answer {
             Ok(Reply::Executed(executed)) => return Ok(finished(executed, token, began)),
-            Ok(_) => KvError::internal("the server answered a transaction with a message of another kind"),
+            Ok(_) => unexpected("a transaction"),
             // The keys were checked here, so the server has met the placeholder of an atomic
             // operation.
             Err(Failure::Kv(KvError::Invalid { what }))

@@ -251,11 +251,7 @@ impl Client {
         loop {
             let longest = retries.next_deadline();
             let deadline = max_wait.map_or(longest, |max_wait| longest.min(Instant::now() + max_wait));
-            let answer = match self.inner.pool.session(deadline).await {
-                Ok(session) => session.call(0, deadline, Op::Lease(request.clone())).await,
-                Err(error) => Err(Failure::Kv(error)),
-            };
-            let failure = match answer {
+            let failure = match self.inner.pool.call(deadline, Op::Lease(request.clone())).await {
                 Ok(Reply::Lease(answer)) => {
                     self.inner.pool.health.reset();
                     return Ok(answer);

@@ -26,6 +26,7 @@ use meridian_types::{CommitToken, Timestamp};
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Inner;
+use crate::scan::unexpected;
 use crate::session::Failure;
 
 /// What became of a transaction. Final: it never changes.
@@ -82,15 +83,12 @@ pub(crate) async fn resolve(
 }
 
 async fn ask(client: &Inner, token: CommitToken, deadline: Instant) -> Result<Outcome, Failure> {
-    let session = client.pool.session(deadline).await.map_err(Failure::Kv)?;
     let question = Op::Outcome(OutcomeRequest {
         token: Some(token.into()),
     });
-    match session.call(0, deadline, question).await? {
+    match client.pool.call(deadline, question).await? {
         Reply::Outcome(answer) => read(&answer).map_err(Failure::Kv),
-        _ => Err(Failure::Kv(KvError::internal(
-            "the server answered a question for an outcome with a message of another kind",
-        ))),
+        _ => Err(Failure::Kv(unexpected("a question for an outcome"))),
     }
 }
 

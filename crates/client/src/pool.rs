@@ -23,6 +23,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_rpc::v1::session_op::Op;
+use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::{Backoff, KvError};
 use rand::Rng;
 use tokio::sync::watch;
@@ -31,7 +33,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::budget::Random;
 use crate::health::Health;
-use crate::session::Session;
+use crate::session::{Failure, Session};
 use crate::transport::Target;
 
 const FIRST_DELAY: Duration = Duration::from_millis(20);
@@ -146,6 +148,12 @@ impl Pool {
             Some(session) => Ok(session),
             None => Box::pin(self.next_session(deadline)).await,
         }
+    }
+
+    /// Sends an operation that belongs to no transaction, and waits for its only reply.
+    pub(crate) async fn call(&self, deadline: Instant, op: Op) -> Result<Reply, Failure> {
+        let session = self.session(deadline).await.map_err(Failure::Kv)?;
+        session.call(0, deadline, op).await
     }
 
     async fn next_session(&self, deadline: Instant) -> Result<Arc<Session>, KvError> {

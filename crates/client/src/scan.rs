@@ -150,9 +150,8 @@ impl Scan {
         let answer = timeout_at(self.open.deadline(), self.pages.recv()).await;
         let page = match answer {
             Ok(Some(Ok(Reply::Page(page)))) => page,
-            Ok(Some(Ok(_))) => return self.end(Failure::Kv(unexpected())),
             Ok(Some(Err(failure))) => return self.end(failure),
-            Ok(None) => return self.end(Failure::Kv(unexpected())),
+            Ok(Some(Ok(_)) | None) => return self.end(Failure::Kv(unexpected("a scan"))),
             Err(_) => return self.end(Failure::Timeout),
         };
         self.take(&page).await.map(|()| page)
@@ -218,10 +217,6 @@ impl Drop for Scan {
     }
 }
 
-fn unexpected() -> KvError {
-    KvError::internal("the server answered a scan with a message of another kind")
-}
-
 impl std::fmt::Debug for Scan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Scan")
@@ -233,6 +228,11 @@ impl std::fmt::Debug for Scan {
 }
 
 /// The server sent a reply of the wrong kind, which breaks the protocol.
+pub(crate) fn unexpected(to: &str) -> KvError {
+    KvError::internal(format!("the server answered {to} with a message of another kind"))
+}
+
+/// [`unexpected`] as an error of this library.
 pub(crate) fn wrong_answer(to: &str) -> Error {
-    KvError::internal(format!("the server answered {to} with a message of another kind")).into()
+    unexpected(to).into()
 }

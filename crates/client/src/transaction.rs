@@ -15,6 +15,7 @@ use crate::client::Inner;
 use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::outcome::{Outcome, resolve_commit};
+use crate::scan::unexpected;
 use crate::session::{Carried, Failure};
 use crate::txn::{OpenTxn, TimeLimit, Txn};
 
@@ -157,9 +158,7 @@ impl Transaction {
                 }
                 Ok(Some(Err(failure))) => return Err(failure),
                 Ok(Some(Ok(_)) | None) => {
-                    return Err(Failure::Kv(KvError::internal(
-                        "the server answered a commit with a message of another kind",
-                    )));
+                    return Err(Failure::Kv(unexpected("a commit")));
                 }
                 Err(_) => return Err(Failure::Timeout),
             }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::Inner;
 use crate::error::Result;
-use crate::scan::wrong_answer;
+use crate::scan::{unexpected, wrong_answer};
 use crate::session::{Failure, is_unknown_operation};
 
 /// The timeout of one attempt, so that a server that hangs does not use up the whole deadline.
@@ -33,9 +33,7 @@ pub(super) fn fitting<'a>(locks: impl Iterator<Item = &'a Lock>) -> usize {
 pub(super) fn lock_response(answer: Result<Reply, Failure>) -> Result<v1::LockResponse, Failure> {
     match answer {
         Ok(Reply::Locked(response)) => Ok(response),
-        Ok(_) => Err(Failure::Kv(KvError::internal(
-            "the server answered a request for locks with a message of another kind",
-        ))),
+        Ok(_) => Err(Failure::Kv(unexpected("a request for locks"))),
         Err(Failure::Kv(error)) if is_unknown_operation(&error) => Ok(v1::LockResponse {
             status: Status::Unsupported.into(),
             ..v1::LockResponse::default()
@@ -98,11 +96,7 @@ pub(super) async fn list(client: &Inner) -> Result<Vec<LockEntry>> {
     loop {
         let deadline = retries.next_deadline();
         let list = Op::ListLocks(v1::ListLocksRequest::default());
-        let answer = match client.pool.session(deadline).await {
-            Ok(session) => session.call(0, deadline, list).await,
-            Err(error) => Err(Failure::Kv(error)),
-        };
-        match answer {
+        match client.pool.call(deadline, list).await {
             Ok(Reply::Locks(listed)) => {
                 return listed
                     .entries

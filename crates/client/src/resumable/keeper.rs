@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::state::Shared;
 use crate::client::Inner;
 use crate::options::millis;
+use crate::scan::unexpected;
 use crate::session::Failure;
 
 /// The longest time between two rounds.
@@ -152,11 +153,8 @@ impl Keeper {
 
 async fn send(client: &Inner, request: PinRequest) -> Result<PinResponse, Failure> {
     let deadline = Instant::now() + PIN_TIMEOUT;
-    let session = client.pool.session(deadline).await.map_err(Failure::Kv)?;
-    match session.call(0, deadline, Op::Pin(request)).await? {
+    match client.pool.call(deadline, Op::Pin(request)).await? {
         Reply::Pinned(answer) => Ok(answer),
-        _ => Err(Failure::Kv(meridian_rpc::KvError::internal(
-            "the server answered a pin with a message of another kind",
-        ))),
+        _ => Err(Failure::Kv(unexpected("a pin"))),
     }
 }

@@ -13,7 +13,7 @@ use meridian_rpc::internal::{
     RangeLockRequest, ReadRange, decision,
 };
 use meridian_rpc::{Network, Transport, direct};
-use meridian_types::{Attempt, CommitToken, NodeName, StreamId, Timestamp, limits};
+use meridian_types::{NodeName, StreamId, limits};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
@@ -119,6 +119,17 @@ fn encoded(messages: &[impl Message]) -> usize {
     messages.iter().map(|message| message.encoded_len() + 4).sum()
 }
 
+/// A question about an outcome.
+#[derive(Clone)]
+pub(crate) enum Question {
+    /// About one attempt, or any. Bars nothing.
+    Attempt(AttemptQuery),
+    /// About any attempt in a retired stream.
+    Retired(AttemptQuery),
+    /// Bars the transaction if it has not committed.
+    Transaction(OutcomeQuery),
+}
+
 /// All adjudicators that this node has called.
 pub(crate) struct Adjudicators {
     network: Network,
@@ -217,73 +228,20 @@ impl Adjudicators {
         stream
     }
 
-    /// Asks `node` for the outcome of one attempt, and has it aborted if it is undecided.
-    pub(crate) async fn attempt_outcome(
+    /// Asks `node` about an outcome.
+    pub(crate) async fn ask(
         &self,
         node: &NodeName,
-        attempt: Attempt,
-        start: Timestamp,
+        question: Question,
         deadline: Instant,
     ) -> Result<OutcomeAnswer, String> {
-        let query = AttemptQuery {
-            attempt: Some(attempt.into()),
-            start: start.0,
-            give_up: true,
-            any_attempt: false,
-        };
         let mut client = client(self.network.transport(node));
-        self.ask(node, client.attempt_outcome(query), deadline).await
-    }
-
-    /// Asks `node` whether `stream` holds a commit of the transaction. Bars nothing.
-    pub(crate) async fn search(
-        &self,
-        node: &NodeName,
-        token: &CommitToken,
-        stream: StreamId,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
-        let attempt = Attempt {
-            txn: token.txn,
-            number: 0,
-            home: stream,
-            home_epoch: meridian_types::Epoch(0),
+        let call = async move {
+            match question {
+                Question::Attempt(query) | Question::Retired(query) => client.attempt_outcome(query).await,
+                Question::Transaction(query) => client.outcome(query).await,
+            }
         };
-        let query = AttemptQuery {
-            attempt: Some(attempt.into()),
-            start: token.start.0,
-            give_up: false,
-            any_attempt: true,
-        };
-        let mut client = client(self.network.transport(node));
-        self.ask(node, client.attempt_outcome(query), deadline).await
-    }
-
-    /// Asks `node` for the outcome of a transaction whose home is `stream`, and bars the
-    /// transaction if it has not committed.
-    pub(crate) async fn outcome(
-        &self,
-        node: &NodeName,
-        token: &CommitToken,
-        stream: StreamId,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
-        let query = OutcomeQuery {
-            txn: token.txn.to_bytes(),
-            start: token.start.0,
-            stream: stream.0,
-            home_unknown: token.home.is_none(),
-        };
-        let mut client = client(self.network.transport(node));
-        self.ask(node, client.outcome(query), deadline).await
-    }
-
-    async fn ask(
-        &self,
-        node: &NodeName,
-        call: impl Future<Output = Result<tonic::Response<OutcomeAnswer>, Status>>,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
         let deadline = deadline.min(Instant::now() + self.outcome_attempt);
         match tokio::time::timeout_at(deadline, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),

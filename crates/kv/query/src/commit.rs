@@ -63,7 +63,6 @@ use crate::txn::{CommitStart, CommitWork, Committed, Ending, Txn};
 
 use detach_on_drop::DetachOnDrop;
 pub(crate) use options::CommitOptions;
-pub(crate) use resolve::OutcomeReply;
 
 /// How long to wait for a commit after its deadline, because its own error says more than a
 /// timeout.

@@ -15,20 +15,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_protocol::outcomes::excludes;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::AttemptQuery;
 use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{CommitToken, KeyRange, RangeMap, RetiredStream, StreamId, Timestamp};
+use meridian_types::{Attempt, CommitToken, Epoch, KeyRange, RangeMap, RetiredStream, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::commit::OutcomeReply;
+use crate::adjudicators::Question;
 use crate::processor::Processor;
 
 /// What some streams know about a transaction. The greatest of their answers counts.
@@ -138,30 +138,27 @@ impl Processor {
         token: &CommitToken,
         deadline: Instant,
     ) -> Option<Found> {
-        let mut backoff = self.retry.backoff();
-        loop {
-            let owner = self.find_owner(stream, &mut backoff, deadline).await.ok()?;
-            let answer = self
-                .adjudicators
-                .search(&owner.node, token, stream, deadline)
-                .await;
-            // An owner that does not know of the seal was replaced, and may lack the last commits.
-            let answer = answer.and_then(|answer| match is_retired && answer.is_live {
-                true => Err(format!("{} is not the owner any more", owner.node)),
-                false => Ok(answer),
-            });
-            if let Some(newest_id) = answer.as_ref().ok().and_then(|answer| answer.newest_id) {
-                self.retired.newest_ids().insert(stream, Timestamp(newest_id));
-            }
-            match self.interpret_outcome(stream, &owner, answer) {
-                OutcomeReply::Committed(commit) => return Some(Found::Committed(commit)),
-                OutcomeReply::Aborted => return Some(Found::Nothing),
-                OutcomeReply::Forgotten => return Some(Found::Forgotten),
-                OutcomeReply::Retry => {}
-            }
-            if !backoff.pause(Duration::ZERO, deadline).await {
-                return None;
-            }
+        let attempt = Attempt {
+            txn: token.txn,
+            number: 0,
+            home: stream,
+            home_epoch: Epoch(0),
+        };
+        let query = AttemptQuery {
+            attempt: Some(attempt.into()),
+            start: token.start.0,
+            give_up: false,
+            any_attempt: true,
+        };
+        let question = if is_retired {
+            Question::Retired(query)
+        } else {
+            Question::Attempt(query)
+        };
+        let (found, answer) = self.ask_outcome(stream, question, deadline).await?;
+        if let Some(newest_id) = answer.newest_id {
+            self.retired.newest_ids().insert(stream, Timestamp(newest_id));
         }
+        Some(found)
     }
 }

@@ -2,21 +2,21 @@
 //! R22, I9).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_protocol::events;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::internal::OutcomeQuery;
 use meridian_rpc::v1::OutcomeResponse;
 use meridian_rpc::v1::outcome_response::Outcome;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{CommitToken, StreamId, Timestamp};
 use tokio::time::Instant;
 
+use crate::adjudicators::Question;
 use crate::begin::first_start;
-use crate::commit::OutcomeReply;
 use crate::copies::Found;
 use crate::processor::Processor;
 
@@ -30,8 +30,7 @@ impl Processor {
             None => None,
         };
         let found = match at_home {
-            Some(OutcomeReply::Committed(commit)) => Found::Committed(commit),
-            Some(OutcomeReply::Forgotten) => Found::Forgotten,
+            Some(found @ (Found::Committed(_) | Found::Forgotten)) => found,
             Some(_) if is_broken(Rule::EveryHome) => Found::Nothing,
             _ => {
                 let anywhere = self.bar_everywhere(token, deadline).await;
@@ -82,11 +81,9 @@ impl Processor {
             let (mut newest, mut is_complete) = (0, true);
             while let Some(answer) = answers.next().await {
                 match answer {
-                    Ok((OutcomeReply::Committed(commit), _)) => return Ok(Found::Committed(commit)),
-                    Ok((OutcomeReply::Forgotten, _)) => found = Found::Forgotten,
-                    Ok((OutcomeReply::Aborted | OutcomeReply::Retry, version)) => {
-                        newest = newest.max(version)
-                    }
+                    Ok((committed @ Found::Committed(_), _)) => return Ok(committed),
+                    Ok((Found::Forgotten, _)) => found = Found::Forgotten,
+                    Ok((Found::Nothing, version)) => newest = newest.max(version),
                     Err(error) => {
                         tracing::debug!(%error, "a stream did not report the outcome of a commit");
                         is_complete = false;
@@ -134,33 +131,23 @@ impl Processor {
         }
     }
 
-    /// Asks the owner of one stream until it answers; never returns [`OutcomeReply::Retry`]. The
+    /// Asks the owner of one stream for the outcome, and bars the transaction there. The
     /// second value is the version of the range map whose streams must be asked too, or 0.
     async fn outcome_in(
         &self,
         token: &CommitToken,
         stream: StreamId,
         deadline: Instant,
-    ) -> KvResult<(OutcomeReply, u64)> {
-        // A stream that is missing in the local map may be in a newer version, which a node that
-        // has just started has not received yet.
-        let mut backoff = self.retry.backoff();
-        loop {
-            if let Ok(Ok(owner)) = tokio::time::timeout_at(deadline, self.owners.owner(stream)).await {
-                let answer = self
-                    .adjudicators
-                    .outcome(&owner.node, token, stream, deadline)
-                    .await;
-                let map_version = answer.as_ref().map_or(0, |answer| answer.map_version);
-                match self.interpret_outcome(stream, &owner, answer) {
-                    OutcomeReply::Retry => {}
-                    answered => return Ok((answered, map_version)),
-                }
-            }
-            if !backoff.pause(Duration::ZERO, deadline).await {
-                return Err(KvError::OutcomeUnknown { token: *token });
-            }
-        }
+    ) -> KvResult<(Found, u64)> {
+        let question = Question::Transaction(OutcomeQuery {
+            txn: token.txn.to_bytes(),
+            start: token.start.0,
+            stream: stream.0,
+            home_unknown: token.home.is_none(),
+        });
+        let answered = self.ask_outcome(stream, question, deadline).await;
+        let (found, answer) = answered.ok_or(KvError::OutcomeUnknown { token: *token })?;
+        Ok((found, answer.map_version))
     }
 }
 

@@ -1,27 +1,20 @@
-//! Asks the current owner of the home for the outcome of an attempt.
+//! Asks the current owner of a stream for the outcome of an attempt or a transaction.
 
 use std::time::Duration;
 
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::internal::OutcomeAnswer;
 use meridian_rpc::internal::outcome_answer::Outcome;
+use meridian_rpc::internal::{AttemptQuery, OutcomeAnswer};
 use meridian_rpc::owner::Owner;
 use meridian_types::{Attempt, CommitToken, Epoch, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::verdict::Verdict;
+use crate::adjudicators::Question;
+use crate::copies::Found;
 use crate::processor::Processor;
 use crate::retry::Backoff;
-
-/// An owner's answer to a question about an outcome.
-pub(crate) enum OutcomeReply {
-    Committed(Timestamp),
-    Aborted,
-    Forgotten,
-    /// Not decided yet, or not answered by the owner.
-    Retry,
-}
 
 /// Servers ask for a longer delay than this only if nothing can change before.
 const LONG_DELAY: Duration = Duration::from_secs(1);
@@ -70,55 +63,72 @@ impl Processor {
     /// Asks for the outcome of an attempt until an owner knows it or the deadline passes. An
     /// undecided attempt is aborted.
     pub(super) async fn resolve(&self, token: &CommitToken, attempt: Attempt, deadline: Instant) -> Verdict {
+        let question = Question::Attempt(AttemptQuery {
+            attempt: Some(attempt.into()),
+            start: token.start.0,
+            give_up: true,
+            any_attempt: false,
+        });
+        match self.ask_outcome(attempt.home, question, deadline).await {
+            Some((Found::Committed(commit), _)) => Verdict::Committed(commit),
+            Some((Found::Nothing, _)) => Verdict::Aborted,
+            Some((Found::Forgotten, _)) | None => Verdict::Unknown,
+        }
+    }
+
+    /// Asks until the owner of the stream gives a final answer. `None` if the deadline passes.
+    pub(crate) async fn ask_outcome(
+        &self,
+        stream: StreamId,
+        question: Question,
+        deadline: Instant,
+    ) -> Option<(Found, OutcomeAnswer)> {
         let mut backoff = self.retry.backoff();
         loop {
-            let Ok(owner) = self.find_owner(attempt.home, &mut backoff, deadline).await else {
-                return Verdict::Unknown;
-            };
-            let answer = self
-                .adjudicators
-                .attempt_outcome(&owner.node, attempt, token.start, deadline)
-                .await;
-            match self.interpret_outcome(attempt.home, &owner, answer) {
-                OutcomeReply::Committed(commit) => return Verdict::Committed(commit),
-                OutcomeReply::Aborted => return Verdict::Aborted,
-                OutcomeReply::Forgotten => return Verdict::Unknown,
-                OutcomeReply::Retry => {
-                    if !backoff.pause(Duration::ZERO, deadline).await {
-                        return Verdict::Unknown;
+            // A stream without a known owner may be in a newer range map, which a node that has
+            // just started has not received yet.
+            if let Ok(owner) = self.find_owner(stream, &mut backoff, deadline).await {
+                match self
+                    .adjudicators
+                    .ask(&owner.node, question.clone(), deadline)
+                    .await
+                {
+                    // An owner that does not know of the seal was replaced, and may lack the last
+                    // commits.
+                    Ok(answer) if answer.is_live && matches!(question, Question::Retired(_)) => {
+                        self.owners.forget(stream, owner.epoch);
+                    }
+                    Ok(answer) => {
+                        if let Some(found) = self.interpret_outcome(stream, &owner, &answer) {
+                            return Some((found, answer));
+                        }
+                    }
+                    Err(what) => {
+                        tracing::debug!(%stream, %what, "no answer to a question about an outcome");
+                        self.owners.forget(stream, owner.epoch);
                     }
                 }
+            }
+            if !backoff.pause(Duration::ZERO, deadline).await {
+                return None;
             }
         }
     }
 
-    /// Interprets an answer about an outcome, and records the owner that it names.
-    pub(crate) fn interpret_outcome(
-        &self,
-        stream: StreamId,
-        owner: &Owner,
-        answer: Result<OutcomeAnswer, String>,
-    ) -> OutcomeReply {
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(what) => {
-                tracing::debug!(%stream, %what, "no answer to a question about an outcome");
-                self.owners.forget(stream, owner.epoch);
-                return OutcomeReply::Retry;
-            }
-        };
+    /// The outcome in an answer, if it is final. Records the owner that the answer names.
+    fn interpret_outcome(&self, stream: StreamId, owner: &Owner, answer: &OutcomeAnswer) -> Option<Found> {
         match answer.outcome() {
-            Outcome::Committed => OutcomeReply::Committed(Timestamp(answer.commit)),
-            Outcome::Aborted => OutcomeReply::Aborted,
-            Outcome::Forgotten => OutcomeReply::Forgotten,
+            Outcome::Committed => Some(Found::Committed(Timestamp(answer.commit))),
+            Outcome::Aborted => Some(Found::Nothing),
+            Outcome::Forgotten => Some(Found::Forgotten),
             Outcome::NotOwner => {
                 self.owners.forget(stream, owner.epoch);
                 if !answer.owner.is_empty() {
                     self.owners.learn(stream, &answer.owner, Epoch(answer.epoch));
                 }
-                OutcomeReply::Retry
+                None
             }
-            Outcome::Pending | Outcome::Unspecified => OutcomeReply::Retry,
+            Outcome::Pending | Outcome::Unspecified => None,
         }
     }
 }

@@ -5,9 +5,7 @@
 //! for a slot ([`crate::slots`]) and not at the server, so one whose caller gives up costs the
 //! server nothing.
 
-use bytes::Bytes;
 use meridian_rpc::KvError;
-use meridian_rpc::v1::KeySpan;
 use meridian_rpc::v1::session_op::Op;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop::consume_budget;
@@ -16,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Failure, QUEUE_BYTES, QUEUE_OPS, Session};
 use crate::slots::{NoSlot, Purpose, Slot};
 
-/// An upper bound of an operation's size on the wire besides keys and values.
+/// About how many bytes the numbers and the timeout of an operation take on the wire.
 const OVERHEAD: usize = 32;
 
 /// What an operation needs before it is sent.
@@ -45,7 +43,7 @@ impl Need {
             Op::Begin(_) | Op::Execute(_) => Some(Purpose::Begin),
             _ => Some(Purpose::Continue),
         };
-        let bytes = size(op);
+        let bytes = op.encoded_len() + OVERHEAD;
         Self { slot, bytes }
     }
 }
@@ -116,54 +114,6 @@ impl Session {
             retry_after,
         )))
     }
-}
-
-/// About how many bytes an operation takes on the wire.
-fn size(op: &Op) -> usize {
-    let payload = match op {
-        Op::Get(get) => get.key.len(),
-        Op::BatchGet(get) => keys_size(&get.keys),
-        Op::Scan(scan) => scan.start.len() + scan.end.len(),
-        Op::Put(put) => put.key.len() + put.value.len(),
-        Op::Delete(delete) => delete.key.len(),
-        Op::DeleteRange(delete) => delete.start.len() + delete.end.len(),
-        Op::ClearRange(clear) => clear.start.len() + clear.end.len(),
-        Op::Savepoint(savepoint) | Op::RollbackTo(savepoint) => savepoint.name.len(),
-        Op::Atomic(atomic) => atomic.key.len(),
-        Op::Expire(expire) => expire.key.len(),
-        Op::Lease(lease) => spans_size(lease.keys.as_slice()),
-        Op::FirstChange(request) => keys_size(&request.keys) + spans_size(&request.spans),
-        Op::Lock(request) => {
-            let locks = request.locks.iter().map(|lock| lock.key.len() + 8);
-            locks.sum::<usize>() + spans_size(&request.watched)
-        }
-        Op::Check(check) => keys_size(&check.keys) + spans_size(&check.spans),
-        Op::Commit(commit) => {
-            let additions = commit.additions.iter().map(|addition| addition.key.len() + 48);
-            additions.sum::<usize>() + keys_size(&commit.addition_reads)
-        }
-        // An `Execute` is measured by `Need::to_begin`, before its message is built.
-        Op::Execute(_)
-        | Op::Begin(_)
-        | Op::ScanNext(_)
-        | Op::Refresh(_)
-        | Op::ListLocks(_)
-        | Op::Pin(_)
-        | Op::Rollback(_)
-        | Op::Outcome(_) => 0,
-    };
-    payload + OVERHEAD
-}
-
-fn keys_size(keys: &[Bytes]) -> usize {
-    keys.iter().map(|key| key.len() + 4).sum()
-}
-
-fn spans_size(spans: &[KeySpan]) -> usize {
-    spans
-        .iter()
-        .map(|span| span.start.len() + span.end.len() + 8)
-        .sum()
 }
 
 /// How much of the queue's bytes an operation takes. One operation of any size always fits, and

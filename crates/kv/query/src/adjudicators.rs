@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
-    RangeLockRequest, ReadRange, decision,
+    RangeLockRequest, decision,
 };
 use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{NodeName, StreamId, limits};
@@ -59,24 +59,11 @@ impl Protocol for Decide {
     }
 
     fn size(request: &DecideMessage) -> usize {
-        let reads = |reads: &[ReadRange]| -> usize {
-            let bytes = reads.iter().map(|read| read.start.len() + read.end.len() + 16);
-            bytes.sum()
-        };
-        let content = match request {
-            DecideMessage::Decide(request) => {
-                let hints = encoded(&request.additions) + encoded(&request.addition_reads);
-                let checks = reads(&request.reads) + encoded(&request.earlier);
-                request.write_set.len() + checks + hints + 32 * request.participants.len()
-            }
-            DecideMessage::Prepare(request) => {
-                let keys: usize = request.keys.iter().map(|key| key.len() + 4).sum();
-                let deleted = request.deleting.as_ref().map_or(0, Message::encoded_len);
-                keys + reads(&request.reads) + encoded(&request.earlier) + deleted
-            }
+        match request {
+            DecideMessage::Decide(request) => request.encoded_len(),
+            DecideMessage::Prepare(request) => request.encoded_len(),
             DecideMessage::Lock(request) => request.encoded_len(),
-        };
-        content + 128
+        }
     }
 
     fn is_answer(reply: &Self::Reply) -> bool {
@@ -112,11 +99,6 @@ impl Protocol for Decide {
         }
         .boxed()
     }
-}
-
-/// Approximate size of a repeated field, in bytes.
-fn encoded(messages: &[impl Message]) -> usize {
-    messages.iter().map(|message| message.encoded_len() + 4).sum()
 }
 
 /// A question about an outcome.

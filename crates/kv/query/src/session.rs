@@ -36,6 +36,7 @@ use meridian_rpc::v1::{
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::Write;
+use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -101,7 +102,8 @@ pub(crate) fn open(
         in_progress: 0,
         input_ended: false,
     });
-    let batches = Batches::new(replies, OUTPUT_QUEUE, MESSAGE_BYTES, output::size);
+    let size = |queued: &Queued| queued.reply.encoded_len();
+    let batches = Batches::new(replies, OUTPUT_QUEUE, MESSAGE_BYTES, size);
     let messages = Piggyback::new(batches, OUTPUT_QUEUE).map(|replies| Ok(SessionResponse { replies }));
     let mut response = responder.respond(messages.boxed());
     if is_local {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use meridian_rpc::KvError;
 use meridian_rpc::direct::Inbox;
+use meridian_rpc::v1::SessionReply;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{GetResponse, SessionReply};
 use tokio::sync::mpsc;
 
 use crate::processor::Processor;
@@ -114,27 +114,6 @@ impl Output {
     pub(super) async fn closed(&self) {
         self.queue.sender.closed().await;
     }
-}
-
-/// Approximate size of a reply in a message, in bytes.
-pub(super) fn size(queued: &Queued) -> usize {
-    let value = |got: &GetResponse| got.value.as_ref().map_or(0, bytes::Bytes::len) + 16;
-    let content = match &queued.reply.reply {
-        Some(Reply::Value(got)) => value(got),
-        Some(Reply::Values(got)) => got.values.iter().map(value).sum(),
-        Some(Reply::Executed(executed)) => executed.values.iter().map(value).sum(),
-        Some(Reply::Page(page)) => {
-            let rows = page.rows.iter().map(|row| row.key.len() + row.value.len() + 24);
-            rows.chain(page.outputs.iter().map(|output| output.len() + 8))
-                .sum()
-        }
-        Some(Reply::Locks(locks)) => prost::Message::encoded_len(locks),
-        Some(Reply::Lease(lease)) => prost::Message::encoded_len(lease),
-        Some(Reply::Locked(locked)) => 3 * locked.taken.len(),
-        Some(Reply::Error(_)) => 256,
-        _ => 0,
-    };
-    content + 64
 }
 
 #[cfg(test)]

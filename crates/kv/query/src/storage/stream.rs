@@ -3,9 +3,10 @@
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use meridian_rpc::internal::storage_client::StorageClient;
-use meridian_rpc::internal::{StorageRead, StorageReadBatch, StorageReadReply, storage_read};
+use meridian_rpc::internal::{StorageRead, StorageReadBatch, StorageReadReply};
 use meridian_rpc::{Transport, direct};
 use meridian_types::limits;
+use prost::Message;
 use tonic::Status;
 
 use crate::mux::{Opened, Outgoing, Protocol};
@@ -26,22 +27,7 @@ impl Protocol for Read {
     }
 
     fn size(request: &StorageRead) -> usize {
-        let content = match &request.read {
-            Some(storage_read::Read::Get(get)) => get.keys.iter().map(|key| key.len() + 4).sum(),
-            Some(storage_read::Read::Scan(scan)) => {
-                let predicates: usize = scan.predicates.iter().map(|test| test.operand.len() + 8).sum();
-                let further = scan
-                    .further
-                    .iter()
-                    .map(|span| span.start.len() + span.end.len() + 8);
-                scan.start.len() + scan.end.len() + predicates + further.sum::<usize>() + scan.program.len()
-            }
-            Some(storage_read::Read::Closed(closed)) => closed.start.len() + closed.end.len(),
-            Some(storage_read::Read::FirstChange(request)) => prost::Message::encoded_len(request),
-            Some(storage_read::Read::Pin(pin)) => prost::Message::encoded_len(pin),
-            None => 0,
-        };
-        content + 48
+        request.encoded_len()
     }
 
     fn open(

@@ -148,13 +148,5 @@ pub(crate) fn check_key(key: &Key) -> Result<()> {
 }
 
 pub(crate) fn check_limit(limit: &str, got: usize, allowed: usize) -> Result<()> {
-    if got <= allowed {
-        return Ok(());
-    }
-    Err(KvError::LimitExceeded {
-        limit: limit.to_owned(),
-        allowed: allowed as u64,
-        got: got as u64,
-    }
-    .into())
+    Ok(meridian_rpc::error::check_limit(limit, got, allowed)?)
 }

@@ -76,7 +76,8 @@ impl Processor {
         }
     }
 
-    /// Asks until the owner of the stream gives a final answer. `None` if the deadline passes.
+    /// Asks until the owner of the stream gives a final answer. `None` if there can be none before
+    /// the deadline.
     pub(crate) async fn ask_outcome(
         &self,
         stream: StreamId,
@@ -85,14 +86,17 @@ impl Processor {
     ) -> Option<(Found, OutcomeAnswer)> {
         let mut backoff = self.retry.backoff();
         loop {
-            // A stream without a known owner may be in a newer range map, which a node that has
-            // just started has not received yet.
-            if let Ok(owner) = self.find_owner(stream, &mut backoff, deadline).await {
-                match self
-                    .adjudicators
-                    .ask(&owner.node, question.clone(), deadline)
-                    .await
-                {
+            let owner = if matches!(question, Question::Transaction(_)) {
+                // The stream of a token may be in a newer range map, which a node that has just
+                // started has not received yet. So no refusal ends or delays the search.
+                let search = tokio::time::timeout_at(deadline, self.owners.owner(stream));
+                search.await.ok().and_then(Result::ok)
+            } else {
+                Some(self.find_owner(stream, &mut backoff, deadline).await.ok()?)
+            };
+            if let Some(owner) = owner {
+                let answer = self.adjudicators.ask(&owner.node, question.clone(), deadline);
+                match answer.await {
                     // An owner that does not know of the seal was replaced, and may lack the last
                     // commits.
                     Ok(answer) if answer.is_live && matches!(question, Question::Retired(_)) => {

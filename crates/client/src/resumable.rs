@@ -33,13 +33,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::CheckRequest;
-use meridian_types::{Key, KeyRange, Timestamp, Write, limits};
+use meridian_types::{Key, KeyRange, Timestamp, Write};
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::transaction::Committed;
-use crate::txn::{ChangeSearch, CommitOptions, Txn, check_key, check_limit};
+use crate::txn::{ChangeSearch, CommitOptions, Txn, check_key};
 use state::{Shared, Source, suspended};
 
 pub(crate) use keeper::Keeper;
@@ -70,11 +70,10 @@ impl Resumable {
     /// As [`Txn::batch_get`].
     pub async fn batch_get(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         keys.iter().try_for_each(|key| check_key(&Key(key.clone())))?;
-        check_limit("keys of a batch read", keys.len(), limits::MAX_BATCH_KEYS)?;
         if let Some(key) = keys.first() {
             self.shared.note_readable(|| KeyRange::point(Key(key.clone())));
         }
-        let read = |source: Arc<Source>| async move { source.txn.request_values(keys.to_vec(), false).await };
+        let read = |source: Arc<Source>| async move { source.txn.request_values(keys).await };
         self.shared.read(read).await
     }
 

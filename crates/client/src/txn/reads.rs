@@ -79,7 +79,7 @@ impl Txn {
     /// Returns the value of the first key, and keeps the others for later reads.
     async fn read_with_others(&self, keys: Vec<Key>) -> Result<Option<Versioned>> {
         let wanted = keys.iter().map(|key| key.0.clone()).collect();
-        let values = self.request_batch(wanted, false).await?.values;
+        let values = self.request_batch(wanted, false).await?;
         let mut found = keys.iter().zip(values.into_iter().map(Versioned::from_proto));
         let first = found.next().and_then(|(_, value)| value);
         self.prefetch(|prefetch| found.for_each(|(key, value)| prefetch.on_fetched(key, value)));
@@ -133,20 +133,11 @@ impl Txn {
     }
 
     async fn read_batch(&self, keys: Vec<Bytes>, for_update: bool) -> Result<Vec<Option<Bytes>>> {
-        Ok(self.request_values(keys, for_update).await?.0)
+        let values = self.request_batch(keys, for_update).await?;
+        Ok(values.into_iter().map(|one| one.value).collect())
     }
 
-    /// The values of keys, with the snapshot that the answer states.
-    pub(crate) async fn request_values(
-        &self,
-        keys: Vec<Bytes>,
-        for_update: bool,
-    ) -> Result<(Vec<Option<Bytes>>, Option<v1::Snapshot>)> {
-        let v1::BatchGetResponse { values, snapshot } = self.request_batch(keys, for_update).await?;
-        Ok((values.into_iter().map(|one| one.value).collect(), snapshot))
-    }
-
-    async fn request_batch(&self, keys: Vec<Bytes>, for_update: bool) -> Result<v1::BatchGetResponse> {
+    async fn request_batch(&self, keys: Vec<Bytes>, for_update: bool) -> Result<Vec<v1::GetResponse>> {
         let count = keys.len();
         let get = Op::BatchGet(v1::BatchGetRequest {
             transaction: Bytes::new(),
@@ -156,7 +147,7 @@ impl Txn {
         match self.call(get, "reading a batch of keys").await? {
             Reply::Values(found) if found.values.len() == count => {
                 self.open.note_snapshot(found.snapshot.as_ref());
-                Ok(found)
+                Ok(found.values)
             }
             _ => Err(wrong_answer("a batch read")),
         }

@@ -6,12 +6,14 @@
 
 use bytes::Bytes;
 use meridian_rpc::v1::session_op::Op;
-use meridian_rpc::v1::{CheckRequest, RefreshRequest};
+use meridian_rpc::v1::session_reply::Reply;
+use meridian_rpc::v1::{self, CheckRequest, RefreshRequest};
 use meridian_types::{Key, KeyRange, Timestamp, Write, limits};
 
 use super::{Txn, check_limit};
 use crate::error::Result;
 use crate::read_ahead::Prefetch;
+use crate::scan::wrong_answer;
 use crate::session::Carried;
 
 impl Txn {
@@ -69,5 +71,33 @@ impl Txn {
             self.send_check(check).await?;
         }
         Ok(None)
+    }
+
+    /// The values of keys, with the snapshot that the answer states.
+    pub(crate) async fn request_values(
+        &self,
+        keys: &[Bytes],
+    ) -> Result<(Vec<Option<Bytes>>, Option<v1::Snapshot>)> {
+        check_limit("keys of a batch read", keys.len(), limits::MAX_BATCH_KEYS)?;
+        let get = match keys {
+            [key] => Op::Get(v1::GetRequest {
+                key: key.clone(),
+                ..v1::GetRequest::default()
+            }),
+            _ => Op::BatchGet(v1::BatchGetRequest {
+                keys: keys.to_vec(),
+                ..v1::BatchGetRequest::default()
+            }),
+        };
+        let (values, snapshot) = match self.call(get, "reading keys").await? {
+            Reply::Value(found) if keys.len() == 1 => (vec![found.value], found.snapshot),
+            Reply::Values(found) if found.values.len() == keys.len() => (
+                found.values.into_iter().map(|one| one.value).collect(),
+                found.snapshot,
+            ),
+            _ => return Err(wrong_answer("a read")),
+        };
+        self.open.note_snapshot(snapshot.as_ref());
+        Ok((values, snapshot))
     }
 }

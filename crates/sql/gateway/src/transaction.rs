@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, TryFutureExt};
 use meridian_client::{
     Client, CommitOptions, Error, Isolation, Key, KeyRange, Locker, RangesRequest, Resumable, ScanOptions,
@@ -85,25 +85,12 @@ impl ClientTransaction {
         .boxed()
     }
 
-    /// Reads in large batches, and in smaller ones when an answer would be too large. The commit
-    /// checks the keys that are read in `checking`, the attached transaction.
-    async fn read_batches(
-        &self,
-        keys: Vec<Bytes>,
-        checking: Option<Txn>,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        let mut found = Vec::new();
+    /// Reads in large batches, and in smaller ones when an answer would be too large.
+    async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut found = Vec::with_capacity(keys.len());
         let mut batch_size = BATCH;
         while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {
-            let read = match &checking {
-                Some(txn) => {
-                    let batch: Vec<Key> = batch.iter().cloned().map(Key).collect();
-                    txn.batch_get_checked(batch).await
-                }
-                None => self.txn.batch_get(batch).await,
-            };
-            match read {
-                Ok(values) if found.is_empty() => found = values,
+            match self.txn.batch_get(batch).await {
                 Ok(values) => found.extend(values),
                 Err(error) if exceeds_limit(&error) && batch.len() > SAFE_BATCH => {
                     batch_size = SAFE_BATCH.max(batch.len() / 4);
@@ -149,6 +136,19 @@ impl ClientTransaction {
     }
 }
 
+/// Reads in small batches, all concurrently. The commit checks the keys.
+async fn read_for_update(txn: Txn, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Error> {
+    if let [key] = &keys[..] {
+        return Ok(vec![txn.get_checked(Key(key.clone())).await?]);
+    }
+    let read = |batch: &[Bytes]| txn.batch_get_checked(batch.iter().cloned().map(Key).collect::<Vec<_>>());
+    let mut found = Vec::with_capacity(keys.len());
+    for values in join_all(keys.chunks(SAFE_BATCH).map(read)).await {
+        found.extend(values?);
+    }
+    Ok(found)
+}
+
 fn range((start, end): (Bytes, Bytes)) -> KeyRange {
     KeyRange::new(Key(start), Key(end))
 }
@@ -156,8 +156,8 @@ fn range((start, end): (Bytes, Bytes)) -> KeyRange {
 impl Transaction for ClientTransaction {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         match for_update {
-            true => self.change(move |txn| self.read_batches(keys, Some(txn))),
-            false => self.read_batches(keys, None).map_err(read_error).boxed(),
+            true => self.change(|txn| read_for_update(txn, keys)),
+            false => async move { self.read_batches(&keys).await.map_err(read_error) }.boxed(),
         }
     }
 

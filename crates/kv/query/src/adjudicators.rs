@@ -10,10 +10,10 @@ use futures::{FutureExt, StreamExt};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
-    RangeLockRequest, ReadRange, decision,
+    RangeLockRequest, decision,
 };
 use meridian_rpc::{Network, Transport, direct};
-use meridian_types::{Attempt, CommitToken, NodeName, StreamId, Timestamp, limits};
+use meridian_types::{NodeName, StreamId, limits};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
@@ -59,24 +59,11 @@ impl Protocol for Decide {
     }
 
     fn size(request: &DecideMessage) -> usize {
-        let reads = |reads: &[ReadRange]| -> usize {
-            let bytes = reads.iter().map(|read| read.start.len() + read.end.len() + 16);
-            bytes.sum()
-        };
-        let content = match request {
-            DecideMessage::Decide(request) => {
-                let hints = encoded(&request.additions) + encoded(&request.addition_reads);
-                let checks = reads(&request.reads) + encoded(&request.earlier);
-                request.write_set.len() + checks + hints + 32 * request.participants.len()
-            }
-            DecideMessage::Prepare(request) => {
-                let keys: usize = request.keys.iter().map(|key| key.len() + 4).sum();
-                let deleted = request.deleting.as_ref().map_or(0, Message::encoded_len);
-                keys + reads(&request.reads) + encoded(&request.earlier) + deleted
-            }
+        match request {
+            DecideMessage::Decide(request) => request.encoded_len(),
+            DecideMessage::Prepare(request) => request.encoded_len(),
             DecideMessage::Lock(request) => request.encoded_len(),
-        };
-        content + 128
+        }
     }
 
     fn is_answer(reply: &Self::Reply) -> bool {
@@ -114,9 +101,15 @@ impl Protocol for Decide {
     }
 }
 
-/// Approximate size of a repeated field, in bytes.
-fn encoded(messages: &[impl Message]) -> usize {
-    messages.iter().map(|message| message.encoded_len() + 4).sum()
+/// A question about an outcome.
+#[derive(Clone)]
+pub(crate) enum Question {
+    /// About one attempt, or any. Bars nothing.
+    Attempt(AttemptQuery),
+    /// About any attempt in a retired stream.
+    Retired(AttemptQuery),
+    /// Bars the transaction if it has not committed.
+    Transaction(OutcomeQuery),
 }
 
 /// All adjudicators that this node has called.
@@ -217,73 +210,20 @@ impl Adjudicators {
         stream
     }
 
-    /// Asks `node` for the outcome of one attempt, and has it aborted if it is undecided.
-    pub(crate) async fn attempt_outcome(
+    /// Asks `node` about an outcome.
+    pub(crate) async fn ask(
         &self,
         node: &NodeName,
-        attempt: Attempt,
-        start: Timestamp,
+        question: Question,
         deadline: Instant,
     ) -> Result<OutcomeAnswer, String> {
-        let query = AttemptQuery {
-            attempt: Some(attempt.into()),
-            start: start.0,
-            give_up: true,
-            any_attempt: false,
-        };
         let mut client = client(self.network.transport(node));
-        self.ask(node, client.attempt_outcome(query), deadline).await
-    }
-
-    /// Asks `node` whether `stream` holds a commit of the transaction. Bars nothing.
-    pub(crate) async fn search(
-        &self,
-        node: &NodeName,
-        token: &CommitToken,
-        stream: StreamId,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
-        let attempt = Attempt {
-            txn: token.txn,
-            number: 0,
-            home: stream,
-            home_epoch: meridian_types::Epoch(0),
+        let call = async move {
+            match question {
+                Question::Attempt(query) | Question::Retired(query) => client.attempt_outcome(query).await,
+                Question::Transaction(query) => client.outcome(query).await,
+            }
         };
-        let query = AttemptQuery {
-            attempt: Some(attempt.into()),
-            start: token.start.0,
-            give_up: false,
-            any_attempt: true,
-        };
-        let mut client = client(self.network.transport(node));
-        self.ask(node, client.attempt_outcome(query), deadline).await
-    }
-
-    /// Asks `node` for the outcome of a transaction whose home is `stream`, and bars the
-    /// transaction if it has not committed.
-    pub(crate) async fn outcome(
-        &self,
-        node: &NodeName,
-        token: &CommitToken,
-        stream: StreamId,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
-        let query = OutcomeQuery {
-            txn: token.txn.to_bytes(),
-            start: token.start.0,
-            stream: stream.0,
-            home_unknown: token.home.is_none(),
-        };
-        let mut client = client(self.network.transport(node));
-        self.ask(node, client.outcome(query), deadline).await
-    }
-
-    async fn ask(
-        &self,
-        node: &NodeName,
-        call: impl Future<Output = Result<tonic::Response<OutcomeAnswer>, Status>>,
-        deadline: Instant,
-    ) -> Result<OutcomeAnswer, String> {
         let deadline = deadline.min(Instant::now() + self.outcome_attempt);
         match tokio::time::timeout_at(deadline, call).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),

@@ -26,17 +26,18 @@ impl ClusterVersion {
     pub const EXTENDED_SQL: Self = Self(6);
     /// The range map lists the members, so nodes can join and be decommissioned.
     pub const STORED_MEMBERS: Self = Self(7);
-    /// SQL nodes know the stored objects and formats that came after [`Self::EXTENDED_SQL`].
-    pub const FURTHER_SQL: Self = Self(7);
+    /// SQL nodes know the operators and casts of users, typed tables, and the geometric types.
+    pub const OPERATORS_AND_CASTS: Self = Self(7);
     /// Streams move between journal groups, shards between storage nodes, and tables span ranges.
     /// Checkpoints are incremental. Keys can expire.
     pub const ELASTIC: Self = Self(8);
-    /// All members know the formats and messages of release 0.1.16, which docs/storage.md lists.
-    pub const V9: Self = Self(9);
+    /// SQL nodes know unpadded and hashed index keys, and the other formats of release 0.1.16,
+    /// which docs/storage.md lists.
+    pub const KEY_FORMS: Self = Self(9);
     /// The owner of a sealed stream sends its state to the owners of the streams that follow.
-    pub const INHERITED_STATE: Self = Self::V9;
+    pub const INHERITED_STATE: Self = Self(9);
     /// A commit may change its home, because every node asks the other streams for its outcome too.
-    pub const CHANGING_HOMES: Self = Self::V9;
+    pub const CHANGING_HOMES: Self = Self(9);
     /// The claims of SQL nodes name their liveness leases.
     pub const NODE_LIVENESS: Self = Self(10);
     /// The highest version that this program supports.

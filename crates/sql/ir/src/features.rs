@@ -67,11 +67,11 @@ impl Feature {
             | Self::RowSecurity
             | Self::UserTypes => ClusterVersion::EXTENDED_SQL,
             Self::GeometryAndRanges | Self::MonitoringRoles | Self::OperatorsAndCasts | Self::TypedTables => {
-                ClusterVersion::FURTHER_SQL
+                ClusterVersion::OPERATORS_AND_CASTS
             }
             Self::Replication => ClusterVersion::ELASTIC,
             Self::BuiltInPrivileges | Self::CountedLsns | Self::InfiniteIntervals | Self::KeyForms => {
-                ClusterVersion::V9
+                ClusterVersion::KEY_FORMS
             }
             Self::NodeLiveness => ClusterVersion::NODE_LIVENESS,
         }

@@ -398,7 +398,7 @@ async fn an_heir_on_another_node_gets_the_locks_and_few_or_many_writes() {
     for count in [1, 2_000] {
         let (mut cluster, _journal) = cluster(&["a1", "a2"]).await;
         cluster
-            .change("a1", Change::RaiseVersion(ClusterVersion::V9.0))
+            .change("a1", Change::RaiseVersion(ClusterVersion::INHERITED_STATE.0))
             .await;
         let mut source = cluster.decider("a2").await;
         let start = cluster.now();
@@ -431,7 +431,7 @@ async fn an_heir_on_another_node_gets_the_locks_and_few_or_many_writes() {
 async fn a_slow_node_leaves_the_ranges_of_a_split_to_the_next_candidate() {
     let (cluster, _journal) = cluster(&["a1", "a2"]).await;
     cluster
-        .change("a2", Change::RaiseVersion(ClusterVersion::V9.0))
+        .change("a2", Change::RaiseVersion(ClusterVersion::INHERITED_STATE.0))
         .await;
     cluster.decider("a2").await;
     cluster.slow_down("a1");

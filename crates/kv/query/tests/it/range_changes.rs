@@ -64,7 +64,7 @@ fn homes(cluster: &Cluster) -> Vec<StreamId> {
 
 #[tokio::test]
 async fn a_commit_that_a_sealed_home_refuses_goes_to_the_heir_with_the_same_start() {
-    let cluster = splitting(ClusterVersion::V9).await;
+    let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
     commit_across_split(&cluster, Script::Refuse(Reason::SnapshotTooOld))
         .await
         .unwrap();
@@ -84,7 +84,7 @@ async fn the_home_stays_while_older_nodes_may_be_asked_for_the_outcome() {
 
 #[tokio::test]
 async fn an_undecided_attempt_is_aborted_before_the_home_changes() {
-    let cluster = splitting(ClusterVersion::V9).await;
+    let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
     commit_across_split(&cluster, Script::Refuse(Reason::NotReady))
         .await
         .unwrap();
@@ -99,7 +99,7 @@ async fn an_undecided_attempt_is_aborted_before_the_home_changes() {
 #[tokio::test]
 async fn a_copy_in_the_retired_home_is_found_although_the_server_chose_the_id() {
     for reason in [Reason::SnapshotTooOld, Reason::NotReady] {
-        let cluster = splitting(ClusterVersion::V9).await;
+        let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
         let commit = commit_across_split(&cluster, Script::RefuseAndDecide(reason))
             .await
             .unwrap();
@@ -114,7 +114,7 @@ async fn a_copy_in_the_retired_home_is_found_although_the_server_chose_the_id() 
 #[tokio::test]
 async fn the_first_commit_after_a_split_searches_for_no_owner() {
     for owner in ["adj", "adj-2"] {
-        let cluster = splitting(ClusterVersion::V9).await;
+        let cluster = splitting(ClusterVersion::CHANGING_HOMES).await;
         commit(&cluster).await.unwrap();
         cluster.world.core().owners.insert(HEIR, owner);
         cluster

@@ -14,7 +14,7 @@ use crate::mentions::{JoinInput, RangeColumn, star_of};
 
 /// A column that an item of FROM has when the text is read.
 #[derive(Clone)]
-pub(super) struct Slot {
+pub(super) struct PrintedColumn {
     pub(super) name: String,
     /// `None` if it was added after the query was bound.
     pub(super) column: Option<RangeColumn>,
@@ -122,11 +122,11 @@ impl<'a> Deparser<'a> {
     }
 
     /// The columns of a range that is not a join.
-    pub(super) fn slots(&self, id: usize) -> Vec<Slot> {
+    pub(super) fn slots(&self, id: usize) -> Vec<PrintedColumn> {
         let Some(range) = self.mentions.range(id) else {
             return Vec::new();
         };
-        let as_bound = |column| Slot {
+        let as_bound = |column| PrintedColumn {
             name: self.mentions.column_name(column).to_owned(),
             column: Some(column),
         };
@@ -136,7 +136,7 @@ impl<'a> Deparser<'a> {
                 let position = positions
                     .clone()
                     .find(|at| range.source(*at) == Some((definer, column.id)));
-                Slot {
+                PrintedColumn {
                     name: column.name.clone(),
                     column: position.map(|position| (id, position)),
                 }
@@ -145,7 +145,7 @@ impl<'a> Deparser<'a> {
                 .relation_columns(definer)?
                 .iter()
                 .filter(|column| !column.is_hidden);
-            Some(visible.map(slot).collect::<Vec<Slot>>())
+            Some(visible.map(slot).collect::<Vec<PrintedColumn>>())
         };
         if let Some(slots) = range
             .relation
@@ -153,7 +153,7 @@ impl<'a> Deparser<'a> {
         {
             return slots;
         }
-        let mut slots: Vec<Slot> = star_of(range).map(as_bound).collect();
+        let mut slots: Vec<PrintedColumn> = star_of(range).map(as_bound).collect();
         for result in range.typed_results.iter().rev() {
             let positions = result.start..result.start + result.ids.len();
             if let Some(new) =
@@ -166,7 +166,7 @@ impl<'a> Deparser<'a> {
     }
 
     /// Makes the columns of the inputs of a join those of its range.
-    pub(super) fn adopt_slots(&self, id: usize, slots: &mut [Slot]) {
+    pub(super) fn adopt_slots(&self, id: usize, slots: &mut [PrintedColumn]) {
         let inputs = self
             .mentions
             .ranges
@@ -183,9 +183,9 @@ impl<'a> Deparser<'a> {
 
     /// Names the columns of a range whose first `aliases` columns had an alias. Returns whether the
     /// text needs a list of them.
-    pub(super) fn name_columns(&mut self, id: usize, slots: &mut [Slot], aliases: usize) -> bool {
+    pub(super) fn name_columns(&mut self, id: usize, slots: &mut [PrintedColumn], aliases: usize) -> bool {
         let mentions = self.mentions;
-        let old_name = |slot: &Slot| {
+        let old_name = |slot: &PrintedColumn| {
             let column = slot.column?;
             let old = mentions.column_name(column);
             let is_kept = !self.renames_columns

@@ -3,7 +3,7 @@
 use meridian_sql_parser::ast::{self, ExprKind, FromItem, JoinCondition, JoinKind};
 use meridian_sql_types::stack::with_stack;
 
-use super::aliases::Slot;
+use super::aliases::PrintedColumn;
 use super::query::Outputs;
 use super::{Deparser, Style, list, when};
 use crate::mentions::Item;
@@ -14,7 +14,7 @@ fn alias_count(alias: Option<&ast::Alias>) -> usize {
 
 impl Deparser<'_> {
     /// An item of FROM, and its columns.
-    pub(super) fn table_reference(&mut self, written: &FromItem) -> (String, Vec<Slot>) {
+    pub(super) fn table_reference(&mut self, written: &FromItem) -> (String, Vec<PrintedColumn>) {
         let item = self.mentions.item(written).cloned().unwrap_or_default();
         let id = item.range.unwrap_or_default();
         let mut slots = self.slots(id);
@@ -65,7 +65,7 @@ impl Deparser<'_> {
         (text, slots)
     }
 
-    fn alias(&self, id: usize, slots: &[Slot], has_list: bool) -> String {
+    fn alias(&self, id: usize, slots: &[PrintedColumn], has_list: bool) -> String {
         let name = format!(
             "{} {}",
             when(self.is_stored(), " AS"),
@@ -93,7 +93,7 @@ impl Deparser<'_> {
         format!(" TABLESAMPLE {} ({arguments}){seed}", self.quoted(&method.name))
     }
 
-    fn functions(&mut self, from: &ast::FromFunction, id: usize, slots: &mut [Slot]) -> String {
+    fn functions(&mut self, from: &ast::FromFunction, id: usize, slots: &mut [PrintedColumn]) -> String {
         let ast::FromFunction {
             lateral,
             rows_from,
@@ -163,7 +163,7 @@ impl Deparser<'_> {
         format!("{before}({})", list(columns))
     }
 
-    fn join(&mut self, join: &ast::Join, item: &Item) -> (String, Vec<Slot>) {
+    fn join(&mut self, join: &ast::Join, item: &Item) -> (String, Vec<PrintedColumn>) {
         let ast::Join {
             left,
             kind,
@@ -202,7 +202,7 @@ impl Deparser<'_> {
             .using
             .iter()
             .enumerate()
-            .map(|(position, (name, _, _))| Slot {
+            .map(|(position, (name, _, _))| PrintedColumn {
                 name: name.clone(),
                 column: Some((id, position)),
             });
@@ -210,7 +210,7 @@ impl Deparser<'_> {
             .into_iter()
             .chain(right_slots)
             .filter(|slot| item.using.iter().all(|(name, _, _)| *name != slot.name));
-        let mut slots: Vec<Slot> = merged.chain(others).collect();
+        let mut slots: Vec<PrintedColumn> = merged.chain(others).collect();
         if alias.is_some() {
             self.adopt_slots(id, &mut slots);
             let has_list = self.name_columns(id, &mut slots, alias_count(alias.as_ref()));

@@ -70,7 +70,7 @@ pub(crate) struct RoutineRuntime {
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
-    formulas: Mutex<Vec<simple_functions::Formula>>,
+    simple_functions: Mutex<Vec<simple_functions::SimpleFunction>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
 }
@@ -132,7 +132,7 @@ impl RoutineRuntime {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             cursors,
             calls: OnceLock::new(),
-            formulas: Mutex::default(),
+            simple_functions: Mutex::default(),
             changing: AtomicUsize::new(0),
         }
     }
@@ -149,7 +149,7 @@ impl RoutineRuntime {
 
 impl Routines for RoutineRuntime {
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>> {
-        self.by_formula(env, callee, args)
+        self.call_simple(env, callee, args)
     }
 
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row> {

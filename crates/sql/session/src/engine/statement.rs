@@ -274,7 +274,7 @@ impl EngineSession {
         let started = if is_procedure && self.block.is_autocommit() && !self.has_portals() {
             match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
-                Progress::Divided(outcome) => {
+                Progress::NonAtomic(outcome) => {
                     return self.finish_plan(frame, plan, outcome, false).map(Attempted::Done);
                 }
                 Progress::Refused => return Ok(Attempted::Restart),

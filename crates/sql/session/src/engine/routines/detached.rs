@@ -56,7 +56,7 @@ async fn call(kept: &Kept, env: &Env, callee: &Arc<Callee>, args: Vec<Datum>) ->
     let Sandbox { engine, open } = &sandbox;
     // The catalog of the caller counts, and stays as it is.
     let changing = open.host.begin_change();
-    let value = match open.host.by_formula(env, callee, &args) {
+    let value = match open.host.call_simple(env, callee, &args) {
         Some(result) => result?,
         None => {
             let run = engine.new_run(open, &Arc::default(), Effects::default());

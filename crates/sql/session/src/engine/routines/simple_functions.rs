@@ -16,10 +16,10 @@ use super::{Embedded, RoutineRuntime, Spi};
 use crate::engine::tracking::NestedCall;
 
 /// The limit of a transaction's cache.
-const MAX_FORMULAS: usize = 16;
+const MAX_SIMPLE_FUNCTIONS: usize = 16;
 
 /// The plan of a function, for one call site.
-pub(super) struct Formula {
+pub(super) struct SimpleFunction {
     callee: Weak<Callee>,
     context: Weak<Context>,
     catalog: Weak<Catalog>,
@@ -32,7 +32,7 @@ fn is<T>(known: &Weak<T>, present: &Arc<T>) -> bool {
 
 impl Spi {
     /// Caches the plan of the only statement of a body, if its value is the result as it is.
-    pub(super) fn note_formula(
+    pub(super) fn cache_if_simple(
         &self,
         callee: &Arc<Callee>,
         only: &Embedded,
@@ -50,12 +50,12 @@ impl Spi {
             && !NestedCall::is_wanted(&present.env.context)
         {
             let level = self.level();
-            let mut formulas = level.host.formulas.lock();
-            formulas.retain(|known| known.callee.strong_count() > 0 && !is(&known.callee, callee));
-            if formulas.len() == MAX_FORMULAS {
-                formulas.remove(0);
+            let mut simple_functions = level.host.simple_functions.lock();
+            simple_functions.retain(|known| known.callee.strong_count() > 0 && !is(&known.callee, callee));
+            if simple_functions.len() == MAX_SIMPLE_FUNCTIONS {
+                simple_functions.remove(0);
             }
-            formulas.push(Formula {
+            simple_functions.push(SimpleFunction {
                 callee: Arc::downgrade(callee),
                 context: Arc::downgrade(&present.env.context),
                 catalog: Arc::downgrade(&present.env.catalog),
@@ -68,16 +68,16 @@ impl Spi {
 
 impl RoutineRuntime {
     /// The result of a call, if the fast path applies.
-    pub(super) fn by_formula(
+    pub(super) fn call_simple(
         &self,
         env: &Env,
         callee: &Arc<Callee>,
         args: &[Datum],
     ) -> Option<SqlResult<Datum>> {
-        let is_same = |known: &&Formula| {
+        let is_same = |known: &&SimpleFunction| {
             is(&known.callee, callee) && is(&known.context, &env.context) && is(&known.catalog, &env.catalog)
         };
-        let planned = self.formulas.lock().iter().find(is_same)?.planned.clone();
+        let planned = self.simple_functions.lock().iter().find(is_same)?.planned.clone();
         let is_current = self.is_changing() || Arc::ptr_eq(&self.pending.lock().catalog, &env.catalog);
         if !is_current || !env.context.requests.lock().is_empty() {
             return None;

@@ -183,7 +183,7 @@ pub(super) async fn call(
             None => Datum::Null,
         };
         if others.is_empty() {
-            spi.note_formula(callee, last, &inputs)?;
+            spi.cache_if_simple(callee, last, &inputs)?;
         }
         out.send(vec![vec![value]]).await;
         return Ok(());

@@ -52,7 +52,7 @@ pub(in crate::engine) enum Progress {
     /// It has ended no transaction.
     Atomic(SqlResult<Outcome>),
     /// It has, and so cannot run again.
-    Divided(Outcome),
+    NonAtomic(Outcome),
     /// Its first commit has had a conflict, and it must run again.
     Refused,
 }
@@ -121,14 +121,14 @@ impl EngineSession {
             present: Mutex::default(),
         });
         frame.run.control.get_or_init(|| control.clone());
-        let (mut running, mut is_divided) = (pin!(frame.start(plan)), false);
+        let (mut running, mut is_non_atomic) = (pin!(frame.start(plan)), false);
         loop {
             let Ending {
                 is_commit,
                 is_chained,
                 done,
             } = match select(running.as_mut(), wanted.next()).await {
-                Either::Left((result, _)) if is_divided => return result.map(Progress::Divided),
+                Either::Left((result, _)) if is_non_atomic => return result.map(Progress::NonAtomic),
                 Either::Left((result, _)) => return Ok(Progress::Atomic(result)),
                 Either::Right((ending, _)) => {
                     ending.ok_or_else(|| SqlError::internal("a procedure is gone"))?
@@ -153,7 +153,7 @@ impl EngineSession {
             }
             drop(cursors);
             self.cursors.forget_undo();
-            is_divided = true;
+            is_non_atomic = true;
             if is_chained {
                 self.transaction_modes(&modes)?;
             }

@@ -24,7 +24,7 @@ pub(super) struct Values {
 }
 
 /// Equal values.
-struct Run<'a> {
+struct EqualValues<'a> {
     values: &'a [(Datum, u32)],
     /// In how many blocks they are. Neighbours tend to be alike, so they are evidence only once.
     blocks: usize,
@@ -66,7 +66,7 @@ impl Values {
         self.ordered
             .sort_unstable_by(|a, b| compare(&a.0, &b.0).then(a.1.cmp(&b.1)));
         let equal = self.ordered.chunk_by(|a, b| compare(&a.0, &b.0).is_eq());
-        let mut runs: Vec<Run<'_>> = equal.map(Run::new).collect();
+        let mut runs: Vec<EqualValues<'_>> = equal.map(EqualValues::new).collect();
         let distinct = distinct(&runs, self.others, fraction);
         let common = take_common(&mut runs, present, distinct, fraction, target);
         let common = common.into_iter().map(|(value, count)| (value, count / sampled));
@@ -80,7 +80,7 @@ impl Values {
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> EqualValues<'a> {
     fn new(values: &'a [(Datum, u32)]) -> Self {
         Self {
             values,
@@ -92,7 +92,7 @@ impl<'a> Run<'a> {
 
 /// The number of distinct values by Haas and Stokes' estimator Duj1, for a sample of this fraction
 /// of the rows.
-fn distinct(runs: &[Run<'_>], others: usize, fraction: f64) -> f64 {
+fn distinct(runs: &[EqualValues<'_>], others: usize, fraction: f64) -> f64 {
     let seen = (runs.len() + others) as f64;
     let once = (runs.iter().filter(|run| run.blocks == 1).count() + others) as f64;
     let size = (runs.iter().map(|run| run.blocks).sum::<usize>() + others) as f64;
@@ -101,7 +101,7 @@ fn distinct(runs: &[Run<'_>], others: usize, fraction: f64) -> f64 {
 
 /// Marks the most common values, and returns them with their counts.
 fn take_common(
-    runs: &mut [Run<'_>],
+    runs: &mut [EqualValues<'_>],
     mut count: f64,
     mut distinct: f64,
     fraction: f64,
@@ -124,7 +124,7 @@ fn take_common(
     common
 }
 
-fn histogram(runs: &[Run<'_>], target: usize) -> Vec<Datum> {
+fn histogram(runs: &[EqualValues<'_>], target: usize) -> Vec<Datum> {
     let rest = || runs.iter().filter(|run| !run.is_common);
     let values: Vec<&Datum> = rest()
         .flat_map(|run| run.values)

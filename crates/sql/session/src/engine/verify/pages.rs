@@ -87,12 +87,12 @@ impl Checker<'_> {
         self.find_entries(&wanted).await?;
         for key in rules.foreign_keys() {
             let checked = self.find_parents(key, rows).await;
-            self.go_on("foreign-key", &key.name, checked)?;
+            self.report_permanent("foreign-key", &key.name, checked)?;
         }
         for (position, index) in indexes.into_iter().filter(|(_, index)| !index.is_building) {
             if index.is_exclusion() {
                 let checked = self.find_excluded(position, index, rows).await;
-                self.go_on("exclusion", &index.name, checked)?;
+                self.report_permanent("exclusion", &index.name, checked)?;
             } else if index.is_deferrable {
                 self.find_duplicates(position, index, rows).await?;
             }
@@ -101,7 +101,12 @@ impl Checker<'_> {
     }
 
     /// A permanent error leaves out only its own constraint.
-    fn go_on(&mut self, rule: &'static str, constraint: &str, result: SqlResult<()>) -> SqlResult<()> {
+    fn report_permanent(
+        &mut self,
+        rule: &'static str,
+        constraint: &str,
+        result: SqlResult<()>,
+    ) -> SqlResult<()> {
         match result {
             Err(error) if !is_transient(&error) => {
                 self.report

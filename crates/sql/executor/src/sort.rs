@@ -265,7 +265,12 @@ impl ExecutionContext {
 
     /// How many rows OFFSET skips.
     pub(crate) async fn offset(&self, expr: Option<&Expr>, env: &Arc<Env>) -> SqlResult<u64> {
-        let count = self.row_count(expr, "OFFSET", state::INVALID_ROW_COUNT_IN_OFFSET_CLAUSE, env);
+        let count = self.row_count(
+            expr,
+            "OFFSET",
+            state::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE,
+            env,
+        );
         Ok(count.await?.unwrap_or(0))
     }
 

@@ -45,7 +45,7 @@ pub fn complex_power() -> SqlError {
 pub fn invalid_logarithm(is_zero: bool) -> SqlError {
     let what = if is_zero { "zero" } else { "a negative number" };
     SqlError::new(
-        state::INVALID_ARGUMENT_FOR_LOG,
+        state::INVALID_ARGUMENT_FOR_LOGARITHM,
         format!("cannot take logarithm of {what}"),
     )
 }

@@ -95,7 +95,10 @@ impl<'a> Results<'a> {
                 } else {
                     "function"
                 };
-                let error = SqlError::new("2F005", format!("control reached end of {kind} without RETURN"));
+                let error = SqlError::new(
+                    state::FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
+                    format!("control reached end of {kind} without RETURN"),
+                );
                 Err(error.within(&format!("PL/pgSQL function {title}")))
             }
         }

@@ -76,7 +76,7 @@ impl<S: Spi> Locals<'_, S> {
         };
         if row.is_some() && wanted.is_some_and(|wanted| wanted != fields.len()) {
             let what = "number of source and target fields in assignment does not match";
-            let finding = SqlError::new(state::DATATYPE_MISMATCH, what)
+            let finding = SqlError::type_mismatch(what)
                 .hint("Make sure that the query returns exactly the columns of its targets.");
             self.report("strict_multi_assignment", finding)?;
         }
@@ -219,7 +219,7 @@ impl<S: Spi> Locals<'_, S> {
             let what = format!(
                 "cannot assign to field \"{name}\" of column \"{record}\" because its type {ty} is not a composite type"
             );
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         };
         let found = fields.iter().enumerate().find(|(_, (known, _))| known == name);
         let (index, (_, ty)) = found.ok_or_else(|| {
@@ -238,7 +238,7 @@ impl<S: Spi> Locals<'_, S> {
             for subscript in subscripts {
                 let Subscript::Index(key) = subscript else {
                     let what = "jsonb subscript does not support slices";
-                    return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                    return Err(SqlError::type_mismatch(what));
                 };
                 let (key, shape) = self.evaluate(*key).await?;
                 let ty = if key.as_int().is_some() {
@@ -267,7 +267,7 @@ impl<S: Spi> Locals<'_, S> {
         let Some(element) = self.element_type(container.oid)? else {
             let ty = self.type_name(container.oid)?;
             let what = format!("cannot subscript type {ty} because it does not support subscripting");
-            return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+            return Err(SqlError::type_mismatch(what));
         };
         check_dimensions(subscripts.len())?;
         for subscript in subscripts {

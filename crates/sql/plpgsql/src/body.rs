@@ -231,7 +231,7 @@ pub fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routine> {
         None | Some("plpgsql") => {}
         Some(name @ ("sql" | "c" | "internal")) => {
             let what = format!("language \"{name}\" does not support inline code execution");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         Some(name) => {
             let what = format!("language \"{name}\" does not exist");
@@ -268,7 +268,7 @@ impl Types for Declared<'_> {
                 "a variable cannot have the pseudo-type {}",
                 self.0.type_name(ty.oid)
             );
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         Ok(shape_of(self.0.catalog, ty))
     }

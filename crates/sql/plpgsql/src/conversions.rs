@@ -4,7 +4,6 @@ use meridian_sql_binder::{deparse, names_objects};
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::variables::{Fields, Shape};
@@ -89,7 +88,7 @@ impl<S: Spi> Locals<'_, S> {
             (Datum::Record(_) | Datum::Null, _) if to.ty.oid == Oid::RECORD => Ok(value),
             _ if to.ty.oid == Oid::RECORD || to.is_row() && !from.ty.oid.is_text() && !value.is_null() => {
                 let what = "cannot assign non-composite value to a record variable";
-                Err(SqlError::new(state::DATATYPE_MISMATCH, what))
+                Err(SqlError::type_mismatch(what))
             }
             _ => self.spi.cast(value, from.ty, to.ty).await,
         }

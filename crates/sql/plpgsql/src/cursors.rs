@@ -2,7 +2,6 @@
 
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::{Slot, Source, Sql, Target};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::Locals;
@@ -19,7 +18,7 @@ impl<S: Spi> Locals<'_, S> {
         let variable = &self.declared(slot)?.name;
         self.named_cursor(slot)?.ok_or_else(|| {
             let what = format!("cursor variable \"{variable}\" is null");
-            SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what)
+            SqlError::null_value(what)
         })
     }
 

@@ -36,7 +36,6 @@ mod triggers;
 
 use meridian_sql_executor::Output;
 use meridian_sql_ir::expr::Callee;
-use meridian_sql_types::error::state;
 use meridian_sql_types::variables::Shape;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -55,7 +54,7 @@ pub async fn call(spi: &impl Spi, callee: &Callee, args: Vec<Datum>, out: &mut O
     let routine = &callee.routine;
     if routine.result == Oid::TRIGGER {
         let what = "trigger functions can only be called as triggers";
-        return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        return Err(SqlError::no_feature(what));
     }
     let body = Body::of(spi, routine, &callee.parameters, |catalog| {
         body::parameters(routine, &callee.parameters, callee.result, catalog)

@@ -6,7 +6,6 @@ use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::plpgsql::{Scope, Slot, Sql, Variable};
 use meridian_sql_types::collation::Collation;
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::types::record::check_depth;
 use meridian_sql_types::value::Record;
@@ -90,7 +89,7 @@ impl<'a, S: Spi> Locals<'a, S> {
                 "null value cannot be assigned to variable \"{}\" declared NOT NULL",
                 variable.name
             );
-            return Err(SqlError::new(state::NULL_VALUE_NOT_ALLOWED, what));
+            return Err(SqlError::null_value(what));
         }
         check_depth(&value)?;
         let bytes = size::heap(&value);
@@ -155,9 +154,7 @@ impl<'a, S: Spi> Locals<'a, S> {
     /// The value of an expression that must not be NULL. `refusal`: the message if it is.
     pub(super) async fn integer(&self, sql: Sql, refusal: &str) -> SqlResult<i64> {
         let value = self.evaluate_as(sql, Oid::INT4).await?;
-        value
-            .as_int()
-            .ok_or_else(|| SqlError::new(state::NULL_VALUE_NOT_ALLOWED, refusal))
+        value.as_int().ok_or_else(|| SqlError::null_value(refusal))
     }
 
     /// The value of an expression as its type prints it.

@@ -7,7 +7,6 @@ use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::{Iteration, Slot, Sql, Target};
-use meridian_sql_types::error::state;
 use meridian_sql_types::value::Array;
 use meridian_sql_types::variables::Fields;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
@@ -75,7 +74,7 @@ impl Loop {
                 };
                 if step <= 0 {
                     let what = "BY value of FOR loop must be greater than zero";
-                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                    return Err(SqlError::invalid_value(what));
                 }
                 let step = if *is_reverse { -step } else { step };
                 Items::Integers { next, last, step }
@@ -157,7 +156,9 @@ impl Loop {
                             .await
                     }
                     (_, Datum::Null) => locals.assign_row(targets, None, &Fields::default()).await,
-                    _ => Err(mismatch("cannot assign non-composite value to a row variable")),
+                    _ => Err(SqlError::type_mismatch(
+                        "cannot assign non-composite value to a row variable",
+                    )),
                 }
                 .map(|()| true);
             }
@@ -194,30 +195,31 @@ async fn elements(
 ) -> SqlResult<Items> {
     let (value, shape) = locals.evaluate(array).await?;
     if value.is_null() {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "FOREACH expression must not be null",
-        ));
+        return Err(SqlError::null_value("FOREACH expression must not be null"));
     }
     let (Datum::Array(array), Some(element)) = (value, locals.element_type(shape.ty.oid)?) else {
         let ty = locals.type_name(shape.ty.oid)?;
-        return Err(mismatch(format!(
+        return Err(SqlError::type_mismatch(format!(
             "FOREACH expression must yield an array, not type {ty}"
         )));
     };
     let dimensions = array.dimensions.len();
     if slice > dimensions {
         let what = format!("slice dimension ({slice}) is out of the valid range 0..{dimensions}");
-        return Err(SqlError::new(state::ARRAY_SUBSCRIPT_ERROR, what));
+        return Err(SqlError::array_subscript(what));
     }
     let ty = match (slice, locals.element_type(locals.target_type(target)?.oid)?) {
         (0, None) => Type {
             oid: element,
             ..shape.ty
         },
-        (0, Some(_)) => return Err(mismatch("FOREACH loop variable must not be of an array type")),
+        (0, Some(_)) => {
+            return Err(SqlError::type_mismatch(
+                "FOREACH loop variable must not be of an array type",
+            ));
+        }
         (_, None) => {
-            return Err(mismatch(
+            return Err(SqlError::type_mismatch(
                 "FOREACH ... SLICE loop variable must be of an array type",
             ));
         }
@@ -247,8 +249,4 @@ fn item(array: &Array, position: &mut usize, slice: usize) -> Option<Datum> {
             values: values.to_vec(),
         }))),
     }
-}
-
-fn mismatch(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::DATATYPE_MISMATCH, what)
 }

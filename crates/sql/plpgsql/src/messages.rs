@@ -37,7 +37,7 @@ fn code_of(condition: &str) -> SqlResult<&'static str> {
     }
     if codes.len() >= MAX_CODES {
         let what = format!("routines have raised more than {MAX_CODES} different SQLSTATEs");
-        return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+        return Err(SqlError::over_limit(what));
     }
     let code: &str = String::leak(condition.to_owned());
     codes.insert(code);
@@ -66,12 +66,10 @@ impl<S: Spi> Locals<'_, S> {
             ..ErrorNames::default()
         };
         for (option, value) in options {
-            let value = self.text(*value).await?.ok_or_else(|| {
-                SqlError::new(
-                    state::NULL_VALUE_NOT_ALLOWED,
-                    "RAISE statement option cannot be null",
-                )
-            })?;
+            let value = self
+                .text(*value)
+                .await?
+                .ok_or_else(|| SqlError::null_value("RAISE statement option cannot be null"))?;
             let field = match option {
                 ErrorField::Code => &mut condition,
                 ErrorField::Message => &mut message,
@@ -87,7 +85,7 @@ impl<S: Spi> Locals<'_, S> {
                 let found = ErrorField::OPTIONS.iter().find(|(_, known)| known == option);
                 let name = found.map(|(name, _)| name.to_uppercase()).unwrap_or_default();
                 let what = format!("RAISE option already specified: {name}");
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             }
         }
         let code = match (condition.as_deref().map(code_of).transpose()?, *severity) {

@@ -190,7 +190,7 @@ impl<'a> Results<'a> {
             (Datum::Record(_) | Datum::Null, _) => {}
             _ if self.shape.is_row() => {
                 let what = "cannot return non-composite value from function returning composite type";
-                return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                return Err(SqlError::type_mismatch(what));
             }
             _ => {}
         }
@@ -221,5 +221,5 @@ fn compare(
             expected.len()
         ),
     };
-    Err(SqlError::new(state::DATATYPE_MISMATCH, what).detail(detail))
+    Err(SqlError::type_mismatch(what).detail(detail))
 }

@@ -111,12 +111,10 @@ impl<S: Spi> Locals<'_, S> {
             }
             Source::Dynamic { text, parameters } => (text, parameters),
         };
-        let text = self.text(*text).await?.ok_or_else(|| {
-            SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "query string argument of EXECUTE is null",
-            )
-        })?;
+        let text = self
+            .text(*text)
+            .await?
+            .ok_or_else(|| SqlError::null_value("query string argument of EXECUTE is null"))?;
         let mut values = Vec::with_capacity(parameters.len());
         for parameter in parameters {
             let (value, shape) = self.evaluate(*parameter).await?;
@@ -179,10 +177,8 @@ impl<S: Spi> Locals<'_, S> {
                 .all(|found| matches!(found.tree(), Some(Tree::Dml(_))));
         let Some(into) = into else {
             return match results.is_some_and(|(done, _)| done.columns.is_some()) {
-                true => Err(
-                    SqlError::new(state::SYNTAX_ERROR, "query has no destination for result data")
-                        .hint("To discard the results of a SELECT, use PERFORM instead."),
-                ),
+                true => Err(SqlError::syntax("query has no destination for result data")
+                    .hint("To discard the results of a SELECT, use PERFORM instead.")),
                 false => Ok((count, sets_found)),
             };
         };
@@ -196,7 +192,7 @@ impl<S: Spi> Locals<'_, S> {
         )) = results
         else {
             let what = "INTO used with a command that cannot return data";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         };
         let refusal = match rows.len() {
             0 if into.is_strict => Some(SqlError::new(state::NO_DATA_FOUND, "query returned no rows")),
@@ -288,7 +284,7 @@ impl<S: Spi> Locals<'_, S> {
                 let what = format!(
                     "procedure parameter \"{name}\" is an output parameter but corresponding argument is not writable"
                 );
-                return Err(SqlError::new(state::SYNTAX_ERROR, what));
+                return Err(SqlError::syntax(what));
             };
             self.require_assignable(slot)?;
             Ok(Target {
@@ -327,5 +323,5 @@ fn refuse(statement: &impl Statement, is_static: bool) -> SqlResult<()> {
         }
         _ => return Ok(()),
     };
-    Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+    Err(SqlError::no_feature(what))
 }

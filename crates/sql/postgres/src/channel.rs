@@ -78,10 +78,7 @@ impl Channel {
         if self.session.status() != TransactionStatus::Failed || statement.runs_after_failure() {
             return Ok(());
         }
-        Err(Stop::Failed(SqlError::new(
-            state::IN_FAILED_SQL_TRANSACTION,
-            "current transaction is aborted, commands ignored until end of transaction block",
-        )))
+        Err(Stop::Failed(SqlError::failed_transaction()))
     }
 
     /// Runs a statement of the simple protocol, and returns its tag.

@@ -188,7 +188,7 @@ impl Publisher for Connection {
                         bytes += row.buffer().len() + (1 + values.len()) * size_of::<String>();
                         if bytes > MAX_RESULT_BYTES {
                             let what = format!("a result has more than {} MiB", MAX_RESULT_BYTES >> 20);
-                            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+                            return Err(SqlError::over_limit(what));
                         }
                         rows.push(values);
                     }

@@ -305,7 +305,7 @@ fn command_line(text: &str) -> SqlResult<Vec<(String, String)>> {
             .and_then(|setting| setting.split_once('='))
             .ok_or_else(|| {
                 let message = format!("invalid command-line argument for server process: {word}");
-                SqlError::new(state::SYNTAX_ERROR, message)
+                SqlError::syntax(message)
             })?;
         // In arguments, names have hyphens.
         settings.push((name.replace('-', "_"), value.to_owned()));

@@ -1,7 +1,6 @@
 //! Values in the formats that the client chose.
 
 use bytes::{Bytes, BytesMut};
-use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
@@ -25,10 +24,9 @@ impl Format {
         match code {
             0 => Ok(Self::Text),
             1 => Ok(Self::Binary),
-            other => Err(SqlError::new(
-                state::INVALID_PARAMETER_VALUE,
-                format!("unsupported format code: {other}"),
-            )),
+            other => Err(SqlError::invalid_value(format!(
+                "unsupported format code: {other}"
+            ))),
         }
     }
 

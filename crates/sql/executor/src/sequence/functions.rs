@@ -161,8 +161,7 @@ impl ExecutionContext {
             return Err(SqlError::no_feature(what));
         }
         if self.is_read_only && !env.catalog.is_temporary_schema(sequence.schema) {
-            let what = format!("cannot execute {function}() in a read-only transaction");
-            return Err(SqlError::new(state::READ_ONLY_SQL_TRANSACTION, what));
+            return Err(SqlError::read_only(format!("{function}()")));
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! User-defined operators and casts.
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Parser;
@@ -137,7 +136,7 @@ impl Parser<'_> {
         self.expect("(")?;
         let left = self.operand_type()?;
         if self.at(")") {
-            return Err(SqlError::new(state::SYNTAX_ERROR, "missing argument")
+            return Err(SqlError::syntax("missing argument")
                 .hint("Use NONE to denote the missing argument of a unary operator."));
         }
         self.expect(",")?;

@@ -26,7 +26,7 @@ impl Handler for Causes {
     fn check(&self) -> SqlResult<()> {
         if self.poll_began.lock().elapsed() > MAX_POLL {
             let what = format!("a function has run for more than {MAX_POLL:?} in the background");
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+            return Err(SqlError::over_limit(what)
                 .hint("Use a faster function in the index, generated column, constraint or trigger."));
         }
         self.job.failure()

@@ -1,7 +1,6 @@
 //! What a client may send first. These messages have no type, only a length and a code.
 
 use bytes::BytesMut;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::cancel::CancelRequest;
@@ -68,10 +67,9 @@ pub(crate) fn next(input: &mut BytesMut) -> SqlResult<Option<Opening>> {
     let major = u16::from_be_bytes([major_high, major_low]);
     let minor_version = u16::from_be_bytes([minor_high, minor_low]);
     if major != 3 {
-        return Err(SqlError::new(
-            state::FEATURE_NOT_SUPPORTED,
-            format!("unsupported frontend protocol {major}.{minor_version}: server supports 3.0 to 3.0"),
-        ));
+        return Err(SqlError::no_feature(format!(
+            "unsupported frontend protocol {major}.{minor_version}: server supports 3.0 to 3.0"
+        )));
     }
     let startup = Startup::decode(&mut message, &context()).ok().flatten();
     let startup = startup.ok_or_else(|| violation("invalid startup packet layout"))?;
@@ -83,6 +81,8 @@ pub(crate) fn next(input: &mut BytesMut) -> SqlResult<Option<Opening>> {
 
 #[cfg(test)]
 mod tests {
+    use meridian_sql_types::error::state;
+
     use super::*;
 
     fn read(bytes: &[u8]) -> SqlResult<Option<Opening>> {

@@ -41,10 +41,7 @@ impl Responses {
         let before = self.bytes.len();
         message.encode(&mut self.bytes).map_err(|_| {
             self.bytes.truncate(before);
-            SqlError::new(
-                state::PROGRAM_LIMIT_EXCEEDED,
-                "the result is too long for a message",
-            )
+            SqlError::over_limit("the result is too long for a message")
         })
     }
 
@@ -292,12 +289,8 @@ impl Responses {
 
 /// Appends a value of a row: its length, and what `write` appends.
 pub(crate) fn put_value(row: &mut BytesMut, value: &[u8]) -> SqlResult<()> {
-    let length = i32::try_from(value.len()).map_err(|_| {
-        SqlError::new(
-            state::PROGRAM_LIMIT_EXCEEDED,
-            "the value is too long for a message",
-        )
-    })?;
+    let length = i32::try_from(value.len())
+        .map_err(|_| SqlError::over_limit("the value is too long for a message"))?;
     row.put_i32(length);
     row.put_slice(value);
     Ok(())

@@ -29,7 +29,6 @@ pub(super) use self::output::CopyOut;
 use super::client::EngineSession;
 use super::frame::Frame;
 use super::loaded::Loaded;
-use super::modes::read_only;
 use super::plans::{Destination, Plannable};
 use super::replay::NoReplay;
 use super::statement::Command;
@@ -59,8 +58,7 @@ fn positions(binder: &Binder<'_>, table: &Table, names: &[ast::Ident]) -> SqlRes
                 .detail("Generated columns cannot be used in COPY."));
         }
         if positions.contains(&position) {
-            let what = format!("column \"{name}\" specified more than once");
-            return Err(SqlError::new(state::DUPLICATE_COLUMN, what));
+            return Err(SqlError::repeated_column(name));
         }
         positions.push(position);
     }
@@ -137,7 +135,7 @@ fn refuse_materialized(table: &Table, direction: &str) -> SqlResult<()> {
         return Ok(());
     }
     let what = format!("cannot copy {direction} materialized view \"{}\"", table.name);
-    Err(SqlError::new(state::WRONG_OBJECT_TYPE, what))
+    Err(SqlError::wrong_object(what))
 }
 
 impl CopyTable {
@@ -189,10 +187,7 @@ impl EngineSession {
             CopySource::Query(ast::Dml::Query(query)) if has_into(query) => {
                 Err(SqlError::unsupported("COPY (SELECT INTO)"))
             }
-            CopySource::Query(ast::Dml::Merge(_)) => Err(SqlError::new(
-                state::FEATURE_NOT_SUPPORTED,
-                "MERGE not supported in COPY",
-            )),
+            CopySource::Query(ast::Dml::Merge(_)) => Err(SqlError::no_feature("MERGE not supported in COPY")),
             CopySource::Query(dml) => {
                 self.copy_to(&frame, Plannable::Dml(dml), (Oid(0), &[]), options)
                     .await
@@ -291,7 +286,7 @@ impl EngineSession {
         let positions = positions(&frame.binder(""), &table, columns)?;
         frame.binder("").require_copy_into(&table, &positions)?;
         if self.modes.begin.read_only && Some(table.schema) != self.context.temporary_schema {
-            return Err(read_only("COPY FROM"));
+            return Err(SqlError::read_only("COPY FROM"));
         }
         let copied = positions
             .iter()

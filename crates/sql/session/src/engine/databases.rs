@@ -169,10 +169,8 @@ impl Change<'_> {
         };
         Protected::database(&database).require_owner(context)?;
         if database.properties.is_template {
-            return Err(
-                SqlError::new(state::WRONG_OBJECT_TYPE, "cannot drop a template database")
-                    .hint("Use ALTER DATABASE … IS_TEMPLATE false first."),
-            );
+            return Err(SqlError::wrong_object("cannot drop a template database")
+                .hint("Use ALTER DATABASE … IS_TEMPLATE false first."));
         }
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",

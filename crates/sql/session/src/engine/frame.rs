@@ -21,7 +21,6 @@ use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::modes::read_only;
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
 use super::statement::{Command, Outcome};
@@ -143,8 +142,9 @@ impl Frame {
                 "wrong number of parameters for prepared statement \"{}\"",
                 name.value
             );
-            return Err(SqlError::new(state::SYNTAX_ERROR, what)
-                .detail(format!("Expected {expected} parameters but got {given}.")));
+            return Err(
+                SqlError::syntax(what).detail(format!("Expected {expected} parameters but got {given}."))
+            );
         }
         let bound: Vec<Expr> = arguments
             .iter()
@@ -189,18 +189,15 @@ impl Frame {
     /// Refuses parameters for which this frame has no value.
     pub(super) fn check_parameters(&self, binder: &Binder<'_>) -> SqlResult<()> {
         let last = binder.params.len();
-        match last > self.prepared.parameters.len() {
-            true => Err(SqlError::new(
-                state::UNDEFINED_PARAMETER,
-                format!("there is no parameter ${last}"),
-            )),
-            false => Ok(()),
+        if last > self.prepared.parameters.len() {
+            return Err(SqlError::undefined_parameter(last));
         }
+        Ok(())
     }
 
     fn check_access_mode(&self, properties: &Properties) -> SqlResult<()> {
         match properties.permanent_write {
-            Some(command) if self.run.is_read_only => Err(read_only(command)),
+            Some(command) if self.run.is_read_only => Err(SqlError::read_only(command)),
             _ => Ok(()),
         }
     }
@@ -359,8 +356,9 @@ pub(super) fn bind_argument(
     binder
         .coerce(bound, ty.into(), CastContext::Assignment)
         .map_err(|error| match error.code {
-            state::CANNOT_COERCE => SqlError::new(state::DATATYPE_MISMATCH, error.message)
-                .hint("Cast the argument to the type of its parameter."),
+            state::CANNOT_COERCE => {
+                SqlError::type_mismatch(error.message).hint("Cast the argument to the type of its parameter.")
+            }
             _ => error,
         })
 }

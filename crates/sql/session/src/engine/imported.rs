@@ -17,7 +17,7 @@ impl EngineSession {
             let what = "SET TRANSACTION SNAPSHOT must be called before any query";
             return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
-        let refuse = |what: &str| Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+        let refuse = |what: &str| Err(SqlError::no_feature(what));
         if self
             .context
             .settings

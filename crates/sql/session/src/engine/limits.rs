@@ -76,7 +76,7 @@ impl EngineSession {
             return Ok(());
         }
         let what = "the transaction is older than 300 s, the limit of Aurora DSQL";
-        Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint(
+        Err(SqlError::over_limit(what).hint(
             "Divide its work among several transactions. SET meridian.limits = 'default' lifts the limit.",
         ))
     }
@@ -94,11 +94,8 @@ impl TransactionState {
 }
 
 fn refused(what: &str) -> SqlError {
-    SqlError::new(
-        state::FEATURE_NOT_SUPPORTED,
-        format!("Aurora DSQL does not support {what}"),
-    )
-    .hint("SET meridian.limits = 'default' lifts its limits.")
+    SqlError::no_feature(format!("Aurora DSQL does not support {what}"))
+        .hint("SET meridian.limits = 'default' lifts its limits.")
 }
 
 /// A transaction changes the schema once, or rows.

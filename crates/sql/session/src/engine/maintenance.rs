@@ -67,7 +67,7 @@ impl EngineSession {
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
         wait_until_free(&frame, table.oid, LockMode::AccessExclusive, false).await?;
         match index {
-            Some(_) if self.modes.begin.read_only => return Err(super::modes::read_only(TAG)),
+            Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
             Some(index) => {
                 self.run_text(&format!("ALTER TABLE {name} CLUSTER ON {index}"))
                     .await?
@@ -165,17 +165,15 @@ fn enabled_options<'a>(command: &str, options: &'a [ast::Parameter]) -> SqlResul
             ("VACUUM", "parallel") => match option.integer()? {
                 workers @ 0..=MAX_WORKERS => workers > 0,
                 _ => {
-                    return Err(SqlError::new(
-                        state::SYNTAX_ERROR,
-                        format!("PARALLEL must be between 0 and {MAX_WORKERS}"),
-                    ));
+                    return Err(SqlError::syntax(format!(
+                        "PARALLEL must be between 0 and {MAX_WORKERS}"
+                    )));
                 }
             },
             _ => {
-                return Err(SqlError::new(
-                    state::SYNTAX_ERROR,
-                    format!("unrecognized {command} option \"{name}\""),
-                ));
+                return Err(SqlError::syntax(format!(
+                    "unrecognized {command} option \"{name}\""
+                )));
             }
         };
         if is_on {

@@ -226,10 +226,3 @@ pub(super) fn takes_snapshot(tree: &Tree) -> bool {
             | Tree::Checkpoint
     )
 }
-
-pub(super) fn read_only(command: &str) -> SqlError {
-    SqlError::new(
-        state::READ_ONLY_SQL_TRANSACTION,
-        format!("cannot execute {command} in a read-only transaction"),
-    )
-}

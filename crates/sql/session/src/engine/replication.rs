@@ -52,8 +52,7 @@ impl EngineSession {
     /// Runs a text that [`command::is_command`].
     pub(super) async fn run_replication(&mut self, text: &str) -> SqlResult<Reply> {
         if self.block.state == BlockState::Failed {
-            let what = "current transaction is aborted, commands ignored until end of transaction block";
-            return Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what));
+            return Err(SqlError::failed_transaction());
         }
         let command = command::parse(text)?;
         self.begin_statement().await?;

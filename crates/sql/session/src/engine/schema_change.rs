@@ -8,7 +8,6 @@ use meridian_sql_executor::Effects;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::state;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -44,10 +43,7 @@ impl Issuer<'_> {
                 syntax::tree(&named.statement),
                 Some(ast::Statement::Dml(ast::Dml::Query(_)))
             ) {
-                return Err(SqlError::new(
-                    state::WRONG_OBJECT_TYPE,
-                    "prepared statement is not a SELECT",
-                ));
+                return Err(SqlError::wrong_object("prepared statement is not a SELECT"));
             }
             // By the time of a replay, the name may stand for another statement.
             session.transaction().await?;

@@ -124,8 +124,7 @@ impl EngineSession {
         if self.block.state != BlockState::Failed || statement.runs_after_failure() {
             return Ok(());
         }
-        let what = "current transaction is aborted, commands ignored until end of transaction block";
-        Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what))
+        Err(SqlError::failed_transaction())
     }
 
     /// The frame of a statement, in a transaction that begins now if there is none.

@@ -23,7 +23,6 @@ use super::describe::{infer, utility_columns};
 use super::explain;
 use super::frame::Frame;
 use super::maintenance::checkpoint;
-use super::modes::read_only;
 use super::plans::{Plannable, check_result_type};
 use super::replay::NoReplay;
 use super::retained::CountingParser;
@@ -194,7 +193,7 @@ impl Issuer<'_> {
         match self {
             Client(session) if !session.modes.begin.read_only => Ok(()),
             Routine(inner) if !inner.frame.run.is_read_only => Ok(()),
-            _ => Err(read_only(command)),
+            _ => Err(SqlError::read_only(command)),
         }
     }
 
@@ -391,10 +390,7 @@ impl EngineSession {
             Clause::Standalone("CALL arguments"),
         )?;
         let Datum::Text(job) = frame.evaluate(job).await? else {
-            return Err(SqlError::new(
-                state::NULL_VALUE_NOT_ALLOWED,
-                "the job must not be null",
-            ));
+            return Err(SqlError::null_value("the job must not be null"));
         };
         // The job may outlast a transaction, and later statements should see its index.
         if let Some(unused) = self.open.take_if(|open| open.is_unused()) {
@@ -497,15 +493,12 @@ fn constraints_named(
         });
         named.collect::<Vec<_>>()
     });
-    let named = found.find(|named| !named.is_empty()).ok_or_else(|| {
-        SqlError::new(
-            state::UNDEFINED_OBJECT,
-            format!("constraint \"{}\" does not exist", name.name),
-        )
-    })?;
+    let named = found
+        .find(|named| !named.is_empty())
+        .ok_or_else(|| SqlError::undefined_object("constraint", &name.name))?;
     if is_deferred && named.iter().any(|(_, is_deferrable)| !is_deferrable) {
         let what = format!("constraint \"{}\" is not deferrable", name.name);
-        return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+        return Err(SqlError::wrong_object(what));
     }
     Ok(named.into_iter().map(|(constraint, _)| constraint).collect())
 }

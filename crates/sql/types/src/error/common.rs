@@ -107,4 +107,16 @@ impl SqlError {
         let message = format!("there is no parameter ${number}");
         Self::new(state::UNDEFINED_PARAMETER, message)
     }
+
+    /// The error for a statement in a transaction block that has failed.
+    pub fn failed_transaction() -> Self {
+        let message = "current transaction is aborted, commands ignored until end of transaction block";
+        Self::new(state::IN_FAILED_SQL_TRANSACTION, message)
+    }
+
+    /// The error for a write in a read-only transaction.
+    pub fn read_only(command: impl Display) -> Self {
+        let message = format!("cannot execute {command} in a read-only transaction");
+        Self::new(state::READ_ONLY_SQL_TRANSACTION, message)
+    }
 }

@@ -95,7 +95,7 @@ impl Context {
         }
         if !self.roles.exists(name) && name != self.login_user() {
             let what = format!("role \"{name}\" does not exist");
-            return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+            return Err(SqlError::invalid_value(what));
         }
         if self.roles.is_superuser(from) || setting == ROLE && self.roles.is_member(from, name) {
             return Ok(());

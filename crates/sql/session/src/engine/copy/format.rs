@@ -72,10 +72,10 @@ impl<'a> Options<'a> {
         for option in given {
             let name = &option.name.value;
             if !OPTIONS.contains(&name.as_str()) {
-                return Err(syntax(format!("option \"{name}\" not recognized")));
+                return Err(SqlError::syntax(format!("option \"{name}\" not recognized")));
             }
             if options.insert(name.as_str(), option).is_some() {
-                return Err(syntax("conflicting or redundant options"));
+                return Err(SqlError::syntax("conflicting or redundant options"));
             }
         }
         Ok(Self(options))
@@ -89,7 +89,7 @@ impl<'a> Options<'a> {
         match self.text(name)?.as_deref().map(str::as_bytes) {
             None => Ok(None),
             Some([byte]) => Ok(Some(*byte)),
-            Some(_) => Err(refused(format!(
+            Some(_) => Err(SqlError::no_feature(format!(
                 "COPY {name} must be a single one-byte character"
             ))),
         }
@@ -104,9 +104,11 @@ impl<'a> Options<'a> {
         match self.flag("header").ok() {
             Some(true) => Ok(Header::Present),
             Some(false) => Ok(Header::Absent),
-            None if is_match && to => Err(refused("cannot use \"match\" with HEADER in COPY TO")),
+            None if is_match && to => Err(SqlError::no_feature(
+                "cannot use \"match\" with HEADER in COPY TO",
+            )),
             None if is_match => Ok(Header::Match),
-            None => Err(syntax("header requires a Boolean value or \"match\"")),
+            None => Err(SqlError::syntax("header requires a Boolean value or \"match\"")),
         }
     }
 
@@ -129,7 +131,7 @@ impl<'a> Options<'a> {
             None => Ok(Vec::new()),
             Some(Some(Value::List(names))) => names.iter().map(position).collect(),
             Some(Some(Value::Star)) if option == "force_quote" => Ok((0..columns.copied.len()).collect()),
-            Some(_) => Err(invalid(format!(
+            Some(_) => Err(SqlError::invalid_value(format!(
                 "argument to option \"{option}\" must be a list of column names"
             ))),
         }
@@ -141,17 +143,19 @@ impl<'a> Options<'a> {
             let is_forced = name.starts_with("force_");
             let shown = name.replace('_', " ");
             if kind == FormatKind::Binary && ["delimiter", "null"].contains(name) {
-                return Err(syntax(format!(
+                return Err(SqlError::syntax(format!(
                     "cannot specify {} in BINARY mode",
                     name.to_uppercase()
                 )));
             }
             if kind != FormatKind::Csv && (is_forced || ["quote", "escape"].contains(name)) {
-                return Err(refused(format!("COPY {shown} available only in CSV mode")));
+                return Err(SqlError::no_feature(format!(
+                    "COPY {shown} available only in CSV mode"
+                )));
             }
             if is_forced && to != (*name == "force_quote") {
                 let direction = if to { "FROM" } else { "TO" };
-                return Err(refused(format!(
+                return Err(SqlError::no_feature(format!(
                     "COPY {shown} only available using COPY {direction}"
                 )));
             }
@@ -172,7 +176,11 @@ impl Format {
             None | Some("text") => FormatKind::Text,
             Some("csv") => FormatKind::Csv,
             Some("binary") => FormatKind::Binary,
-            Some(other) => return Err(invalid(format!("COPY format \"{other}\" not recognized"))),
+            Some(other) => {
+                return Err(SqlError::invalid_value(format!(
+                    "COPY format \"{other}\" not recognized"
+                )));
+            }
         };
         options.check_use(kind, to)?;
         let (delimiter, null) = if kind == FormatKind::Csv {
@@ -184,7 +192,7 @@ impl Format {
         let named = |name: String| {
             let what = "argument to option \"encoding\" must be a valid encoding name";
             Charset::named(&name)
-                .ok_or_else(|| invalid(what.to_owned()))?
+                .ok_or_else(|| SqlError::invalid_value(what.to_owned()))?
                 .supported()
         };
         let charset = options.text("encoding")?.map(named).transpose()?;
@@ -214,35 +222,23 @@ impl Format {
         let begins_escape =
             b"\\.".contains(&delimiter) || delimiter.is_ascii_lowercase() || delimiter.is_ascii_digit();
         Err(if b"\r\n".contains(&delimiter) {
-            invalid("COPY delimiter cannot be newline or carriage return")
+            SqlError::invalid_value("COPY delimiter cannot be newline or carriage return")
         } else if self.null.contains(['\r', '\n']) {
-            invalid("COPY null representation cannot use newline or carriage return")
+            SqlError::invalid_value("COPY null representation cannot use newline or carriage return")
         } else if !is_csv && begins_escape {
-            invalid(format!("COPY delimiter cannot be \"{}\"", char::from(delimiter)))
+            SqlError::invalid_value(format!("COPY delimiter cannot be \"{}\"", char::from(delimiter)))
         } else if self.kind == FormatKind::Binary && self.header != Header::Absent {
-            refused("cannot specify HEADER in BINARY mode")
+            SqlError::no_feature("cannot specify HEADER in BINARY mode")
         } else if is_csv && delimiter == self.quote {
-            invalid("COPY delimiter and quote must be different")
+            SqlError::invalid_value("COPY delimiter and quote must be different")
         } else if self.null.as_bytes().contains(&delimiter) {
-            refused("COPY delimiter must not appear in the NULL specification")
+            SqlError::no_feature("COPY delimiter must not appear in the NULL specification")
         } else if is_csv && self.null.as_bytes().contains(&self.quote) {
-            refused("CSV quote character must not appear in the NULL specification")
+            SqlError::no_feature("CSV quote character must not appear in the NULL specification")
         } else {
             return Ok(());
         })
     }
-}
-
-fn syntax(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, what)
-}
-
-fn invalid(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::INVALID_PARAMETER_VALUE, what)
-}
-
-fn refused(what: impl Into<String>) -> SqlError {
-    SqlError::new(state::FEATURE_NOT_SUPPORTED, what)
 }
 
 pub(super) fn malformed(what: impl Into<String>) -> SqlError {

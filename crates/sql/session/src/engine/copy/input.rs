@@ -10,7 +10,6 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::Expr;
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::Notice;
@@ -129,11 +128,10 @@ impl CopyIn {
             buffer.shrink_to(KEPT_BYTES);
         }
         if buffer.len() > MAX_ROW {
-            return Err(SqlError::new(
-                state::PROGRAM_LIMIT_EXCEEDED,
-                format!("a row is longer than {} MiB", MAX_ROW >> 20),
-            )
-            .hint("Look for an unclosed quote, or divide its values among several rows."));
+            return Err(
+                SqlError::over_limit(format!("a row is longer than {} MiB", MAX_ROW >> 20))
+                    .hint("Look for an unclosed quote, or divide its values among several rows."),
+            );
         }
         self.buffer = buffer;
         Ok(())

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use meridian_sql_executor::row_key;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// Bounds the memory of a transaction.
@@ -61,8 +60,7 @@ impl Moves {
     pub(in crate::engine) fn follow(&self, table: &Table, mut key: Row, mut mark: usize) -> SqlResult<Row> {
         if self.lost.is_some() {
             let what = "too many primary keys have changed while a cursor was open";
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
-                .hint("Use the primary key instead of CURRENT OF."));
+            return Err(SqlError::over_limit(what).hint("Use the primary key instead of CURRENT OF."));
         }
         let mut last = None;
         loop {

@@ -1,7 +1,6 @@
 //! The options of EXPLAIN.
 
 use meridian_sql_parser::ast::Parameter;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,14 +34,14 @@ impl Options {
                 "wal" => wal = option.boolean()?,
                 other => {
                     let message = format!("unrecognized EXPLAIN option \"{other}\"");
-                    return Err(SqlError::new(state::SYNTAX_ERROR, message));
+                    return Err(SqlError::syntax(message));
                 }
             }
         }
         for (name, is_on) in [("WAL", wal), ("TIMING", timing == Some(true))] {
             if is_on && !options.is_analyzed {
                 let message = format!("EXPLAIN option {name} requires ANALYZE");
-                return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message));
+                return Err(SqlError::invalid_value(message));
             }
         }
         options.has_timing = timing.unwrap_or(options.is_analyzed);
@@ -60,7 +59,7 @@ fn is_json(format: &str) -> SqlResult<bool> {
         }
         _ => {
             let message = format!("unrecognized value for EXPLAIN option \"format\": \"{format}\"");
-            Err(SqlError::new(state::INVALID_PARAMETER_VALUE, message))
+            Err(SqlError::invalid_value(message))
         }
     }
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 const ROWS: u64 = 3_000;
@@ -45,7 +44,7 @@ impl Counted {
         let size = (key.len() + value) as u64;
         let exceeded = |what: &str| {
             let what = format!("the transaction changes more than {what}, the limit of Aurora DSQL");
-            Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what))
+            Err(SqlError::over_limit(what))
         };
         if is_row && self.rows.fetch_add(1, Ordering::Relaxed) >= ROWS {
             return exceeded("3000 rows");

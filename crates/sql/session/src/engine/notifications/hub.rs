@@ -11,7 +11,6 @@ use meridian_sql_executor::Signal;
 use meridian_sql_ir::store::Store;
 use meridian_sql_jobs::Commits;
 use meridian_sql_transaction::logged;
-use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory};
 use meridian_sql_types::session::{Notification, SessionObjects};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -162,7 +161,7 @@ impl Listener {
         }
         if inbox.channel_count() + wanted.len() > MAX_CHANNELS {
             let what = format!("a session can listen on {MAX_CHANNELS} channels");
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint("Use UNLISTEN."));
+            return Err(SqlError::over_limit(what).hint("Use UNLISTEN."));
         }
         self.held
             .set((inbox.channel_count() + wanted.len()) * CHANNEL_BYTES)?;

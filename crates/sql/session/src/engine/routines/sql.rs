@@ -220,7 +220,7 @@ async fn result(spi: &Spi, callee: &Callee, form: Form, columns: &Fields, mut ro
                 };
                 if record.len() != fields.len() || record.iter().zip(fields.iter()).any(is_other_number) {
                     let what = "function return row and query-specified return row do not match";
-                    return Err(SqlError::new(state::DATATYPE_MISMATCH, what));
+                    return Err(SqlError::type_mismatch(what));
                 }
                 types = record.iter().map(|value| value.type_of().into()).collect();
                 row = record.to_vec();

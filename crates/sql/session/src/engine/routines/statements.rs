@@ -190,7 +190,7 @@ impl Spi {
         let shapes = planned.as_ref().map_or(&[][..], |planned| &planned.bound.shapes);
         let [shape] = shapes else {
             let what = format!("query returned {} columns", shapes.len());
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         };
         let mut found = None;
         while let Some(batch) = opened.rows.try_next().await? {
@@ -283,6 +283,6 @@ impl Spi {
             return Ok(());
         }
         let what = format!("{command} is not allowed in a non-volatile function");
-        Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what))
+        Err(SqlError::no_feature(what))
     }
 }

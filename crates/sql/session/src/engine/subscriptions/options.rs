@@ -38,10 +38,12 @@ impl Options {
         for (at, option) in given.iter().enumerate() {
             let name = option.name.value.as_str();
             if option.namespace.is_some() || !allowed.split_whitespace().any(|known| known == name) {
-                return Err(syntax(format!("unrecognized subscription parameter: \"{name}\"")));
+                return Err(SqlError::syntax(format!(
+                    "unrecognized subscription parameter: \"{name}\""
+                )));
             }
             if given.iter().take(at).any(|earlier| earlier.name.value == name) {
-                return Err(syntax("conflicting or redundant options".to_owned()));
+                return Err(SqlError::syntax("conflicting or redundant options".to_owned()));
             }
             match name {
                 "connect" => options.connect = Some(option.boolean()?),
@@ -69,7 +71,7 @@ impl Options {
     /// Refuses the combinations that CREATE does not take.
     pub(super) fn check_create(&self) -> SqlResult<()> {
         let exclusive = |first: &str, second: &str| {
-            Err(syntax(format!(
+            Err(SqlError::syntax(format!(
                 "{first} and {second} = true are mutually exclusive options"
             )))
         };
@@ -85,17 +87,13 @@ impl Options {
                 (Some(true), _) if needs_slot => return exclusive("slot_name = NONE", name),
                 (None, None | Some(true)) if needs_slot => {
                     let what = format!("subscription with slot_name = NONE must also set {name} = false");
-                    return Err(syntax(what));
+                    return Err(SqlError::syntax(what));
                 }
                 _ => {}
             }
         }
         Ok(())
     }
-}
-
-fn syntax(what: String) -> SqlError {
-    SqlError::new(state::SYNTAX_ERROR, what)
 }
 
 pub(super) fn slot_name(name: String) -> SqlResult<Option<String>> {
@@ -114,8 +112,7 @@ fn synchronous_commit(value: String) -> SqlResult<String> {
         return Ok(value);
     }
     let what = format!("invalid value for parameter \"synchronous_commit\": \"{value}\"");
-    Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)
-        .hint("Available values: local, remote_write, remote_apply, on, off."))
+    Err(SqlError::invalid_value(what).hint("Available values: local, remote_write, remote_apply, on, off."))
 }
 
 fn skipped_lsn(text: &str) -> SqlResult<u64> {
@@ -123,10 +120,9 @@ fn skipped_lsn(text: &str) -> SqlResult<u64> {
         return Ok(0);
     }
     match parse_lsn(text)? {
-        0 => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("invalid WAL location (LSN): {text}"),
-        )),
+        0 => Err(SqlError::invalid_value(format!(
+            "invalid WAL location (LSN): {text}"
+        ))),
         lsn => Ok(lsn),
     }
 }

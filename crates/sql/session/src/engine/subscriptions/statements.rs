@@ -20,7 +20,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::batch::target_table;
 use super::options::{self, Options};
 use crate::engine::client::EngineSession;
-use crate::engine::modes::read_only;
 use crate::engine::replay::NoReplay;
 use crate::syntax::redacted;
 
@@ -40,7 +39,7 @@ impl EngineSession {
         let SubscriptionStatement { name, action } = tree;
         let (name, tag) = (name.value.as_str(), action.tag());
         if self.modes.begin.read_only {
-            return Err(read_only(tag));
+            return Err(SqlError::read_only(tag));
         }
         self.refresh_roles().await?;
         let found = self.subscription_named(name).await?;

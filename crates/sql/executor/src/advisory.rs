@@ -304,10 +304,10 @@ impl ExecutionContext {
             } else {
                 "ExclusiveLock"
             };
-            self.session.locks.warn(Notice {
-                severity: "WARNING",
-                error: SqlError::new(state::WARNING, format!("you don't own a lock of type {mode}")),
-            });
+            self.session.locks.warn(Notice::warning(SqlError::new(
+                state::WARNING,
+                format!("you don't own a lock of type {mode}"),
+            )));
         }
         Ok(was_held)
     }

@@ -78,7 +78,7 @@ pub fn optimize(
     context: &Arc<Context>,
     catalog: &Arc<Catalog>,
 ) -> SqlResult<plan::Query> {
-    optimize_with(query, &constant_env(context, catalog), &()).map(|(query, _)| query)
+    optimize_with(query, &Env::new(context.clone(), catalog.clone()), &()).map(|(query, _)| query)
 }
 
 /// The physical plan of a statement, with the test for whether it can serve other parameters than
@@ -95,7 +95,7 @@ pub fn optimize_with(
             columns: columns.iter().map(|column| column.id).collect(),
         };
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
-        let constants = constant_env(&env.context, &env.catalog);
+        let constants = Env::new(env.context.clone(), env.catalog.clone());
         rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
         if is_optimizing {
             system_keys::pass_on(&mut relation.plan);
@@ -111,7 +111,7 @@ pub fn optimize_with(
 /// position, outside of its subqueries.
 pub fn optimize_expr(mut expr: Expr, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<Expr> {
     planning(|| {
-        let env = constant_env(context, catalog);
+        let env = Env::new(context.clone(), catalog.clone());
         rewrite::standalone(&mut expr, &env)?;
         let mut subqueries = Vec::new();
         expr.walk(&mut |node| {
@@ -130,13 +130,4 @@ fn planning<T>(passes: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
     // An estimate takes any error for a lack of knowledge. Such a plan must not be kept.
     spend(0)?;
     Ok(planned)
-}
-
-fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {
-    Env {
-        context: context.clone(),
-        catalog: catalog.clone(),
-        params: Arc::default(),
-        outer: Vec::new(),
-    }
 }

@@ -27,12 +27,6 @@ struct Syntax {
     plan: Mutex<Option<CachedPlan>>,
 }
 
-impl Syntax {
-    fn into_statement(self, text: Arc<str>, source: Range<usize>) -> Statement {
-        Statement::new(text, source, kind(&self.tree), Box::new(self))
-    }
-}
-
 /// Splits a text into its statements, as with the default settings.
 pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     let shared: Arc<str> = text.into();
@@ -70,35 +64,33 @@ pub(crate) fn statement(
     source: Range<usize>,
     tree: ast::Statement,
     options: Options,
+    fingerprint: Option<Fingerprint>,
 ) -> Statement {
     let syntax = Syntax {
         plan: Mutex::default(),
         tree,
         options,
-        fingerprint: OnceLock::new(),
+        fingerprint: fingerprint.map(OnceLock::from).unwrap_or_default(),
     };
-    syntax.into_statement(text, source)
+    Statement::new(text, source, kind(&syntax.tree), Box::new(syntax))
 }
 
 pub(crate) fn of_parsed(text: Arc<str>, parsed: Parsed, options: Options) -> Statement {
-    let syntax = Syntax {
-        plan: Mutex::default(),
-        tree: parsed.statement,
-        options,
-        fingerprint: parsed.fingerprint.into(),
-    };
-    syntax.into_statement(text, parsed.source)
+    let fingerprint = Some(parsed.fingerprint);
+    statement(text, parsed.source, parsed.statement, options, fingerprint)
 }
 
 /// The statement inside PREPARE, with the text of that.
 pub(crate) fn prepared_by(prepare: &Statement, tree: &ast::Statement) -> Statement {
-    let syntax = Syntax {
-        plan: Mutex::default(),
-        tree: tree.clone(),
-        options: options(prepare),
-        fingerprint: fingerprint(prepare).cloned().unwrap_or_default().into(),
-    };
-    syntax.into_statement(prepare.text.clone(), prepare.source.clone())
+    let text = prepare.text.clone();
+    let known = Some(fingerprint(prepare).cloned().unwrap_or_default());
+    statement(
+        text,
+        prepare.source.clone(),
+        tree.clone(),
+        options(prepare),
+        known,
+    )
 }
 
 fn fingerprint(statement: &Statement) -> Option<&Fingerprint> {

@@ -180,6 +180,24 @@ pub struct Notice {
     pub error: SqlError,
 }
 
+impl Notice {
+    /// A message with the severity NOTICE.
+    pub fn new(error: SqlError) -> Self {
+        Self {
+            severity: "NOTICE",
+            error,
+        }
+    }
+
+    /// A message with the severity WARNING.
+    pub fn warning(error: SqlError) -> Self {
+        Self {
+            severity: "WARNING",
+            error,
+        }
+    }
+}
+
 /// A session. Statements run one after another. If a future is dropped before it is ready, the
 /// server calls [`Session::abort`] next.
 pub trait Session: Send {

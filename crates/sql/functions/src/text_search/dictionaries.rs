@@ -129,10 +129,7 @@ pub fn words<'a>(
             let error = SqlError::over_limit("word is too long to be indexed").detail(format!(
                 "Words longer than {MAX_LEXEME_BYTES} characters are ignored."
             ));
-            context.objects.notify(Notice {
-                severity: "NOTICE",
-                error,
-            });
+            context.objects.notify(Notice::new(error));
         }
         !is_too_long
     });

@@ -56,10 +56,9 @@ fn of_text(
 fn finish(context: &Context, query: Query) -> SqlResult<Datum> {
     if query.is_empty() {
         let message = "text-search query contains only stop words or doesn't contain lexemes, ignored";
-        context.objects.notify(Notice {
-            severity: "NOTICE",
-            error: SqlError::new(state::SUCCESSFUL_COMPLETION, message),
-        });
+        context
+            .objects
+            .notify(Notice::new(SqlError::new(state::SUCCESSFUL_COMPLETION, message)));
     }
     query.finish()
 }

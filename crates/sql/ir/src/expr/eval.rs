@@ -31,6 +31,16 @@ pub struct Env {
 }
 
 impl Env {
+    /// An environment without parameters or enclosing rows.
+    pub fn new(context: Arc<Context>, catalog: Arc<Catalog>) -> Self {
+        Self {
+            context,
+            catalog,
+            params: Arc::default(),
+            outer: Vec::new(),
+        }
+    }
+
     /// The environment of a function that may look at the user or the search path, which
     /// `set_config()` changes within a statement.
     pub fn for_call(&self) -> SqlResult<Cow<'_, Self>> {

@@ -28,14 +28,14 @@ const MEMORY_BYTES: usize = 16 << 20;
 const MAX_AGGREGATES: usize = 256;
 
 /// No function of a program reads a setting or the catalog.
-static ENV: LazyLock<Env> = LazyLock::new(|| Env {
-    context: Arc::new(Context {
-        memory: Arc::new(Budget::new(MEMORY_BYTES)),
-        ..Context::default()
-    }),
-    catalog: Arc::default(),
-    params: Arc::default(),
-    outer: Vec::new(),
+static ENV: LazyLock<Env> = LazyLock::new(|| {
+    Env::new(
+        Arc::new(Context {
+            memory: Arc::new(Budget::new(MEMORY_BYTES)),
+            ..Context::default()
+        }),
+        Arc::default(),
+    )
 });
 
 /// Begins a page. It is the [`meridian_types::StartProgram`] of a storage node.

@@ -272,10 +272,7 @@ impl Responses {
         } = notification.clone();
         let sent = self.put_texts(&NotificationResponse::new(pid, channel, payload), 4, 0);
         if let Ok(Some(error)) | Err(error) = sent {
-            self.notice(&Notice {
-                severity: "WARNING",
-                error,
-            });
+            self.notice(&Notice::warning(error));
         }
     }
 

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
-use super::frame::env_of;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -113,6 +113,6 @@ pub(super) fn mentioned(catalog: &Arc<Catalog>, object: &Object) -> Vec<Oid> {
         temporary_schema: Some(object.schema()).filter(|schema| catalog.is_temporary_schema(*schema)),
         ..Context::default()
     };
-    let env = env_of(Arc::new(context), catalog.clone());
+    let env = Env::new(Arc::new(context), catalog.clone());
     needed_objects(&env, object)
 }

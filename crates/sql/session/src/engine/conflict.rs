@@ -11,7 +11,6 @@ use meridian_sql_monitor::contention_stats::key_values;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlError};
 
-use super::frame::env_of;
 use super::transaction::TransactionState;
 
 /// The error of a conflict, with the table and the row that another transaction has changed.
@@ -45,7 +44,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
             None => "Another transaction has changed the schema.",
         });
     };
-    let env = env_of(context.clone(), catalog.clone());
+    let env = Env::new(context.clone(), catalog.clone());
     let name = &table.name;
     let (start, end) = keys::lock_markers(table.storage);
     let is_version = key == keys::table_version(table.storage);

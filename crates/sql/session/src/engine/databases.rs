@@ -242,10 +242,7 @@ impl EngineSession {
         };
         if !existed {
             let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
-            self.notices.push(Notice {
-                severity: "NOTICE",
-                error,
-            });
+            self.notices.push(Notice::new(error));
         }
         Ok(())
     }

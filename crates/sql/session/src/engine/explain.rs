@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{Effects, ExecutionContext};
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::session::Prepared;
@@ -24,7 +24,7 @@ use self::output::Explained;
 use super::client::EngineSession;
 use super::commit::Committed;
 use super::conflict_queue::Contender;
-use super::frame::{Frame, Nested, env_of};
+use super::frame::{Frame, Nested};
 use super::replay::NoReplay;
 
 /// Larger plans are not described unless the client asks for it, and longer texts are truncated.
@@ -134,7 +134,7 @@ async fn timed_plan(
 /// What EXPLAIN without options shows. That has no expressions, and so none of their constants.
 pub(super) fn plain_text(plan: &Plan, context: Arc<Context>, catalog: Arc<Catalog>) -> Option<String> {
     spare_operators(plan, PLAIN_OPERATORS)?;
-    let env = env_of(context, catalog);
+    let env = Env::new(context, catalog);
     let explained = Explained {
         root: Some(tree::describe(plan, &env, None, false)),
         ..Explained::default()

@@ -19,7 +19,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
@@ -327,16 +327,6 @@ impl Nested {
         let mut run = self.frame.run.nested();
         run.measures = Some(Measures::default());
         self.frame.run = Arc::new(run);
-    }
-}
-
-/// The environment of expressions without parameters.
-pub(super) fn env_of(context: Arc<Context>, catalog: Arc<Catalog>) -> Env {
-    Env {
-        context,
-        catalog,
-        params: Arc::default(),
-        outer: Vec::new(),
     }
 }
 

@@ -204,6 +204,7 @@ impl EngineSession {
                 parsed.source,
                 parsed.statement,
                 Default::default(),
+                None,
             );
             statements.push(Arc::new(statement));
         }

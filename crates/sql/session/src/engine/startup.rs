@@ -112,10 +112,7 @@ pub(super) fn initial_context(
                 .iter()
                 .filter(|setting| is_about_user(setting) == is_checked);
             let errors = settings.filter_map(|setting| set(&mut context, *source, setting).err());
-            warnings.extend(errors.map(|error| Notice {
-                severity: "WARNING",
-                error,
-            }));
+            warnings.extend(errors.map(Notice::warning));
         }
     }
     for setting in given.client {

@@ -8,6 +8,7 @@ use meridian_sql_executor::{
     SessionScope, TransactionScope,
 };
 use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::memory::Budget;
@@ -19,7 +20,6 @@ use super::block::Savepoint;
 use super::contention_stats::Origins;
 use super::cursor::Cursors;
 use super::discards::Discardable;
-use super::frame::env_of;
 use super::newest_privileges::Followed;
 use super::plans::StoredDefinitions;
 use super::replay::ReplayLog;
@@ -282,7 +282,7 @@ impl Engine {
         if open.scope.deferred.lock().is_empty() && open.scope.rechecks.lock().is_empty() {
             return Ok(());
         }
-        let env = Arc::new(env_of(context.clone(), open.catalog.clone()));
+        let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit follows immediately, and validates what they read.
         run.locking.locks_writes &= modes.is_some();

@@ -400,10 +400,7 @@ impl EngineSession {
     }
 
     pub(super) fn warn(&mut self, code: &'static str, what: &str) {
-        self.notices.push(Notice {
-            severity: "WARNING",
-            error: SqlError::new(code, what),
-        });
+        self.notices.push(Notice::warning(SqlError::new(code, what)));
     }
 }
 

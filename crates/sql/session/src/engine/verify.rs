@@ -22,13 +22,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_executor::{Acting, chunks_of, decode, entries, load_row};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Transaction, read_range};
 use meridian_sql_types::{Context, SqlResult};
 
 pub use self::report::{Finding, Place, Verdict};
 pub use self::steps::{Position, Step};
 use super::Engine;
-use super::frame::env_of;
 use super::transaction::only_reading;
 
 impl Engine {
@@ -77,7 +77,7 @@ impl Engine {
 fn compare(catalog: &Arc<Catalog>, table: &Table, stored: &BTreeMap<Bytes, Bytes>) -> SqlResult<Vec<String>> {
     let context = Arc::new(Context::default());
     let rules = meridian_sql_pg_catalog::binder(catalog, &context, &[], "", Vec::new()).rules(table)?;
-    let env = env_of(context, catalog.clone());
+    let env = Env::new(context, catalog.clone());
     let owner = Acting::restricted_owner(table, &env);
     let of_index = |id: u32| {
         let prefix = keys::index(table.storage, id);

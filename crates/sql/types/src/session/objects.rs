@@ -74,10 +74,10 @@ impl SessionObjects {
         *bytes += size_of::<Notice>() + texts.map(String::len).sum::<usize>();
         notices.push(notice);
         if *bytes > MAX_NOTICE_BYTES {
-            notices.push(Notice {
-                severity: "WARNING",
-                error: SqlError::new(state::WARNING, "further notices of this statement are left out"),
-            });
+            notices.push(Notice::warning(SqlError::new(
+                state::WARNING,
+                "further notices of this statement are left out",
+            )));
         }
     }
 

@@ -169,8 +169,7 @@ impl CopyIn {
 
     fn warn(&self, warning: Option<SqlError>) {
         if let Some(error) = warning {
-            let severity = "WARNING";
-            self.frame.env.context.objects.notify(Notice { severity, error });
+            self.frame.env.context.objects.notify(Notice::warning(error));
         }
     }
 

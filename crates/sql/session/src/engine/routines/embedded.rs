@@ -58,12 +58,8 @@ impl plpgsql::Statement for Embedded {
 
     fn new(text: Arc<str>, tree: ast::Statement) -> Self {
         let source = 0..text.len();
-        Self::of(Arc::new(syntax::statement(
-            text,
-            source,
-            tree,
-            Options::default(),
-        )))
+        let statement = syntax::statement(text, source, tree, Options::default(), None);
+        Self::of(Arc::new(statement))
     }
 
     fn tree(&self) -> Option<&ast::Statement> {

@@ -29,7 +29,7 @@ use super::transactions::Control;
 use super::{Embedded, RoutineRuntime};
 use crate::engine::client::search_path_of;
 use crate::engine::cursor::DefinerCall;
-use crate::engine::frame::{Frame, env_of};
+use crate::engine::frame::Frame;
 
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
@@ -152,7 +152,7 @@ impl Spi {
         let definer = routine
             .is_security_definer
             .then(|| DefinerCall::begin(&host.cursors, &routine.owner, &env.context.user));
-        let env = env_of(base.clone(), env.catalog.clone());
+        let env = Env::new(base.clone(), env.catalog.clone());
         let has_standard_body = routine.standard_body.is_some();
         Ok(Self {
             calls: host.calls.get_or_init(Arc::default).clone(),

@@ -132,15 +132,13 @@ pub(super) async fn analyze(
     let range = keys::entries(table.storage, table.primary().map_or(0, |index| index.id));
     let sample = draw(txn, range, effort.limits(table, memory), &mut held).await?;
     // The expressions of indexes depend on no setting.
-    let env = Env {
-        context: Arc::new(Context {
+    let env = Env::new(
+        Arc::new(Context {
             roles,
             ..Context::default()
         }),
-        catalog: catalog.clone(),
-        params: Arc::default(),
-        outer: Vec::new(),
-    };
+        catalog.clone(),
+    );
     let env = Acting::restricted_owner(table, &env);
     let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
     let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;

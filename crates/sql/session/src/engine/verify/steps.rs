@@ -17,7 +17,6 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::pages::Checker;
 use super::report::{Finding, Place, Report, Verdict, is_transient};
 use super::rules::Rules;
-use crate::engine::frame::env_of;
 use crate::engine::transaction::{TransactionState, only_reading};
 use crate::engine::{Engine, Engines};
 
@@ -240,7 +239,7 @@ impl Engine {
             memory: self.budget.clone(),
             ..Context::default()
         };
-        env_of(Arc::new(context), open.catalog.clone())
+        Env::new(Arc::new(context), open.catalog.clone())
     }
 
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {

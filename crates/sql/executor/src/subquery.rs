@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
+use meridian_sql_ir::logical::SubqueryKind;
 use meridian_sql_ir::plan::{SubPlan, SubPlanKind};
 use meridian_sql_ir::store::STATEMENT_ROWS;
 use meridian_sql_types::error::state;
@@ -34,9 +35,9 @@ impl<'a> Evaluator<'a> {
                     false => Ok(set.contains(&self.values(values).await?)),
                 }
             }
-            SubPlanKind::Any(test) => self.quantified(subplan, test, true).await,
-            SubPlanKind::All(test) => self.quantified(subplan, test, false).await,
-            SubPlanKind::Compare(test) => match self.single_value(subplan, ty).await? {
+            SubPlanKind::Plain(SubqueryKind::Any(test)) => self.quantified(subplan, test, true).await,
+            SubPlanKind::Plain(SubqueryKind::All(test)) => self.quantified(subplan, test, false).await,
+            SubPlanKind::Plain(SubqueryKind::Compare(test)) => match self.single_value(subplan, ty).await? {
                 Datum::Record(row) => {
                     Evaluator {
                         row: &row,
@@ -79,9 +80,9 @@ impl<'a> Evaluator<'a> {
         }
         let (mut rows, mut held) = (self.start(subplan).await, self.run.memory.hold());
         let value = match subplan.kind {
-            SubPlanKind::Exists => Datum::Bool(rows.try_next().await?.is_some()),
-            SubPlanKind::Array => array(rows, ty, self.env, &mut held).await?,
-            SubPlanKind::Scalar => only_row(rows)
+            SubPlanKind::Plain(SubqueryKind::Exists) => Datum::Bool(rows.try_next().await?.is_some()),
+            SubPlanKind::Plain(SubqueryKind::Array) => array(rows, ty, self.env, &mut held).await?,
+            SubPlanKind::Plain(SubqueryKind::Scalar) => only_row(rows)
                 .await?
                 .and_then(|mut row| row.pop())
                 .unwrap_or_default(),

@@ -3,7 +3,6 @@
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Comparison, Volatility};
 use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns, visit_deep};
-use meridian_sql_ir::plan::SubPlanKind;
 use meridian_sql_types::Oid;
 
 /// From narrow to wide.
@@ -51,13 +50,7 @@ pub(crate) fn is_row_independent(expr: &Expr) -> bool {
     !expr.any(&mut |node| match &node.kind {
         Kind::Column(_) => true,
         // A test may refer to the row even if the plan does not.
-        Kind::SubPlan(subplan) => {
-            subplan.cache.is_none()
-                || matches!(
-                    subplan.kind,
-                    SubPlanKind::Any(_) | SubPlanKind::All(_) | SubPlanKind::Compare(_)
-                )
-        }
+        Kind::SubPlan(subplan) => subplan.cache.is_none() || subplan.test().is_some(),
         _ => is_volatile_node(node),
     })
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Plan;
 use crate::expr::Expr;
+use crate::logical::SubqueryKind;
 
 /// A lowered subquery.
 #[derive(Clone, Debug)]
@@ -21,20 +22,8 @@ pub struct SubPlan {
 /// The value of a subquery. A test is evaluated for the subquery's rows, as a part of its plan.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SubPlanKind {
-    /// The value in its only row.
-    Scalar,
-    /// Its only row as a record.
-    Row,
-    /// Whether it has rows.
-    Exists,
-    /// An array with the values of its column.
-    Array,
-    /// The OR of a test over all rows.
-    Any(Expr),
-    /// The AND of a test over all rows.
-    All(Expr),
-    /// A test for its only row.
-    Compare(Expr),
+    /// Computed from the rows, as before lowering.
+    Plain(SubqueryKind),
     /// IN through a hash table: whether one of its rows has these values.
     Hashed(Vec<Expr>),
 }
@@ -66,6 +55,14 @@ pub struct HashLookup {
 }
 
 impl SubPlan {
+    /// The test of its rows, if it has one.
+    pub fn test(&self) -> Option<&Expr> {
+        match &self.kind {
+            SubPlanKind::Plain(kind) => kind.test(),
+            SubPlanKind::Hashed(_) => None,
+        }
+    }
+
     /// Its children as a node of an expression.
     pub fn operands(&self) -> &[Expr] {
         match &self.kind {

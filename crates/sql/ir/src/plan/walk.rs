@@ -2,7 +2,7 @@
 
 use meridian_sql_types::stack::with_stack;
 
-use super::{Modify, Operation, Plan, SubPlan, SubPlanKind};
+use super::{Modify, Operation, Plan, SubPlan};
 use crate::expr::{Expr, Kind};
 
 impl Plan {
@@ -116,9 +116,7 @@ fn add_subplans<'a>(expr: &'a Expr, found: &mut Vec<&'a SubPlan>) {
     expr.walk(&mut |node| {
         if let Kind::SubPlan(subplan) = &node.kind {
             found.push(subplan);
-            if let SubPlanKind::Any(test) | SubPlanKind::All(test) | SubPlanKind::Compare(test) =
-                &subplan.kind
-            {
+            if let Some(test) = subplan.test() {
                 with_stack(|| add_subplans(test, found));
             }
         }

@@ -84,21 +84,12 @@ impl Lowering<'_> {
             });
         }
         self.inside(row, |this| this.exprs(kind.test_mut(), &columns))?;
-        let kind = match kind {
-            SubqueryKind::Scalar => SubPlanKind::Scalar,
-            SubqueryKind::Row => SubPlanKind::Row,
-            SubqueryKind::Array => SubPlanKind::Array,
-            SubqueryKind::Exists => {
-                limit_scan(&mut plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
-                SubPlanKind::Exists
-            }
-            SubqueryKind::Any(test) => SubPlanKind::Any(test),
-            SubqueryKind::All(test) => SubPlanKind::All(test),
-            SubqueryKind::Compare(test) => SubPlanKind::Compare(test),
-        };
+        if matches!(kind, SubqueryKind::Exists) {
+            limit_scan(&mut plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
+        }
         Ok(SubPlan {
             plan: Arc::new(plan),
-            kind,
+            kind: SubPlanKind::Plain(kind),
             cache,
             is_volatile,
         })

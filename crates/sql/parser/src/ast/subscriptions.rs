@@ -29,7 +29,7 @@ pub enum SubscriptionChange {
     Enable(bool),
     Connection(String),
     Publications {
-        edit: SubscriptionEdit,
+        edit: MemberChange,
         names: Vec<Ident>,
         options: Vec<Parameter>,
     },
@@ -38,14 +38,6 @@ pub enum SubscriptionChange {
     Skip(Vec<Parameter>),
     Owner(Role),
     Rename(Ident),
-}
-
-/// The word before `PUBLICATION`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SubscriptionEdit {
-    Set,
-    Add,
-    Drop,
 }
 
 impl SubscriptionAction {

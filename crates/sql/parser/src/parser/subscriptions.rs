@@ -38,9 +38,9 @@ impl Parser<'_> {
 
     fn subscription_change(&mut self) -> SqlResult<SubscriptionChange> {
         let edits = [
-            ("set publication", SubscriptionEdit::Set),
-            ("add publication", SubscriptionEdit::Add),
-            ("drop publication", SubscriptionEdit::Drop),
+            ("set publication", MemberChange::Set),
+            ("add publication", MemberChange::Add),
+            ("drop publication", MemberChange::Drop),
         ];
         Ok(if let Some(edit) = self.choice(&edits) {
             SubscriptionChange::Publications {

@@ -42,46 +42,21 @@ use super::explain::plain_text;
 use super::plans::last_plan;
 use crate::syntax;
 
-/// A statement of a client that has ended.
-pub(super) struct Ended {
+/// A statement that has begun.
+struct Call {
     /// For EXECUTE, the statement that it names.
-    pub(super) prepared: Arc<Prepared>,
-    /// Without the time for which its portal was suspended.
-    pub(super) micros: i64,
-    /// When it ended.
-    pub(super) at: i64,
-    /// How many it has returned or changed.
-    pub(super) rows: u64,
-    pub(super) outcome: Outcome,
-    /// Whether it is only the web console looking at the cluster.
-    pub(super) is_hidden: bool,
+    prepared: Arc<Prepared>,
     /// The statement as the client has sent it, if that is EXECUTE.
     sent: Option<Arc<Prepared>>,
     /// The version of the catalog, if it was replanned.
     planned_for: Option<u64>,
     planning_micros: Option<u64>,
-}
-
-/// How a statement has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Done,
-    /// With this SQLSTATE.
-    Failed(&'static str),
-}
-
-/// A statement that has begun.
-struct Call {
-    prepared: Arc<Prepared>,
-    sent: Option<Arc<Prepared>>,
-    planned_for: Option<u64>,
-    planning_micros: Option<u64>,
     portal: Option<Portal>,
     /// When it began or was resumed.
     since: i64,
-    /// Its time before that.
+    /// The time for which it has run, up to its last suspension or its end.
     micros: i64,
-    /// Those that the client has got.
+    /// How many rows it has returned or changed.
     rows: u64,
 }
 
@@ -232,7 +207,7 @@ impl EngineSession {
     /// As in PostgreSQL, a statement has succeeded if its client wants no more of its rows.
     pub(super) fn close_call(&mut self, portal: Portal) {
         if let Some(call) = self.tracker.suspended.remove(&portal) {
-            self.end_call(call, (self.engine.clock)(), Outcome::Done);
+            self.statement_ended(&call, (self.engine.clock)(), None);
         }
     }
 
@@ -241,34 +216,20 @@ impl EngineSession {
         if let Some(call) = &mut self.tracker.running {
             call.rows = rows_in(tag);
         }
-        self.end_running(Outcome::Done);
+        self.end_running(None);
     }
 
     pub(super) fn fail_call(&mut self, code: &'static str) {
-        self.end_running(Outcome::Failed(code));
+        self.end_running(Some(code));
     }
 
-    fn end_running(&mut self, outcome: Outcome) {
+    fn end_running(&mut self, failure: Option<&str>) {
         self.tracker.unused_time = None;
         if let Some(mut call) = self.tracker.running.take() {
             let now = (self.engine.clock)();
             call.micros += (now - call.since).max(0);
-            self.end_call(call, now, outcome);
+            self.statement_ended(&call, now, failure);
         }
-    }
-
-    fn end_call(&mut self, call: Call, at: i64, outcome: Outcome) {
-        self.statement_ended(&Ended {
-            is_hidden: self.is_monitoring(&call.prepared),
-            prepared: call.prepared,
-            micros: call.micros,
-            at,
-            rows: call.rows,
-            outcome,
-            sent: call.sent,
-            planned_for: call.planned_for,
-            planning_micros: call.planning_micros,
-        });
     }
 
     /// Any client can pose as the web console, so that hides nothing which uses tables or routines.
@@ -287,15 +248,12 @@ impl EngineSession {
         }
     }
 
-    /// Every statement of a client comes here once.
-    fn statement_ended(&mut self, ended: &Ended) {
-        let failure = match ended.outcome {
-            Outcome::Done => None,
-            Outcome::Failed(code) => Some(code),
-        };
+    /// Every statement of a client comes here once. `failure`: its SQLSTATE.
+    fn statement_ended(&mut self, ended: &Call, at: i64, failure: Option<&str>) {
+        let is_hidden = self.is_monitoring(&ended.prepared);
         self.contention
             .settle(Some(&*ended.prepared.statement), &self.context, failure);
-        if !ended.is_hidden {
+        if !is_hidden {
             let metrics = &self.engine.monitor.metrics;
             metrics.statement(
                 self.context.session_id,
@@ -303,18 +261,18 @@ impl EngineSession {
                 ended.micros,
             );
         }
-        if ended.outcome != Outcome::Done {
+        if failure.is_some() {
             return;
         }
-        log::end(&self.tracker.options, &self.context, ended);
+        log::end(&self.tracker.options, &self.context, ended, at);
         let statement = &ended.prepared.statement;
-        if ended.is_hidden || !self.tracker.options.tracks(statement) {
+        if is_hidden || !self.tracker.options.tracks(statement) {
             return;
         }
         let sample = Sample {
             micros: ended.micros,
             rows: ended.rows,
-            at: ended.at,
+            at,
             planned_for: ended.planned_for,
             planning_micros: ended.planning_micros,
         };

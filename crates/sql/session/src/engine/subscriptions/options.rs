@@ -1,6 +1,6 @@
 //! The options of the statements, and their lists of publications.
 
-use meridian_sql_parser::ast::{Ident, Parameter, SubscriptionEdit};
+use meridian_sql_parser::ast::{Ident, MemberChange, Parameter};
 use meridian_sql_replication::subscriber::pgoutput::parse_lsn;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -128,12 +128,8 @@ fn skipped_lsn(text: &str) -> SqlResult<u64> {
 }
 
 /// The publications of a subscription after a statement has named some.
-pub(super) fn publications(
-    old: &[String],
-    edit: SubscriptionEdit,
-    names: &[Ident],
-) -> SqlResult<Vec<String>> {
-    let mut all = if edit == SubscriptionEdit::Set {
+pub(super) fn publications(old: &[String], edit: MemberChange, names: &[Ident]) -> SqlResult<Vec<String>> {
+    let mut all = if edit == MemberChange::Set {
         Vec::new()
     } else {
         old.to_vec()
@@ -144,7 +140,7 @@ pub(super) fn publications(
         if names.iter().take(at).any(|earlier| earlier.value == *name) {
             return Err(error(state::DUPLICATE_OBJECT, "is named more than once"));
         }
-        match (edit == SubscriptionEdit::Drop, all.contains(name)) {
+        match (edit == MemberChange::Drop, all.contains(name)) {
             (false, false) => all.push(name.clone()),
             (false, true) => return Err(error(state::DUPLICATE_OBJECT, "is already in the subscription")),
             (true, true) => all.retain(|known| known != name),

@@ -6,7 +6,7 @@ use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::{
-    Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
+    Ident, MemberChange, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionStatement,
 };
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::conninfo::Conninfo;
@@ -154,7 +154,7 @@ impl EngineSession {
             name: name.to_owned(),
             owner: self.context.user.clone(),
             cluster: subscriber.cluster().to_owned(),
-            publications: options::publications(&[], SubscriptionEdit::Set, publications)?,
+            publications: options::publications(&[], MemberChange::Set, publications)?,
             ..Subscription::default()
         })
     }

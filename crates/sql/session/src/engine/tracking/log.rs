@@ -6,7 +6,7 @@ use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Statement;
 
-use super::Ended;
+use super::Call;
 use super::options::{LogLevel, Options};
 use crate::syntax;
 
@@ -30,12 +30,12 @@ pub(super) fn beginning(options: &Options, context: &Context, statement: &Statem
 }
 
 /// The settings about durations, for a statement that has succeeded.
-pub(super) fn end(options: &Options, context: &Context, ended: &Ended) {
+pub(super) fn end(options: &Options, context: &Context, ended: &Call, at: i64) {
     let draw = |time: i64| draw(context.session_id, time);
     let is_slow = options.slow_micros.is_some_and(|least| ended.micros >= least)
         || options
             .sample
-            .is_some_and(|(least, rate)| ended.micros >= least && draw(ended.at) < rate)
+            .is_some_and(|(least, rate)| ended.micros >= least && draw(at) < rate)
         || options.transaction_sample_rate > 0.0
             && draw(context.transaction_time) < options.transaction_sample_rate;
     if !is_slow && !options.logs_duration {

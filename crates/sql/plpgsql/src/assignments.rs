@@ -311,14 +311,7 @@ impl Part {
     fn of(&self, whole: &Datum) -> Option<Datum> {
         match (self, whole) {
             (Self::Field(index, _), Datum::Record(fields)) => fields.get(*index).cloned(),
-            (Self::Element(_, subscripts), Datum::Array(array)) => {
-                let mut position = 0;
-                for (subscript, (lower, length)) in subscripts.iter().zip(&array.dimensions) {
-                    let offset = usize::try_from(subscript.as_int()? - i64::from(*lower)).ok();
-                    position = position * length + offset.filter(|offset| offset < length)?;
-                }
-                array.values.get(position).cloned()
-            }
+            (Self::Element(_, subscripts), Datum::Array(array)) => array.get(subscripts).cloned(),
             _ => None,
         }
     }

@@ -284,6 +284,16 @@ impl Array {
         }
     }
 
+    /// The element at these subscripts, unless one is out of bounds.
+    pub fn get(&self, subscripts: &[Datum]) -> Option<&Datum> {
+        let mut position = 0;
+        for (subscript, (lower, length)) in subscripts.iter().zip(&self.dimensions) {
+            let offset = usize::try_from(subscript.as_int()? - i64::from(*lower)).ok();
+            position = position * length + offset.filter(|offset| offset < length)?;
+        }
+        self.values.get(position)
+    }
+
     /// An array with the same dimensions and other elements.
     pub fn with_values(&self, element: Oid, values: Vec<Datum>) -> Datum {
         Datum::Array(Arc::new(Self {

@@ -59,20 +59,15 @@ fn vector(values: Vec<Datum>, element: Oid, ty: Oid) -> SqlResult<Datum> {
 
 /// An element or a slice; `None` is NULL. `bounds` has the values of the expressions in `indexes`.
 pub(super) fn subscript(array: &Array, indexes: &[Subscript], bounds: &[Datum]) -> Option<Datum> {
-    let bounds: Vec<i64> = bounds.iter().map(Datum::as_int).collect::<Option<_>>()?;
     if indexes.iter().any(|index| matches!(index, Subscript::Slice(..))) {
+        let bounds: Vec<i64> = bounds.iter().map(Datum::as_int).collect::<Option<_>>()?;
         let slice = slice(array, indexes, &bounds).unwrap_or_else(|| Array::new(array.element, Vec::new()));
         return Some(Datum::Array(slice.into()));
     }
     if bounds.len() != array.dimensions.len() {
         return None;
     }
-    let mut position = 0;
-    for (index, (lower, length)) in bounds.iter().zip(&array.dimensions) {
-        let offset = usize::try_from(index - i64::from(*lower)).ok();
-        position = position * length + offset.filter(|offset| offset < length)?;
-    }
-    array.values.get(position).cloned()
+    array.get(bounds).cloned()
 }
 
 /// `None` if the slice is empty.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::{Serialize, Serializer};
 
 use super::Options;
 use super::tree::Node;
@@ -91,7 +91,7 @@ impl Explained {
             whole.add("Settings", Value::Object(Object(settings.collect())));
         }
         if options.has_summary {
-            whole.add("Planning Time", Value::Millis(self.planning_micros));
+            whole.add("Planning Time", Value::millis(self.planning_micros));
         }
         if !self.triggers.is_empty() {
             let trigger = |((relation, name), measure): (&(String, String), &Measure)| {
@@ -99,7 +99,7 @@ impl Explained {
                 object.add("Trigger Name", Value::Text(name.clone()));
                 object.add("Relation", Value::Text(relation.clone()));
                 if options.has_timing {
-                    object.add("Time", Value::Millis(measure.total_micros));
+                    object.add("Time", Value::millis(measure.total_micros));
                 }
                 object.add("Calls", Value::Number(measure.loops));
                 Value::Object(object)
@@ -110,7 +110,7 @@ impl Explained {
             );
         }
         if let Some(micros) = self.execution_micros.filter(|_| options.has_summary) {
-            whole.add("Execution Time", Value::Millis(micros));
+            whole.add("Execution Time", Value::millis(micros));
         }
         if options.has_timing && !self.hops.is_empty() {
             let hop = |hop: &Hop| {
@@ -124,7 +124,7 @@ impl Explained {
                 object.add("Beside", Value::Bool(hop.is_parallel));
                 object.add(
                     "Time",
-                    Value::Millis(i64::try_from(hop.micros).unwrap_or(i64::MAX)),
+                    Value::millis(i64::try_from(hop.micros).unwrap_or(i64::MAX)),
                 );
                 Value::Object(object)
             };
@@ -222,8 +222,8 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
         let measure = node.measure.unwrap_or_default();
         let (first, total, rows) = averages(measure);
         if options.has_timing {
-            object.add("Actual Startup Time", Value::Millis(first));
-            object.add("Actual Total Time", Value::Millis(total));
+            object.add("Actual Startup Time", Value::millis(first));
+            object.add("Actual Total Time", Value::millis(total));
         }
         object.add("Actual Rows", Value::Number(rows));
         object.add("Actual Loops", Value::Number(measure.loops));
@@ -242,14 +242,22 @@ fn plan(node: &Node, parent: Option<&'static str>, options: Options) -> Object {
 #[derive(Default)]
 struct Object(Vec<(&'static str, Value)>);
 
+#[derive(Serialize)]
+#[serde(untagged)]
 enum Value {
     Text(String),
     Number(u64),
     Bool(bool),
-    /// Microseconds, which are written as milliseconds.
-    Millis(i64),
+    Fraction(f64),
     List(Vec<Value>),
     Object(Object),
+}
+
+impl Value {
+    /// Microseconds, which are written as milliseconds.
+    fn millis(micros: i64) -> Self {
+        Self::Fraction(micros as f64 / 1_000.0)
+    }
 }
 
 impl Object {
@@ -260,24 +268,6 @@ impl Object {
 
 impl Serialize for Object {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (name, value) in &self.0 {
-            map.serialize_entry(name, value)?;
-        }
-        map.end()
-    }
-}
-
-impl Serialize for Value {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Text(text) => text.serialize(serializer),
-            Self::Number(number) => number.serialize(serializer),
-            Self::Bool(value) => value.serialize(serializer),
-            #[allow(clippy::cast_precision_loss)] // 2^53 microseconds are 285 years
-            Self::Millis(micros) => (*micros as f64 / 1_000.0).serialize(serializer),
-            Self::List(values) => values.serialize(serializer),
-            Self::Object(object) => with_stack(|| object.serialize(serializer)),
-        }
+        with_stack(|| serializer.collect_map(self.0.iter().map(|(name, value)| (name, value))))
     }
 }

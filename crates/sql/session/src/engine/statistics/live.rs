@@ -17,6 +17,7 @@ use super::Statistics;
 use super::record::Summary;
 use super::sizes::range_size;
 use super::stored::summaries;
+use crate::engine::locks::rows_of;
 
 /// How many summaries or tables are read in one batch.
 const CHUNK: usize = 1_000;
@@ -39,10 +40,6 @@ fn row_estimate(summary: Option<Summary>, unreported: &[Commit]) -> RowEstimate 
         modified: since.changed,
         sampled,
     }
-}
-
-fn rows_of(table: &Table) -> Range {
-    keys::entries(table.storage, table.primary().map_or(0, |index| index.id))
 }
 
 impl Statistics {

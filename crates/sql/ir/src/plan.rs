@@ -41,15 +41,6 @@ pub struct Estimate {
     pub cost: f64,
 }
 
-/// An optimized statement.
-#[derive(Clone, Debug)]
-pub struct Query {
-    /// The plan.
-    pub plan: Plan,
-    /// The columns of its rows.
-    pub columns: Vec<QueryColumn>,
-}
-
 /// An operator with its inputs.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)] // plans have few nodes, and nearly all have a scan

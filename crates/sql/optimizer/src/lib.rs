@@ -72,28 +72,15 @@ impl Metadata for () {
     }
 }
 
-/// The physical plan of a statement, without statistics.
-pub fn optimize(
-    query: logical::Query,
-    context: &Arc<Context>,
-    catalog: &Arc<Catalog>,
-) -> SqlResult<plan::Query> {
-    optimize_with(query, &Env::new(context.clone(), catalog.clone()), &()).map(|(query, _)| query)
-}
-
 /// The physical plan of a statement, with the test for whether it can serve other parameters than
 /// those of `env`. As in PostgreSQL, it fails if a constant expression does.
-pub fn optimize_with(
+pub fn optimize(
     query: logical::Query,
     env: &Env,
     metadata: &dyn Metadata,
-) -> SqlResult<(plan::Query, Assumptions)> {
+) -> SqlResult<(plan::Plan, Assumptions)> {
     planning(|| {
-        let logical::Query { plan, columns } = query;
-        let mut relation = Relation {
-            plan,
-            columns: columns.iter().map(|column| column.id).collect(),
-        };
+        let mut relation = Relation::from(query);
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
         let constants = Env::new(env.context.clone(), env.catalog.clone());
         rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
@@ -103,7 +90,7 @@ pub fn optimize_with(
         let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
         let mut plan = lower::statement(relation, &estimator)?;
         storage::push_down(&mut plan, &env.context);
-        Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
+        Ok((plan, estimator.into_assumptions()))
     })
 }
 

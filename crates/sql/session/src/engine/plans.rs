@@ -9,7 +9,7 @@ use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
-use meridian_sql_optimizer::{self as optimizer, optimize_expr, optimize_with};
+use meridian_sql_optimizer::{self as optimizer, optimize, optimize_expr};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, Refusal, state};
 use meridian_sql_types::roles::Roles;
@@ -249,8 +249,8 @@ impl Frame {
     /// The physical plan, by the statistics that are known now.
     pub(super) fn optimize(&self, query: logical::Query) -> SqlResult<(Arc<Plan>, optimizer::Assumptions)> {
         let metadata = StatementMetadata::new(self);
-        let (query, assumptions) = optimize_with(query, &self.env, &metadata)?;
-        Ok((Arc::new(query.plan), assumptions))
+        let (plan, assumptions) = optimize(query, &self.env, &metadata)?;
+        Ok((Arc::new(plan), assumptions))
     }
 
     /// Plans the frame's own statement, whose columns the client knows already.

@@ -12,6 +12,7 @@ use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::error::state;
 use meridian_sql::types::binary;
 use meridian_sql::{Oid, SqlError, SqlResult, builtins, logical, planner};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast::{Dml, Statement};
 use meridian_sql_types::interrupt::{self, Handler};
 use meridian_sql_types::limits;
@@ -58,7 +59,7 @@ fn bind(statement: &Dml) -> SqlResult<logical::Query> {
 }
 
 fn plan(query: logical::Query) -> SqlResult<()> {
-    planner::optimize(query, &Arc::default(), &Arc::default()).map(drop)
+    planner::optimize(query, &Env::new(Arc::default(), Arc::default()), &()).map(drop)
 }
 
 fn session() -> EngineSession {

@@ -105,7 +105,7 @@ impl Batch {
 
 impl Output {
     /// Forwards all rows of a stream.
-    pub(crate) async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
+    pub async fn forward(&mut self, mut rows: Rows<'_>) -> SqlResult<()> {
         while let Some(batch) = rows.try_next().await? {
             self.send(batch).await;
         }

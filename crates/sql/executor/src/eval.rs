@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
-use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_ir::function::Implementation;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
@@ -15,10 +15,7 @@ use meridian_sql_types::{Datum, SqlResult};
 use crate::{ExecutionContext, waiting};
 
 pub(crate) fn is_volatile(expr: &Expr) -> bool {
-    expr.any(&mut |node| match &node.kind {
-        Kind::SubPlan(subplan) => subplan.is_volatile,
-        _ => node.own_volatility() == Volatility::Volatile,
-    })
+    expr.any(&mut Expr::is_volatile_node)
 }
 
 /// Whether an expression can be evaluated for a whole batch, without waiting and without effects.

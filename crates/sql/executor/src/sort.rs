@@ -102,10 +102,7 @@ fn is_sort_for(plan: &Plan, ties: Option<&[SortKey]>) -> bool {
         (Plan::Project(input, exprs), Some(ties)) => {
             let mut ties = ties.to_vec();
             for key in &mut ties {
-                key.expr.replace(&mut |node| match node.kind {
-                    Kind::Column(position) => exprs.get(position).cloned(),
-                    _ => None,
-                });
+                key.expr.inline_projection(exprs);
             }
             is_sort_for(input, Some(&ties))
         }
@@ -180,13 +177,7 @@ impl ExecutionContext {
     ) -> Rows<'a> {
         produce(move |mut out| async move {
             let mut skip = self.offset(limit.offset.as_ref(), &env).await?;
-            let count = self.row_count(
-                limit.count.as_ref(),
-                "LIMIT",
-                state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
-                &env,
-            );
-            let mut left = count.await?.unwrap_or(u64::MAX);
+            let mut left = self.limit_count(limit, &env).await?;
             let mut last: Option<Row> = None;
             if left == 0 {
                 return Ok(());
@@ -232,13 +223,8 @@ impl ExecutionContext {
     /// The rows of the first groups of a sorted input.
     pub(crate) fn first_groups<'a>(&'a self, input: &'a Plan, limit: &'a Limit, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
-            let count = self.row_count(
-                limit.count.as_ref(),
-                "LIMIT",
-                state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
-                &env,
-            );
-            let (mut left, mut last) = (count.await?.unwrap_or(u64::MAX), None::<Row>);
+            let mut left = self.limit_count(limit, &env).await?;
+            let mut last: Option<Row> = None;
             let keys = limit.with_ties.as_deref().unwrap_or_default();
             let mut input = self.rows(input, env.clone());
             while let Some(mut batch) = input.try_next().await? {
@@ -261,6 +247,13 @@ impl ExecutionContext {
             }
             Ok(())
         })
+    }
+
+    /// How many rows LIMIT keeps.
+    async fn limit_count(&self, limit: &Limit, env: &Arc<Env>) -> SqlResult<u64> {
+        let code = state::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE;
+        let count = self.row_count(limit.count.as_ref(), "LIMIT", code, env);
+        Ok(count.await?.unwrap_or(u64::MAX))
     }
 
     /// How many rows OFFSET skips.

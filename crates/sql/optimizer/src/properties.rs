@@ -1,31 +1,24 @@
 //! What the passes need to know about expressions and plans.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::{Comparison, Volatility};
+use meridian_sql_ir::function::Comparison;
 use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns, visit_deep};
 use meridian_sql_types::Oid;
 
 /// From narrow to wide.
 const INTEGERS: [Oid; 3] = [Oid::INT2, Oid::INT4, Oid::INT8];
 
-fn is_volatile_node(node: &Expr) -> bool {
-    match &node.kind {
-        Kind::SubPlan(subplan) => subplan.is_volatile,
-        _ => node.own_volatility() == Volatility::Volatile,
-    }
-}
-
 /// Whether it matters how often an expression is evaluated.
 pub(crate) fn is_volatile(expr: &Expr) -> bool {
     let mut found = false;
-    visit_deep(expr, &mut |node| found |= is_volatile_node(node));
+    visit_deep(expr, &mut |node| found |= node.is_volatile_node());
     found
 }
 
 /// Whether a plan calls a volatile function.
 pub(crate) fn calls_volatile(plan: &Plan) -> bool {
     let mut found = false;
-    plan.visit_exprs(&mut |node| found |= is_volatile_node(node));
+    plan.visit_exprs(&mut |node| found |= node.is_volatile_node());
     found
 }
 
@@ -51,7 +44,7 @@ pub(crate) fn is_row_independent(expr: &Expr) -> bool {
         Kind::Column(_) => true,
         // A test may refer to the row even if the plan does not.
         Kind::SubPlan(subplan) => subplan.cache.is_none() || subplan.test().is_some(),
-        _ => is_volatile_node(node),
+        _ => node.is_volatile_node(),
     })
 }
 

@@ -12,6 +12,8 @@ use meridian_sql_ir::pushdown::is_pushable;
 use meridian_sql_types::Context;
 use meridian_sql_types::stack::with_stack;
 
+use crate::rewrite::conditions::is_repeatable;
+
 /// For fewer entries, a program costs more than it saves.
 const MIN_ENTRIES: f64 = 256.0;
 /// A scan with a limit reads many entries only if its filter has at most this selectivity.
@@ -115,9 +117,7 @@ fn is_possible(scan: &TableScan) -> bool {
     (scan.index == 0 || scan.is_index_only)
         && scan.union.is_empty()
         && !(scan.is_reverse || scan.moves_nulls || scan.reads_single_keys())
-        && !scan
-            .bounds()
-            .any(|bound| bound.can_wait() || bound.volatility() == Volatility::Volatile)
+        && scan.bounds().all(is_repeatable)
 }
 
 fn split_filter(scan: &TableScan) -> Pushdown {
@@ -149,17 +149,11 @@ fn pushed_scan<'a>(plan: &'a mut Plan, exprs: &mut [&mut Expr]) -> Option<&'a mu
             is_pushed.then_some(scan)
         }
         Plan::Project(input, columns) => {
-            if columns
-                .iter()
-                .any(|column| column.can_wait() || column.volatility() == Volatility::Volatile)
-            {
+            if !columns.iter().all(is_repeatable) {
                 return None;
             }
             for expr in &mut *exprs {
-                expr.replace(&mut |node| match node.kind {
-                    Kind::Column(position) => columns.get(position).cloned(),
-                    _ => None,
-                });
+                expr.inline_projection(columns);
             }
             // Below further projections, the expressions could grow exponentially.
             matches!(**input, Plan::Scan(_)).then(|| pushed_scan(input, exprs))?

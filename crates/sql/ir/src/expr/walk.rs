@@ -121,6 +121,14 @@ impl Expr {
         }
     }
 
+    /// Rewrites a lowered expression over a projection to one over the input of the projection.
+    pub fn inline_projection(&mut self, columns: &[Self]) {
+        self.replace(&mut |node| match node.kind {
+            Kind::Column(position) => columns.get(position).cloned(),
+            _ => None,
+        });
+    }
+
     /// The positions of the columns that a lowered expression uses.
     pub fn columns(&self) -> Vec<usize> {
         let mut columns = Vec::new();
@@ -149,6 +157,14 @@ impl Expr {
             Kind::Cast { input, .. } if !cast::is_immutable(input.ty.oid, self.ty.oid) => Volatility::Stable,
             Kind::ToEnum(_) | Kind::Subquery(_) | Kind::SubPlan(_) => Volatility::Stable,
             _ => Volatility::Immutable,
+        }
+    }
+
+    /// Whether this node, or the plan of a lowered subquery, calls a volatile function.
+    pub fn is_volatile_node(&self) -> bool {
+        match &self.kind {
+            Kind::SubPlan(subplan) => subplan.is_volatile,
+            _ => self.own_volatility() == Volatility::Volatile,
         }
     }
 

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_binder::{Binder, Clause, Variables};
 use meridian_sql_ddl::{self as ddl, NestedQuery};
@@ -213,17 +212,14 @@ impl Frame {
     fn stream(&self, plan: Arc<Plan>, env: Arc<Env>, to: Destination) -> Rows<'static> {
         let run = self.run.clone();
         produce(move |mut out| async move {
-            let mut rows = match to {
+            let rows = match to {
                 Destination::Copy { .. } => run.rows_to_write(&plan, env),
                 Destination::Client
                 | Destination::Engine
                 | Destination::Routine
                 | Destination::RoutineCursor => run.rows(&plan, env),
             };
-            while let Some(batch) = rows.try_next().await? {
-                out.send(batch).await;
-            }
-            Ok(())
+            out.forward(rows).await
         })
     }
 

@@ -428,9 +428,7 @@ impl Binder<'_> {
         else {
             return literal.text.clone();
         };
-        let mut written = String::new();
-        text::write(value, *ty, &with_default_styles(self.context), &mut written);
-        written.into()
+        text::to_string(value, *ty, &with_default_styles(self.context)).into()
     }
 
     pub(crate) fn mention_type(&self, written: &ast::TypeName, ty: Type) {

@@ -60,8 +60,7 @@ pub fn shown(value: &Datum, ty: meridian_sql_types::Type, env: &Env) -> String {
     if value.is_null() {
         return "null".to_owned();
     }
-    let mut out = String::new();
-    text::write(value, ty, &env.context, &mut out);
+    let mut out = text::to_string(value, ty, &env.context);
     if out.chars().count() > 64 {
         out = out.chars().take(64).chain("...".chars()).collect();
     }

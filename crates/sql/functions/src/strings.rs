@@ -32,11 +32,7 @@ fn map_case(text: &str, map: impl Fn(char) -> (char, &'static [char])) -> String
 pub fn write(value: &Datum, context: &Context) -> String {
     match value {
         Datum::Text(text) => text.as_ref().to_owned(),
-        other => {
-            let mut written = String::new();
-            types::text::write(other, other.type_of().into(), context, &mut written);
-            written
-        }
+        other => types::text::to_string(other, other.type_of().into(), context),
     }
 }
 

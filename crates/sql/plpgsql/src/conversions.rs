@@ -138,10 +138,6 @@ impl<S: Spi> Locals<'_, S> {
             value = self.spi.cast(value, ty, Oid::TEXT.into()).await?;
             ty = Oid::TEXT.into();
         }
-        Ok((!value.is_null()).then(|| {
-            let mut written = String::new();
-            text::write(&value, env.catalog.base_type(ty), &env.context, &mut written);
-            written
-        }))
+        Ok((!value.is_null()).then(|| text::to_string(&value, env.catalog.base_type(ty), &env.context)))
     }
 }

@@ -177,14 +177,10 @@ impl<'a> Names<'a> {
                 (value.clone().with_labels(&label), oid)
             }
         };
-        let mut written = String::new();
-        match self.style {
-            Style::Stored => text::write(&value, oid.into(), &Context::default(), &mut written),
-            Style::Parenthesized | Style::Pretty => {
-                text::write(&value, oid.into(), self.context, &mut written)
-            }
-        }
-        Some(written)
+        Some(match self.style {
+            Style::Stored => text::to_string(&value, oid.into(), &Context::default()),
+            Style::Parenthesized | Style::Pretty => text::to_string(&value, oid.into(), self.context),
+        })
     }
 
     fn object_name(&self, object: Oid, ty: Oid) -> Option<String> {

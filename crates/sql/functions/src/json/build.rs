@@ -15,11 +15,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The text of a value that is neither an array nor a row nor JSON, and whether it needs no quotes.
 fn scalar<'a>(value: &'a Datum, ty: Oid, context: &Context) -> (Cow<'a, str>, bool) {
-    let written = || {
-        let mut out = String::new();
-        text::write(value, ty.into(), context, &mut out);
-        out
-    };
+    let written = || text::to_string(value, ty.into(), context);
     match value {
         Datum::Bool(value) => (if *value { "true" } else { "false" }.into(), true),
         Datum::Int2(value) => (value.to_string().into(), true),

@@ -58,8 +58,7 @@ impl Charset {
 
     /// Refuses a value that may have texts in places that are not known here.
     fn require_ascii(self, value: &Datum, ty: Type, context: &Context) -> SqlResult<()> {
-        let mut shown = String::new();
-        text::write(value, ty, context, &mut shown);
+        let shown = text::to_string(value, ty, context);
         match shown.is_ascii() {
             true => Ok(()),
             false => Err(self.no_binary_form()),

@@ -111,8 +111,7 @@ fn convert(value: Datum, from: Oid, to: Type, context: &Context) -> SqlResult<Da
         return converted;
     }
     if to.oid.is_text() || (matches!(value, Datum::Jsonb(_)) && to.oid == Oid::JSON) {
-        let mut written = String::new();
-        text::write(&value, from.into(), context, &mut written);
+        let written = text::to_string(&value, from.into(), context);
         return text::parse(&written, to.oid.into(), context);
     }
     datetime::cast(&value, to.oid, context).unwrap_or_else(|| {

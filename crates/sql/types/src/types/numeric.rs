@@ -70,12 +70,8 @@ fn parse_finite(text: &str, modifier: i32) -> Option<SqlResult<Numeric>> {
         format!("{whole}{fraction}")
     };
     let scale = i64::try_from(fraction.len()).ok()? - exponent;
-    Some(from_digits(
-        is_negative,
-        digits.trim_start_matches('0'),
-        scale,
-        modifier,
-    ))
+    let number = from_digits(is_negative, digits.trim_start_matches('0'), scale, modifier);
+    Some(number.map(Numeric::Finite))
 }
 
 /// Reads the exponent. One that is too large for i64 becomes the largest.
@@ -97,19 +93,24 @@ fn parse_exponent(text: &str) -> Option<i64> {
 
 /// The number `digits` / 10^scale. The digits have no leading zeros. With a typmod, the limits of
 /// numeric do not count: the number is rounded or refused because of its precision.
-fn from_digits(is_negative: bool, digits: &str, scale: i64, modifier: i32) -> SqlResult<Numeric> {
+pub(super) fn from_digits(
+    is_negative: bool,
+    digits: &str,
+    scale: i64,
+    modifier: i32,
+) -> SqlResult<BigDecimal> {
     let has_precision = precision_and_scale(modifier).is_some();
     let length = i64::try_from(digits.len()).unwrap_or(i64::MAX / 4);
     if scale.abs() > i64::from(i32::MAX) / 2 || (scale > MAX_SCALE && !has_precision) {
         return Err(overflow());
     }
     if digits.is_empty() {
-        return Ok(finite(BigInt::zero(), scale.max(0)));
+        return Ok(BigDecimal::new(BigInt::zero(), scale.max(0)));
     }
     if length - scale > MAX_INTEGER_DIGITS {
         // More digits than any precision allows are enough for its error.
         return if has_precision {
-            Ok(finite(power_of_ten(2 * MAX_PRECISION), 0))
+            Ok(BigDecimal::new(power_of_ten(2 * MAX_PRECISION), 0))
         } else {
             Err(overflow())
         };
@@ -129,9 +130,9 @@ fn from_digits(is_negative: bool, digits: &str, scale: i64, modifier: i32) -> Sq
     let sign = if is_negative { Sign::Minus } else { Sign::Plus };
     let integer = BigInt::from_biguint(sign, magnitude);
     Ok(if scale < 0 {
-        finite(integer * power_of_ten(scale.unsigned_abs()), 0)
+        BigDecimal::new(integer * power_of_ten(scale.unsigned_abs()), 0)
     } else {
-        finite(integer, scale)
+        BigDecimal::new(integer, scale)
     })
 }
 

@@ -154,6 +154,13 @@ fn parse_vector(text: &str, ty: Oid, context: &Context) -> SqlResult<Datum> {
     Ok(Datum::Array(array.into()))
 }
 
+/// The text that [`write()`] appends.
+pub fn to_string(value: &Datum, ty: Type, context: &Context) -> String {
+    let mut out = String::new();
+    write(value, ty, context, &mut out);
+    out
+}
+
 /// Appends the value as PostgreSQL's output function of the type does. `value` is not NULL.
 pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
     tick(16 + value.steps());

@@ -105,13 +105,7 @@ impl Moment {
             Oid::TIMESTAMPTZ => (Oid::TIMESTAMP, true),
             ty => (ty, false),
         };
-        let mut written = String::new();
-        text::write(
-            &Self { ty, ..self }.datum(),
-            ty.into(),
-            &Context::default(),
-            &mut written,
-        );
+        let written = text::to_string(&Self { ty, ..self }.datum(), ty.into(), &Context::default());
         let mut written = iso(&written);
         if has_zone {
             let (sign, minutes) = (if self.offset < 0 { '-' } else { '+' }, self.offset.abs() / 60);

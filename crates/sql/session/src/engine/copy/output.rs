@@ -82,13 +82,10 @@ impl CopyOut {
 
     fn text_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
         interrupt::catch(|| {
-            let fields = row.iter().zip(&self.types).map(|(value, ty)| {
-                (!value.is_null()).then(|| {
-                    let mut shown = String::new();
-                    text::write(value, *ty, context, &mut shown);
-                    shown
-                })
-            });
+            let fields = row
+                .iter()
+                .zip(&self.types)
+                .map(|(value, ty)| (!value.is_null()).then(|| text::to_string(value, *ty, context)));
             self.line(&fields.collect::<Vec<_>>(), false)
         })
     }

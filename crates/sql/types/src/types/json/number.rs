@@ -1,11 +1,10 @@
 //! Numbers in JSON, which are those of numeric.
 
 use bigdecimal::BigDecimal;
-use num_bigint::BigInt;
 
 use crate::SqlResult;
 use crate::interrupt::tick;
-use crate::types::numeric::{MAX_INTEGER_DIGITS, MAX_SCALE, overflow, steps};
+use crate::types::numeric::{from_digits, overflow, steps};
 
 /// Reads a number that is written in JSON's syntax. It keeps the digits after the point.
 pub fn parse(text: &str) -> SqlResult<BigDecimal> {
@@ -18,26 +17,9 @@ pub fn parse(text: &str) -> SqlResult<BigDecimal> {
     }
     let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let scale = i64::try_from(fraction.len()).map_err(|_| overflow())? - i64::from(exponent);
-    if scale > MAX_SCALE {
-        return Err(overflow());
-    }
-    let digits = format!("{integer}{fraction}");
-    let length = digits.trim_start_matches(['-', '0']).len();
-    if length == 0 {
-        return Ok(BigDecimal::new(BigInt::ZERO, scale.max(0)));
-    }
-    if i64::try_from(length).map_err(|_| overflow())? - scale > MAX_INTEGER_DIGITS {
-        return Err(overflow());
-    }
-    let mut number = match digits.parse::<i64>() {
-        Ok(number) => BigInt::from(number),
-        Err(_) => digits.parse().map_err(|_| overflow())?,
-    };
-    if scale < 0 {
-        // The check above bounds the number of zeros.
-        number *= BigInt::from(10).pow(u32::try_from(-scale).map_err(|_| overflow())?);
-    }
-    let number = BigDecimal::new(number, scale.max(0));
+    let written = format!("{integer}{fraction}");
+    let digits = written.trim_start_matches(['-', '0']);
+    let number = from_digits(written.starts_with('-'), digits, scale, -1)?;
     tick(steps(&number));
     Ok(number)
 }

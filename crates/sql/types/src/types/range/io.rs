@@ -142,8 +142,7 @@ pub fn write(range: &Range, context: &Context, out: &mut String) {
 
 fn write_bound(bound: &Bound<Datum>, context: &Context, out: &mut String) {
     let Some(value) = Span::value(bound) else { return };
-    let mut written = String::new();
-    text::write(value, value.type_of().into(), context, &mut written);
+    let written = text::to_string(value, value.type_of().into(), context);
     let is_special = |c| matches!(c, '"' | '\\' | '(' | ')' | '[' | ']' | ',') || is_space(c);
     match written.is_empty() || written.contains(is_special) {
         true => write_quoted(&written, "\"", out),

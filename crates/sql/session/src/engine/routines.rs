@@ -51,6 +51,7 @@ use parking_lot::Mutex;
 pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
+pub(super) use self::spi::Kept;
 pub(crate) use self::spi::{Spi, guarded};
 pub(super) use self::statements::{CursorResult, Opened, Unread};
 pub(crate) use self::subtransaction::Subtransaction;

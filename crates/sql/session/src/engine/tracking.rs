@@ -36,7 +36,7 @@ use meridian_sql_types::{Context, Oid};
 
 pub(super) use self::nested::NestedCall;
 use self::options::{CONSOLE_MARK, Options};
-use self::recorder::Recorder;
+pub(super) use self::recorder::Recorder;
 use super::client::EngineSession;
 use super::explain::plain_text;
 use super::plans::last_plan;

@@ -43,10 +43,8 @@ pub struct SessionObjects {
     last_commit: Mutex<Vec<Hop>>,
     /// The earliest timestamp that the next UUID of version 1 may have.
     pub next_uuid_ticks: AtomicI64,
-    /// The engine's compiled routines.
+    /// What the engine keeps for routines: their compiled bodies, and the counts of statements.
     pub routines: OnceLock<Box<dyn Any + Send + Sync>>,
-    /// Where the engine counts their statements.
-    pub nested_calls: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// Keeps the name of a cursor in use until it is dropped.

@@ -30,6 +30,7 @@ use super::{Embedded, RoutineRuntime};
 use crate::engine::client::search_path_of;
 use crate::engine::cursor::DefinerCall;
 use crate::engine::frame::Frame;
+use crate::engine::tracking::Recorder;
 
 /// The capacity of a session's cache of compiled bodies.
 const MAX_BODIES: usize = 500;
@@ -89,7 +90,9 @@ pub(super) struct Compiled {
 
 /// What a session keeps for its routines.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(in crate::engine) struct Kept {
+    /// Counts their statements.
+    pub(in crate::engine) recorder: OnceLock<Mutex<Recorder>>,
     bodies: Mutex<HashMap<BodyKey, Arc<Compiled>>>,
     /// The length of the texts that were compiled since `bodies` was empty.
     body_bytes: AtomicUsize,
@@ -99,7 +102,7 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    pub(super) fn of(context: &Context) -> SqlResult<&Self> {
+    pub(in crate::engine) fn of(context: &Context) -> SqlResult<&Self> {
         let kept = context.objects.routines.get_or_init(|| Box::new(Self::default()));
         kept.downcast_ref()
             .ok_or_else(|| SqlError::internal("the session keeps routines of another engine"))

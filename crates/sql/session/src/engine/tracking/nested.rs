@@ -12,11 +12,13 @@ use parking_lot::Mutex;
 use super::options::Options;
 use super::recorder::Recorder;
 use crate::engine::frame::Frame;
+use crate::engine::routines::Kept;
 
 /// Routines have the context of their session, but not the session.
 pub(super) fn enable(context: &Context, recorder: Recorder) {
-    let slot = &context.objects.nested_calls;
-    slot.get_or_init(|| Box::new(Mutex::new(recorder)));
+    if let Ok(kept) = Kept::of(context) {
+        kept.recorder.get_or_init(|| Mutex::new(recorder));
+    }
 }
 
 /// A statement of a routine that has begun. It counts when it is dropped, unless it was in the
@@ -87,8 +89,8 @@ impl NestedCall {
 
 impl Drop for NestedCall {
     fn drop(&mut self) {
-        let recorder = self.context.objects.nested_calls.get();
-        if let Some(recorder) = recorder.and_then(|recorder| recorder.downcast_ref::<Mutex<Recorder>>())
+        if let Ok(kept) = Kept::of(&self.context)
+            && let Some(recorder) = kept.recorder.get()
             && self.since.is_none()
         {
             let sample = Sample {

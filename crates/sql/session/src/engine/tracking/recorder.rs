@@ -13,7 +13,7 @@ use crate::syntax;
 /// The limit of entries that a session finds without the lock of the table.
 const MAX_HANDLES: usize = 256;
 
-pub(super) struct Recorder {
+pub(in crate::engine) struct Recorder {
     table: Arc<StatementTable>,
     database: Oid,
     is_top_level: bool,

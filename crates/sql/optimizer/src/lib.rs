@@ -72,30 +72,17 @@ impl Metadata for () {
     }
 }
 
-/// The physical plan of a statement, without statistics.
-pub fn optimize(
-    query: logical::Query,
-    context: &Arc<Context>,
-    catalog: &Arc<Catalog>,
-) -> SqlResult<plan::Query> {
-    optimize_with(query, &constant_env(context, catalog), &()).map(|(query, _)| query)
-}
-
 /// The physical plan of a statement, with the test for whether it can serve other parameters than
 /// those of `env`. As in PostgreSQL, it fails if a constant expression does.
-pub fn optimize_with(
+pub fn optimize(
     query: logical::Query,
     env: &Env,
     metadata: &dyn Metadata,
-) -> SqlResult<(plan::Query, Assumptions)> {
+) -> SqlResult<(plan::Plan, Assumptions)> {
     planning(|| {
-        let logical::Query { plan, columns } = query;
-        let mut relation = Relation {
-            plan,
-            columns: columns.iter().map(|column| column.id).collect(),
-        };
+        let mut relation = Relation::from(query);
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
-        let constants = constant_env(&env.context, &env.catalog);
+        let constants = Env::new(env.context.clone(), env.catalog.clone());
         rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
         if is_optimizing {
             system_keys::pass_on(&mut relation.plan);
@@ -103,7 +90,7 @@ pub fn optimize_with(
         let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
         let mut plan = lower::statement(relation, &estimator)?;
         storage::push_down(&mut plan, &env.context);
-        Ok((plan::Query { plan, columns }, estimator.into_assumptions()))
+        Ok((plan, estimator.into_assumptions()))
     })
 }
 
@@ -111,7 +98,7 @@ pub fn optimize_with(
 /// position, outside of its subqueries.
 pub fn optimize_expr(mut expr: Expr, context: &Arc<Context>, catalog: &Arc<Catalog>) -> SqlResult<Expr> {
     planning(|| {
-        let env = constant_env(context, catalog);
+        let env = Env::new(context.clone(), catalog.clone());
         rewrite::standalone(&mut expr, &env)?;
         let mut subqueries = Vec::new();
         expr.walk(&mut |node| {
@@ -130,13 +117,4 @@ fn planning<T>(passes: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
     // An estimate takes any error for a lack of knowledge. Such a plan must not be kept.
     spend(0)?;
     Ok(planned)
-}
-
-fn constant_env(context: &Arc<Context>, catalog: &Arc<Catalog>) -> Env {
-    Env {
-        context: context.clone(),
-        catalog: catalog.clone(),
-        params: Arc::default(),
-        outer: Vec::new(),
-    }
 }

@@ -169,10 +169,8 @@ impl Change<'_> {
         };
         Protected::database(&database).require_owner(context)?;
         if database.properties.is_template {
-            return Err(
-                SqlError::new(state::WRONG_OBJECT_TYPE, "cannot drop a template database")
-                    .hint("Use ALTER DATABASE … IS_TEMPLATE false first."),
-            );
+            return Err(SqlError::wrong_object("cannot drop a template database")
+                .hint("Use ALTER DATABASE … IS_TEMPLATE false first."));
         }
         let what = match name {
             _ if name == context.database => "cannot drop the currently open database",
@@ -244,10 +242,7 @@ impl EngineSession {
         };
         if !existed {
             let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
-            self.notices.push(Notice {
-                severity: "NOTICE",
-                error,
-            });
+            self.notices.push(Notice::new(error));
         }
         Ok(())
     }

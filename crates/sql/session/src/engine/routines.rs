@@ -51,6 +51,7 @@ use parking_lot::Mutex;
 pub(crate) use self::detached::call_detached;
 pub(super) use self::embedded::Captured;
 pub(crate) use self::embedded::Embedded;
+pub(super) use self::spi::Kept;
 pub(crate) use self::spi::{Spi, guarded};
 pub(super) use self::statements::{CursorResult, Opened, Unread};
 pub(crate) use self::subtransaction::Subtransaction;
@@ -70,7 +71,7 @@ pub(crate) struct RoutineRuntime {
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
-    formulas: Mutex<Vec<simple_functions::Formula>>,
+    simple_functions: Mutex<Vec<simple_functions::SimpleFunction>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
 }
@@ -132,7 +133,7 @@ impl RoutineRuntime {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             cursors,
             calls: OnceLock::new(),
-            formulas: Mutex::default(),
+            simple_functions: Mutex::default(),
             changing: AtomicUsize::new(0),
         }
     }
@@ -149,7 +150,7 @@ impl RoutineRuntime {
 
 impl Routines for RoutineRuntime {
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>> {
-        self.by_formula(env, callee, args)
+        self.call_simple(env, callee, args)
     }
 
     fn current_key(&self, env: &Env, cursor: &str, table: Oid) -> SqlResult<Row> {

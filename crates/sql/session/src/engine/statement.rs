@@ -124,8 +124,7 @@ impl EngineSession {
         if self.block.state != BlockState::Failed || statement.runs_after_failure() {
             return Ok(());
         }
-        let what = "current transaction is aborted, commands ignored until end of transaction block";
-        Err(SqlError::new(state::IN_FAILED_SQL_TRANSACTION, what))
+        Err(SqlError::failed_transaction())
     }
 
     /// The frame of a statement, in a transaction that begins now if there is none.
@@ -274,7 +273,7 @@ impl EngineSession {
         let started = if is_procedure && self.block.is_autocommit() && !self.has_portals() {
             match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
-                Progress::Divided(outcome) => {
+                Progress::NonAtomic(outcome) => {
                     return self.finish_plan(frame, plan, outcome, false).map(Attempted::Done);
                 }
                 Progress::Refused => return Ok(Attempted::Restart),

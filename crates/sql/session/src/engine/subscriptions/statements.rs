@@ -10,7 +10,7 @@ use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::records::{encode, load};
 use meridian_sql_jobs::Kind;
 use meridian_sql_parser::ast::{
-    Ident, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionEdit, SubscriptionStatement,
+    Ident, MemberChange, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionStatement,
 };
 use meridian_sql_replication::subscriber::source::Source;
 use meridian_sql_types::conninfo::Conninfo;
@@ -24,7 +24,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::batch::target_table;
 use super::options::{self, Options};
 use crate::engine::client::EngineSession;
-use crate::engine::modes::read_only;
 use crate::engine::replay::NoReplay;
 use crate::syntax::redacted;
 
@@ -44,7 +43,7 @@ impl EngineSession {
         let SubscriptionStatement { name, action } = tree;
         let (name, tag) = (name.value.as_str(), action.tag());
         if self.modes.begin.read_only {
-            return Err(read_only(tag));
+            return Err(SqlError::read_only(tag));
         }
         self.refresh_roles().await?;
         let found = self.subscription_named(name).await?;
@@ -160,7 +159,7 @@ impl EngineSession {
             name: name.to_owned(),
             owner: self.context.user.clone(),
             cluster: subscriber.cluster().to_owned(),
-            publications: options::publications(&[], SubscriptionEdit::Set, publications)?,
+            publications: options::publications(&[], MemberChange::Set, publications)?,
             ..Subscription::default()
         })
     }

@@ -137,6 +137,10 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
         local.clone(),
         Arc::new(dialer(file, router, security.as_ref())),
     );
+    let policy = meridian_rpc::ConnectionPolicy {
+        max_age: max_connection_age(&section, options.seed),
+        activity: Some(network.activity().clone()),
+    };
     let start = NodeStart {
         file,
         node: &section,
@@ -167,12 +171,11 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
 
     let stop_listening = CancellationToken::new();
     let _published = metrics.map(|metrics| metrics.publish(node.report.clone(), security.clone()));
-    let max_age = max_connection_age(&section, options.seed);
     let listener = match &security {
         Some(security) => Listener::Tls(socket, security.tls.clone()),
         None => Listener::Tcp(socket),
     };
-    let served = meridian_rpc::serve_with_max_age(listener, routes, max_age, stop_listening.clone());
+    let served = meridian_rpc::serve_with(listener, routes, policy, stop_listening.clone());
     let mut served = tokio::spawn(served);
     let ended = tokio::select! {
         biased;

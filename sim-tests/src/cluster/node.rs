@@ -365,6 +365,10 @@ impl Node {
             return Ok(());
         };
         local.announce(identity.node.clone());
+        let policy = meridian_rpc::ConnectionPolicy {
+            max_age: None,
+            activity: Some(network.activity().clone()),
+        };
         let start = NodeStart {
             file,
             node: section,
@@ -395,7 +399,7 @@ impl Node {
         let incoming = wire::accept(self.name().into(), &self.sockets, self.shared.trace.clone());
         let served = CancellationToken::new();
         let listener = Listener::Incoming(incoming);
-        let server = tokio::spawn(meridian_rpc::serve(listener, routes, served.clone()));
+        let server = tokio::spawn(meridian_rpc::serve_with(listener, routes, policy, served.clone()));
         let mut map = node.range_map();
         self.shared.learnt(self.name(), &map.borrow_and_update());
         let mut failed = std::pin::pin!(node.failed());

@@ -50,7 +50,7 @@ pub use committed::{CommittedWatch, RecordStatus};
 pub use env::{Env, FaultPoints};
 pub use error::KvError;
 pub use guard::Identity;
-pub use listen::{Connection, Listener, Remote, serve, serve_with_max_age};
+pub use listen::{Connection, ConnectionPolicy, Listener, Remote, serve, serve_with};
 pub use network::{Dialer, Encryption, LocalCall, LocalNodes, Network, TcpDialer, Transport};
 pub use service::{Service, ServiceFailure, Started};
 

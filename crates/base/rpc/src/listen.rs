@@ -5,6 +5,7 @@ mod accept;
 mod calls;
 mod connection;
 mod http2;
+mod ping_timer;
 
 use std::io;
 use std::pin::Pin;
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
+use crate::activity::Activity;
 use crate::carry;
 use accept::accepted;
 use connection::Accepted;
@@ -50,32 +52,40 @@ pub enum Listener {
     Local,
 }
 
-/// Serves until `shutdown` is cancelled. Open calls may then continue for up to five seconds.
-pub async fn serve(listener: Listener, routes: Routes, shutdown: CancellationToken) -> io::Result<()> {
-    serve_with_max_age(listener, routes, None, shutdown).await
+/// How a server treats the connections that it has accepted.
+#[derive(Clone, Default)]
+pub struct ConnectionPolicy {
+    /// The client of an older connection is asked to open a new one. Open calls continue.
+    pub max_age: Option<Duration>,
+    /// The server's pings rest while this activity is quiescent.
+    pub activity: Option<Activity>,
 }
 
-/// Like [`serve`], but asks clients whose connection is older than `max_age` to open a new one for
-/// new calls. Open calls continue.
-pub fn serve_with_max_age(
+/// Serves until `shutdown` is cancelled. Open calls may then continue for up to five seconds.
+pub async fn serve(listener: Listener, routes: Routes, shutdown: CancellationToken) -> io::Result<()> {
+    serve_with(listener, routes, ConnectionPolicy::default(), shutdown).await
+}
+
+/// Like [`serve`], with a policy for the connections.
+pub fn serve_with(
     listener: Listener,
     routes: Routes,
-    max_age: Option<Duration>,
+    policy: ConnectionPolicy,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(accept_and_serve(listener, routes, max_age, shutdown).map(Ok))
+    Box::pin(accept_and_serve(listener, routes, policy, shutdown).map(Ok))
 }
 
 async fn accept_and_serve(
     listener: Listener,
     routes: Routes,
-    max_age: Option<Duration>,
+    policy: ConnectionPolicy,
     shutdown: CancellationToken,
 ) {
     match listener {
-        Listener::Tcp(socket) => serve_incoming(accepted(socket, None), routes, max_age, shutdown).await,
+        Listener::Tcp(socket) => serve_incoming(accepted(socket, None), routes, policy, shutdown).await,
         Listener::Tls(socket, tls) => {
-            serve_incoming(accepted(socket, Some(tls)), routes, max_age, shutdown).await
+            serve_incoming(accepted(socket, Some(tls)), routes, policy, shutdown).await
         }
         Listener::Incoming(incoming) => {
             let inside = Remote {
@@ -83,7 +93,7 @@ async fn accept_and_serve(
                 peer: Some(Peer::Node),
             };
             let incoming = incoming.map_ok(move |io| Accepted::new(io, inside.clone(), None));
-            serve_incoming(incoming, routes, max_age, shutdown).await
+            serve_incoming(incoming, routes, policy, shutdown).await
         }
         Listener::Local => shutdown.cancelled().await,
     }
@@ -92,7 +102,7 @@ async fn accept_and_serve(
 async fn serve_incoming<T>(
     incoming: impl Stream<Item = io::Result<Accepted<T>>> + Send + 'static,
     routes: Routes,
-    max_age: Option<Duration>,
+    policy: ConnectionPolicy,
     shutdown: CancellationToken,
 ) where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -107,7 +117,7 @@ async fn serve_incoming<T>(
         .for_each(|accepted| {
             match accepted {
                 Ok(accepted) => {
-                    let served = http2::serve(accepted, routes.clone(), max_age, shutdown.clone());
+                    let served = http2::serve(accepted, routes.clone(), policy.clone(), shutdown.clone());
                     connections.spawn(carry::carried(served));
                 }
                 Err(error) => tracing::debug!(%error, "a connection was not accepted"),

@@ -3,13 +3,12 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -18,8 +17,10 @@ use tonic::service::Routes;
 use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt;
 
+use super::ConnectionPolicy;
 use super::calls::{CountedBody, OpenCall};
 use super::connection::{Accepted, Connection};
+use super::ping_timer::PingTimer;
 use crate::carry::Executor;
 use crate::dormant::Dormant;
 use crate::network::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
@@ -36,7 +37,7 @@ const MAX_CANCELLED_UNSEEN: usize = MAX_CONCURRENT_STREAMS as usize;
 pub(super) async fn serve<T>(
     accepted: Accepted<T>,
     routes: Routes,
-    max_age: Option<Duration>,
+    ConnectionPolicy { max_age, activity }: ConnectionPolicy,
     shutdown: CancellationToken,
 ) where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -44,7 +45,7 @@ pub(super) async fn serve<T>(
     let connection = accepted.connection.clone();
     let service = service_fn(move |request| call(routes.clone(), connection.clone(), request));
     let served = Builder::new(Executor)
-        .timer(TokioTimer::new())
+        .timer(PingTimer(activity))
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -97,17 +98,20 @@ fn call(
 #[cfg(test)]
 mod tests {
     use std::task::{Context, Poll};
+    use std::time::Duration;
 
     use futures::future::BoxFuture;
     use futures::{FutureExt, StreamExt, stream};
     use hyper::client::conn::http2::{SendRequest, handshake};
+    use tokio::io::AsyncWriteExt;
     use tokio::task::JoinHandle;
     use tokio::time::Instant;
     use tonic::Code;
     use tonic::server::NamedService;
 
     use super::*;
-    use crate::listen::{Io, Listener, serve_with_max_age};
+    use crate::activity::Activity;
+    use crate::listen::{Io, Listener, Remote, serve_with};
 
     const ANSWER_AFTER: Duration = Duration::from_secs(3);
 
@@ -143,7 +147,11 @@ mod tests {
         let (near, far) = tokio::io::duplex(1 << 16);
         let incoming = stream::iter([Ok(Box::pin(far) as Io)]).chain(stream::pending());
         let listener = Listener::Incoming(incoming.boxed());
-        let server = tokio::spawn(serve_with_max_age(listener, Routes::new(Slow), max_age, shutdown));
+        let policy = ConnectionPolicy {
+            max_age,
+            activity: None,
+        };
+        let server = tokio::spawn(serve_with(listener, Routes::new(Slow), policy, shutdown));
         let (client, connection) = handshake(Executor, TokioIo::new(near)).await.unwrap();
         tokio::spawn(connection);
         (client, server)
@@ -202,5 +210,33 @@ mod tests {
             (code.unwrap(), took.as_secs()),
             (Code::Ok, ANSWER_AFTER.as_secs())
         );
+    }
+
+    /// The seconds until the server gives up a client that falls silent after its preface.
+    async fn seconds_until_given_up(activity: &Activity) -> u64 {
+        let (mut near, far) = tokio::io::duplex(1 << 16);
+        near.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        let accepted = Accepted::new(far, Remote::default(), None);
+        let policy = ConnectionPolicy {
+            max_age: None,
+            activity: Some(activity.clone()),
+        };
+        let began = Instant::now();
+        serve(accepted, Routes::new(Slow), policy, CancellationToken::new()).await;
+        began.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pings_rest_only_during_quiescence() {
+        let activity = Activity::default();
+        assert_eq!(seconds_until_given_up(&activity).await, 3);
+        sleep(Duration::from_secs(10)).await;
+        assert!((15..=30).contains(&seconds_until_given_up(&activity).await));
+        let request = async {
+            sleep(Duration::from_secs(5)).await;
+            activity.note();
+        };
+        let (seconds, ()) = tokio::join!(seconds_until_given_up(&activity), request);
+        assert_eq!(seconds, 5 + KEEP_ALIVE_TIMEOUT.as_secs());
     }
 }

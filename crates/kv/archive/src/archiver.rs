@@ -164,7 +164,11 @@ impl Archiver {
             });
             // A journal node that misses a report trims less.
             join_all(reports).await;
-            sleep(REPORT_INTERVAL).await;
+            if request.archived.is_some() {
+                sleep(REPORT_INTERVAL).await;
+            } else {
+                self.env.network.activity().sleep(REPORT_INTERVAL).await;
+            }
         }
     }
 

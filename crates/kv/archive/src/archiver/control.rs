@@ -116,6 +116,8 @@ impl Archiver {
             ))
         })?;
         self.state.send_replace(offered);
+        // The reports to the journal nodes rest while there is no archive.
+        self.env.network.activity().note();
         Ok(())
     }
 

@@ -26,7 +26,6 @@ pub struct FeedGate {
     held: BTreeMap<RangeId, VecDeque<Closure>>,
     /// The highest `x` let through, per range.
     passed: BTreeMap<RangeId, Timestamp>,
-    backfilling: BTreeSet<RangeId>,
     /// The lowest entry of a stream that a held closed timestamp of a range waits for. Each has at
     /// least one, so that an entry need not be compared with all of them.
     awaited: BTreeMap<(StreamId, RangeId), Lsn>,
@@ -115,25 +114,11 @@ impl FeedGate {
         after.any(|(stream, lsn)| is_among(*stream) && self.lacks(*stream, *lsn))
     }
 
-    /// Holds back the closed timestamps of a newly subscribed range until its older entries were
-    /// sent.
-    pub fn start_backfill(&mut self, range: RangeId) {
-        self.backfilling.insert(range);
-    }
-
-    /// Ends the backfill: the subscriber has everything for this range up to its positions.
-    pub fn finish_backfill(&mut self, range: RangeId) -> Option<Closure> {
-        self.backfilling.remove(&range);
-        self.release(range)
-    }
-
     /// Whether all that a closed timestamp still needs are later entries of this stream. `had` is
     /// the last entry that the subscriber had when it asked for it.
     pub fn lacks_only(&self, closed_ts: &Closure, stream: StreamId, had: Lsn) -> bool {
         let mut others = closed_ts.after.iter().filter(|(other, _)| *other != stream);
-        !self.backfilling.contains(&closed_ts.range)
-            && self.sent(stream) >= had
-            && others.all(|(other, lsn)| self.sent(*other) >= *lsn)
+        self.sent(stream) >= had && others.all(|(other, lsn)| self.sent(*other) >= *lsn)
     }
 
     /// Passes the highest held closed timestamp that is satisfied, and notes what the others wait
@@ -171,8 +156,7 @@ impl FeedGate {
     }
 
     fn is_satisfied(&self, closed_ts: &Closure) -> bool {
-        !self.backfilling.contains(&closed_ts.range)
-            && (self.first_lacking(closed_ts).is_none() || is_broken(Rule::ClosureOrder))
+        self.first_lacking(closed_ts).is_none() || is_broken(Rule::ClosureOrder)
     }
 
     fn first_lacking(&self, closed_ts: &Closure) -> Option<(StreamId, Lsn)> {
@@ -201,7 +185,7 @@ pub struct ClosedMap {
     closed: BTreeMap<RangeId, Timestamp>,
     /// Invariant: each reaches further than the range's entry in `closed`.
     partial: BTreeMap<RangeId, PartiallyClosed>,
-    /// Kept, so that a read need not look at every range. It does not fall when one is forgotten.
+    /// Kept, so that a read need not look at every range.
     furthest: Timestamp,
 }
 
@@ -274,11 +258,5 @@ impl ClosedMap {
     fn covers(&self, range: RangeId, s: Timestamp, is_affected: impl Fn(&BTreeSet<Key>) -> bool) -> bool {
         let partial = || self.partial.get(&range).filter(|partial| partial.x >= s);
         self.closed(range) >= s || partial().is_some_and(|partial| !is_affected(&partial.in_flight))
-    }
-
-    /// Forgets a range that is no longer served here.
-    pub fn forget(&mut self, range: RangeId) {
-        self.closed.remove(&range);
-        self.partial.remove(&range);
     }
 }

@@ -57,18 +57,6 @@ impl Journal {
                     .map(|closed_ts| format!("passes {} to {}\n", closed_ts.range, closed_ts.x))
                     .collect()
             }
-            "backfill" => match command.plain[0] {
-                "start" => {
-                    self.gate.start_backfill(RangeId(1));
-                    String::new()
-                }
-                _ => {
-                    let passed = self.gate.finish_backfill(RangeId(1));
-                    passed.map_or("nothing".to_owned(), |closed_ts| {
-                        format!("passes to {}", closed_ts.x)
-                    })
-                }
-            },
             _ => return None,
         })
     }

@@ -17,13 +17,13 @@ pub struct LeasePolicy {
     pub idle_after: Duration,
 }
 
-/// The lease of one range's owner in one epoch.
+/// The lease of one range's owner in one epoch, as far as it was requested.
+/// [`crate::adjudication::Adjudication::lease_end`] tells how far it is durable.
 ///
-/// Invariant: `durable_end <= requested_end`; both never decrease.
+/// Invariant: `requested_end` never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     policy: LeasePolicy,
-    durable_end: Timestamp,
     requested_end: Timestamp,
     /// `now.latest` when the last renewal began.
     renewed_at: Timestamp,
@@ -32,11 +32,9 @@ pub struct Lease {
 
 impl Lease {
     /// The lease of an owner whose `Opened` record carries `lease_end` and was appended at `now`.
-    /// It counts after [`Self::on_durable`].
     pub fn new(policy: LeasePolicy, lease_end: Timestamp, now: Interval) -> Self {
         Self {
             policy,
-            durable_end: Timestamp::ZERO,
             requested_end: lease_end,
             renewed_at: now.latest,
             last_use: now.latest,
@@ -97,23 +95,8 @@ impl Lease {
         (due <= self.last_use.saturating_add(self.policy.idle_after)).then_some(due)
     }
 
-    /// Notes that the record with this `lease_end` is committed.
-    pub fn on_durable(&mut self, lease_end: Timestamp) {
-        self.durable_end = self.durable_end.max(lease_end.min(self.requested_end));
-    }
-
-    /// The highest durable `lease_end`; zero before the first is durable.
-    pub fn durable_end(&self) -> Timestamp {
-        self.durable_end
-    }
-
     /// The highest `lease_end` in a record, durable or not.
     pub fn requested_end(&self) -> Timestamp {
         self.requested_end
-    }
-
-    /// Whether the lease has run out: the owner stops deciding immediately.
-    pub fn has_run_out(&self, now: Interval) -> bool {
-        now.latest >= self.durable_end
     }
 }

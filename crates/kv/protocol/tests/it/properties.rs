@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meridian_protocol::EpochRuns;
+use meridian_protocol::adjudication::{Adjudication, AdjudicationLimits, Opening};
 use meridian_protocol::closing::{Closure, FeedGate};
 use meridian_protocol::lead::{LeadPolicy, LeadTuner};
 use meridian_protocol::lease::{Lease, LeasePolicy};
@@ -209,24 +210,32 @@ fn a_lease_is_renewed_by_thirds_and_lapses_when_idle() {
     let end = Lease::opening_end(policy, Timestamp(1_250), exactly(1_000));
     assert_eq!(end, Timestamp(1_300));
     let mut lease = Lease::new(policy, end, exactly(1_000));
-    assert!(lease.has_run_out(exactly(1_000)), "nothing is durable yet");
-    lease.on_durable(end);
-    assert!(!lease.has_run_out(exactly(1_299)) && lease.has_run_out(exactly(1_300)));
+    let opening = Opening {
+        range: RangeId(1),
+        stream: StreamId(1),
+        epoch: Epoch(1),
+        floor: Timestamp::ZERO,
+        lease_end: Timestamp::ZERO,
+        opened: Lsn(1),
+        outcome_low: Timestamp::ZERO,
+    };
+    let mut owner = Adjudication::open(opening, AdjudicationLimits::default());
+    assert!(!owner.is_deciding(exactly(1_000)), "nothing is durable yet");
+    owner.on_lease_durable(end);
+    assert!(owner.is_deciding(exactly(1_299)) && !owner.is_deciding(exactly(1_300)));
 
     assert_eq!(lease.renew(exactly(1_099)), None, "before a third has passed");
     assert_eq!(lease.renew(exactly(1_100)), Some(Timestamp(1_400)));
     assert_eq!(lease.renew(exactly(1_100)), None, "once is enough");
     assert_eq!(
-        (lease.durable_end(), lease.requested_end()),
+        (owner.lease_end(), lease.requested_end()),
         (Timestamp(1_300), Timestamp(1_400))
     );
-    lease.on_durable(Timestamp(1_400));
 
     let mut now = 1_100;
     while let Some(due) = lease.due_at() {
         now = due.0;
-        let end = lease.renew(exactly(now)).expect("it is due");
-        lease.on_durable(end);
+        lease.renew(exactly(now)).expect("it is due");
     }
     assert!(now <= 2_000, "idle since 1,000, it lapses: last renewed at {now}");
     lease.on_use(exactly(5_000));

@@ -72,20 +72,14 @@ impl LeaseKeeper {
         self.lease.extend(end, now)
     }
 
-    /// The `Opened` record is committed.
-    pub(in crate::stream) fn on_opened(&mut self, lease_end: Timestamp) {
-        self.lease.on_durable(lease_end);
-    }
-
     /// A `Lease` record was appended.
     pub(in crate::stream) fn on_appended(&mut self) {
         self.in_flight += 1;
     }
 
     /// A `Lease` record is committed.
-    pub(in crate::stream) fn on_committed(&mut self, lease_end: Timestamp) {
+    pub(in crate::stream) fn on_committed(&mut self) {
         self.in_flight -= 1;
-        self.lease.on_durable(lease_end);
     }
 
     /// How many `Lease` records are in flight.

@@ -51,7 +51,7 @@ impl Owner {
             target: events::TARGET, event = "leased", stream = self.stream.0,
             epoch = self.log.epoch().0, lease_end = lease_end.0
         );
-        self.lease.on_committed(lease_end);
+        self.lease.on_committed();
         self.adjudication.on_lease_durable(lease_end);
         self.pending.request_check();
     }

@@ -241,7 +241,6 @@ impl Owner {
                 return;
             }
         }
-        self.lease.on_opened(lease_end);
         self.lifecycle.on_opened();
         // A node that refused the `Opened` record refuses only once: it is sent nothing more.
         self.check_standing();

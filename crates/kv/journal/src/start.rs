@@ -204,7 +204,7 @@ fn recover(
             }
         }
         Body::Promise(_, epoch, owner) => {
-            stream.log.on_recovered_promise(epoch, owner.clone());
+            stream.log.on_recovered_promise(epoch);
             stream.durable.on_promise(epoch, owner.clone());
             stream.owner.name = owner;
         }

@@ -41,7 +41,7 @@ pub use decide::{CommitExtras, CommitRequest, Decision, EarlierCheck};
 pub use hand_over::{HandedOver, HandedVote};
 pub use home::{HomeRequest, HomeStep};
 pub use participant::{AttemptEnd, OpenPrepare, PrepareRequest, PrepareTerms, Vote};
-pub use refusal::{ReadLimit, Refusal};
+pub use refusal::Refusal;
 
 use additions::AddedValues;
 use attempts::BarredAttempts;

@@ -1,14 +1,8 @@
-//! How long to wait for the clock, and which timestamps to refuse (R4, R20).
+//! Which timestamps to refuse (R20).
 
 use std::time::Duration;
 
 use meridian_types::{Interval, Timestamp};
-
-/// R4 (uncertainty wait): whether a node may answer a read whose newest version has this timestamp.
-/// [`crate::visibility::Consulted`] finds that version.
-pub fn may_answer_read(now: Interval, newest: Timestamp) -> bool {
-    now.earliest >= newest
-}
 
 /// R20: whether a timestamp lies further ahead of this node's `now.latest` than `allowance`.
 ///

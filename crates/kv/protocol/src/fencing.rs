@@ -12,7 +12,7 @@
 //! Caveat: a node that lost its disk ([`ReplicaLog::rejoining`]) does not know what it promised.
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{DiskId, Epoch, Lsn, NodeName, Position};
+use meridian_types::{DiskId, Epoch, Lsn, Position};
 
 use crate::epoch_runs::{EpochRuns, LogGap};
 use crate::quorum::Voters;
@@ -113,8 +113,6 @@ pub enum BaseDecision {
 pub struct ReplicaLog {
     log: EpochRuns,
     promised: Epoch,
-    /// The owner that the promise was given to; `None` if an append brought it.
-    promised_to: Option<NodeName>,
     committed: Lsn,
     /// The epoch of the owner whose appends were matched last, and how far its log is known to be
     /// equal to this one and persisted here. Positions matched for another epoch do not count for
@@ -173,11 +171,6 @@ impl ReplicaLog {
     /// The highest epoch promised.
     pub fn promised(&self) -> Epoch {
         self.promised
-    }
-
-    /// The owner that the promise was given to, if a `Fence` asked for it. For display only.
-    pub fn promised_to(&self) -> Option<&NodeName> {
-        self.promised_to.as_ref()
     }
 
     /// The highest lsn known to be committed. All entries up to it are here, and persisted.
@@ -256,20 +249,10 @@ impl ReplicaLog {
         (first.lsn > self.committed).then(|| Lsn(first.lsn.0 - 1))
     }
 
-    /// Whether exactly this entry is known to be committed here. Both epoch and lsn must match,
-    /// because the lsn alone may be a successor's entry. `None` if the entry was trimmed and its
-    /// epoch forgotten.
-    pub fn knows_committed(&self, entry: Position) -> Option<bool> {
-        if entry.lsn > self.committed {
-            return Some(false);
-        }
-        self.log.epoch_at(entry.lsn).map(|epoch| epoch == entry.epoch)
-    }
-
     /// Promises a candidate to refuse every epoch below `epoch`. Persist the promise, and all
     /// entries accepted before, before answering. An equal epoch is refused too: two candidates may
     /// have chosen the same number, and a restarted owner must fence a new epoch.
-    pub fn on_fence(&mut self, epoch: Epoch, owner: NodeName) -> Result<FenceAnswer, FenceRefusal> {
+    pub fn on_fence(&mut self, epoch: Epoch) -> Result<FenceAnswer, FenceRefusal> {
         if let Some(disk) = self.rejoining {
             return Err(FenceRefusal::Rejoining { disk });
         }
@@ -279,7 +262,6 @@ impl ReplicaLog {
             });
         }
         self.promised = epoch;
-        self.promised_to = Some(owner);
         Ok(FenceAnswer {
             last: self.log.last(),
             committed: self.committed,
@@ -384,7 +366,6 @@ impl ReplicaLog {
         let persist_promise = epoch > self.promised;
         if persist_promise {
             self.promised = epoch;
-            self.promised_to = None;
         }
         if self.matched.epoch != epoch {
             self.matched = Position { epoch, lsn: Lsn(0) };
@@ -496,10 +477,9 @@ impl ReplicaLog {
     }
 
     /// Adds a promise, from a `Fence` or an append of a higher epoch.
-    pub fn on_recovered_promise(&mut self, epoch: Epoch, owner: Option<NodeName>) {
+    pub fn on_recovered_promise(&mut self, epoch: Epoch) {
         if epoch > self.promised {
             self.promised = epoch;
-            self.promised_to = owner;
         }
     }
 

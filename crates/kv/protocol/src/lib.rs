@@ -21,7 +21,7 @@
 //! | [`lease`], [`lead`], [`idle_lead`] | when to renew a lease, how far ahead to commit and to close | adjudicator |
 //! | [`visibility`] | what a read returns, what retention drops | storage |
 //! | [`deletions`] | what deletions of key ranges hide, and for how long they are needed | storage |
-//! | [`clock_rules`] | how long to wait for the clock, and which timestamps to refuse | all |
+//! | [`clock_rules`] | which timestamps to refuse | all |
 //! | [`events`] | nothing: it lists the events that services log for the simulation's checks | all |
 //!
 //! Invariant: this crate cannot use tokio, tonic, rand or a clock, because its manifest does not

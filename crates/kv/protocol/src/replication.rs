@@ -284,15 +284,6 @@ impl Replication {
         })
     }
 
-    /// The number of entries that were sent to the replica and not acknowledged. The caller limits
-    /// it.
-    pub fn in_flight(&self, replica: usize) -> u64 {
-        self.replicas.get(replica).map_or(0, |peer| match peer.state {
-            ReplicaState::Streaming => peer.next.0.saturating_sub(peer.matched.next().0),
-            _ => 0,
-        })
-    }
-
     /// Adds the next entry to the log. The caller keeps its bytes under the returned position.
     pub fn append(&mut self) -> Position {
         let entry = Position {
@@ -446,11 +437,6 @@ impl Replication {
     /// such node and one that has refused must fence again to make progress.
     pub fn can_commit(&self) -> bool {
         self.voters.is_quorum(|voter| self.accepts(voter))
-    }
-
-    /// Forgets the epochs of entries up to `lsn`, which must be trimmed on all nodes.
-    pub fn trim(&mut self, lsn: Lsn) {
-        self.log.trim(lsn.min(self.committed));
     }
 
     fn on_matched(&mut self, replica: usize, position: Position) -> Option<Lsn> {

@@ -41,19 +41,14 @@ impl Consulted {
         self.newest = self.newest.max(timestamp);
     }
 
-    /// Adds the versions of a partial read.
-    pub fn merge(&mut self, other: Self) {
-        self.note(other.newest);
-    }
-
     /// The read must not be answered before `now.earliest` reaches this.
     pub fn answer_not_before(&self) -> Timestamp {
         self.newest
     }
 
-    /// Whether the read may be answered now.
+    /// R4 (uncertainty wait): whether the read may be answered now.
     pub fn may_answer(&self, now: Interval) -> bool {
-        crate::clock_rules::may_answer_read(now, self.newest)
+        now.earliest >= self.newest
     }
 }
 

@@ -115,7 +115,7 @@ impl FakeJournal {
         inner.life = CancellationToken::new();
         for log in inner.logs.values_mut() {
             let mut replica = ReplicaLog::new();
-            replica.on_recovered_promise(log.replica.promised(), None);
+            replica.on_recovered_promise(log.replica.promised());
             for entry in &log.entries {
                 replica
                     .on_recovered_entry(Position::new(entry.epoch, entry.lsn))
@@ -226,7 +226,7 @@ impl FakeJournal {
     pub fn promise(&self, epoch: u64, owner: &str) {
         let mut inner = self.lock();
         let log = inner.logs.entry(1).or_default();
-        log.replica.on_fence(Epoch(epoch), owner.into()).unwrap();
+        log.replica.on_fence(Epoch(epoch)).unwrap();
         log.owner = owner.to_owned();
     }
 
@@ -452,32 +452,27 @@ impl Journal for FakeJournal {
         }
         let log = inner.logs.entry(request.stream).or_default();
         let (lease_end, last_commit, released_floor) = summary(&log.entries);
-        Ok(Response::new(
-            match log
-                .replica
-                .on_fence(Epoch(request.epoch), NodeName(request.owner.clone()))
-            {
-                Err(FenceRefusal::Promised { promised }) => FenceResponse {
-                    refused_by_epoch: promised.0,
-                    disk_id,
-                    ..FenceResponse::default()
-                },
-                Err(FenceRefusal::Rejoining { .. }) => unreachable!("handled above"),
-                Ok(answer) => {
-                    log.owner = request.owner;
-                    log.heard = Some(Instant::now());
-                    FenceResponse {
-                        disk_id,
-                        last: Some(answer.last.into()),
-                        committed_lsn: answer.committed.0,
-                        last_commit,
-                        lease_end,
-                        released_floor,
-                        ..FenceResponse::default()
-                    }
-                }
+        Ok(Response::new(match log.replica.on_fence(Epoch(request.epoch)) {
+            Err(FenceRefusal::Promised { promised }) => FenceResponse {
+                refused_by_epoch: promised.0,
+                disk_id,
+                ..FenceResponse::default()
             },
-        ))
+            Err(FenceRefusal::Rejoining { .. }) => unreachable!("handled above"),
+            Ok(answer) => {
+                log.owner = request.owner;
+                log.heard = Some(Instant::now());
+                FenceResponse {
+                    disk_id,
+                    last: Some(answer.last.into()),
+                    committed_lsn: answer.committed.0,
+                    last_commit,
+                    lease_end,
+                    released_floor,
+                    ..FenceResponse::default()
+                }
+            }
+        }))
     }
 
     async fn state(&self, request: Request<StateRequest>) -> Result<Response<StateResponse>, Status> {

@@ -306,7 +306,7 @@ impl Journal {
         if was_rejoining {
             tracing::info!(stream = %id, disk = %self.identity.disk_id, "the stream began after the disk was replaced");
         }
-        let fenced = match stream.log.on_fence(epoch, owner.clone()) {
+        let fenced = match stream.log.on_fence(epoch) {
             Ok(fenced) => fenced,
             Err(FenceRefusal::Promised { promised }) => {
                 return Ok(Some(FenceResponse {

@@ -7,7 +7,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, Interval, Key, KeyRange, Lsn, Timestamp, TxnId, Write, limits};
 
 use super::attempts::has_attempt_of;
-use super::{Additions, Adjudication, ReadLimit, Refusal};
+use super::{Additions, Adjudication, Refusal};
 use crate::clock_rules::is_too_far_ahead;
 use crate::conflict::{Conflict, RecentWrite};
 use crate::outcomes::Outcome;
@@ -259,7 +259,7 @@ impl Adjudication {
         }
         if request.reads.len() > self.limits.checked_reads {
             return Err(Refusal::ReadsTooLarge {
-                limit: ReadLimit::Ranges(self.limits.checked_reads),
+                limit: self.limits.checked_reads,
             });
         }
         // R22: that attempt may still commit at its home, whatever this one's start.

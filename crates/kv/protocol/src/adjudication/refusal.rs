@@ -1,23 +1,6 @@
 //! Reasons for which an owner refuses a commit, and whether they are final.
 
-use std::fmt;
-
 use meridian_types::{Epoch, Key, Lsn, StreamId, Timestamp};
-
-/// The limit that a transaction's checked reads exceed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ReadLimit {
-    /// The number of checked key ranges per transaction.
-    Ranges(usize),
-}
-
-impl fmt::Display for ReadLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Ranges(limit) => write!(f, "{limit} key ranges"),
-        }
-    }
-}
 
 /// Why this request does not commit an attempt. [`Self::is_definite_abort`] says after which
 /// refusals the attempt can never commit. After the others it may have committed, or may still.
@@ -65,10 +48,10 @@ pub enum Refusal {
         window_low: Timestamp,
     },
     /// The transaction wants too many reads checked.
-    #[error("more reads to check than the limit of {limit}")]
+    #[error("more reads to check than the limit of {limit} key ranges")]
     ReadsTooLarge {
         /// The limit.
-        limit: ReadLimit,
+        limit: usize,
     },
     /// There is no memory for another outcome at the moment. Nothing was decided; try again later.
     #[error(

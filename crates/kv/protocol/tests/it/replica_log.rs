@@ -127,7 +127,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// Takes the step. Returns how far the log was reported to equal the owner's.
 fn take(log: &mut ReplicaLog, step: &Step, disk: DiskId) {
     match step {
-        Step::Fence(epoch) => drop(log.on_fence(Epoch(*epoch), "a1".into())),
+        Step::Fence(epoch) => drop(log.on_fence(Epoch(*epoch))),
         Step::Append {
             epoch,
             prev,

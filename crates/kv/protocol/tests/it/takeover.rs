@@ -25,8 +25,7 @@ fn disk(number: u128) -> DiskId {
 }
 
 fn fence(node: &mut ReplicaLog, epoch: u64) -> FenceAnswer {
-    node.on_fence(Epoch(epoch), "adjudicator".into())
-        .expect("a promise")
+    node.on_fence(Epoch(epoch)).expect("a promise")
 }
 
 fn append(
@@ -228,9 +227,9 @@ fn entries_in_flight_are_sent_again_after_a_disconnect() {
         Some(Lsn(4)),
         "without waiting for the reply"
     );
-    assert_eq!(owner.in_flight(A), 3);
+    assert_eq!((owner.matched(A), owner.next_entry(A)), (Lsn(1), Some(Lsn(5))));
     owner.on_disconnected(A);
-    assert_eq!(owner.in_flight(A), 0);
+    assert_eq!(owner.next_entry(A), Some(Lsn(2)));
     let again = owner.next_to_send(A, 9).expect("all of it");
     assert_eq!((again.first, again.last), (Lsn(2), Lsn(4)));
 }
@@ -251,13 +250,9 @@ fn a_trimmed_log_matches_trimmed_entries() {
     );
     node.trim(Lsn(5));
     assert_eq!(node.base(), Position::new(1, 4), "never beyond what is committed");
-    assert_eq!(node.knows_committed(Position::new(1, 4)), Some(true));
-    assert_eq!(node.knows_committed(Position::new(1, 5)), Some(false));
-    assert_eq!(
-        node.knows_committed(Position::new(1, 3)),
-        None,
-        "its epoch is forgotten"
-    );
+    assert_eq!(node.epoch_at(Lsn(4)), Some(Epoch(1)));
+    assert_eq!(node.committed(), Lsn(4));
+    assert_eq!(node.epoch_at(Lsn(3)), None, "its epoch is forgotten");
     let accepted = append(&mut node, Position::new(1, 1), &all[1..], None);
     assert!(
         matches!(

@@ -23,7 +23,7 @@ impl Journal {
                 self.node = ReplicaLog::rejoining(disk(command.number("disk")));
                 String::new()
             }
-            "fence" => match self.node.on_fence(Epoch(command.number("epoch")), "a".into()) {
+            "fence" => match self.node.on_fence(Epoch(command.number("epoch"))) {
                 Ok(answer) => format!("promised; last {}, committed {}", answer.last, answer.committed),
                 Err(refusal) => format!("refused: {refusal}"),
             },

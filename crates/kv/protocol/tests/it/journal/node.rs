@@ -3,7 +3,7 @@
 use meridian_protocol::fencing::{AppendDecision, FenceRefusal, ReplicaLog, is_disk_older_than_stream};
 use meridian_protocol::quorum::Voters;
 use meridian_protocol::replication::Reply;
-use meridian_types::{DiskId, Epoch, Lsn, NodeName, Position};
+use meridian_types::{DiskId, Epoch, Lsn, Position};
 use uuid::Uuid;
 
 use super::{Append, Entry, Message, Oracle};
@@ -87,7 +87,7 @@ impl Node {
         if is_older && self.successor.on_disk_older_than_stream() {
             self.voted_at_once += 1;
         }
-        if self.successor.on_fence(epoch, "a".into()).is_ok() {
+        if self.successor.on_fence(epoch).is_ok() {
             assert!(
                 !self.has_lost_acknowledged,
                 "node {} votes in a stream in which it has forgotten a promise",
@@ -122,9 +122,7 @@ impl Node {
     }
 
     pub fn on_fence(&mut self, candidate: usize, epoch: Epoch) {
-        let answer = self
-            .log
-            .on_fence(epoch, NodeName(format!("adjudicator-{candidate}")));
+        let answer = self.log.on_fence(epoch);
         if answer.is_ok() {
             self.wal.push(Record::Promise(epoch));
         }
@@ -273,7 +271,7 @@ impl Node {
         let is_copied = self.wal.len().is_multiple_of(3);
         for record in &self.wal {
             match record {
-                Record::Promise(epoch) => self.log.on_recovered_promise(*epoch, None),
+                Record::Promise(epoch) => self.log.on_recovered_promise(*epoch),
                 Record::Rejoined if is_copied => self.log.on_recovered_rejoined_before(),
                 Record::Rejoined => self.log.on_recovered_rejoined(),
                 Record::Entry(entry) => {

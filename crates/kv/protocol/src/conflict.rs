@@ -321,11 +321,10 @@ impl RecentWrites {
         }
         let in_written = written.iter().filter_map(|key| {
             let entry = self.by_key.get(key)?;
-            match is_blind {
-                true if is_broken(Rule::BlindPromise) => None,
-                true => entry.blind_conflict(txn, start, key),
-                false => entry.conflict(txn, start, key),
+            if is_blind && is_broken(Rule::BlindPromise) {
+                return None;
             }
+            entry.conflict(txn, start, is_blind, key)
         });
         let in_ranges = reads
             .iter()
@@ -347,7 +346,7 @@ impl RecentWrites {
     ) -> Option<Conflict> {
         let in_keys = keys
             .iter()
-            .filter_map(|key| self.by_key.get(key)?.conflict(txn, start, key));
+            .filter_map(|key| self.by_key.get(key)?.conflict(txn, start, false, key));
         let in_ranges = ranges
             .iter()
             .filter_map(|range| self.check_range(txn, start, false, range));
@@ -367,13 +366,7 @@ impl RecentWrites {
         is_blind: bool,
         range: &KeyRange,
     ) -> Option<Conflict> {
-        let conflict_of = |key: &Key| {
-            let entry = self.by_key.get(key)?;
-            match is_blind {
-                true => entry.blind_conflict(txn, start, key),
-                false => entry.conflict(txn, start, key),
-            }
-        };
+        let conflict_of = |key: &Key| self.by_key.get(key)?.conflict(txn, start, is_blind, key);
         let mut in_range = self.in_order.range::<[u8], _>(range.bounds());
         let mut newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > start);
         loop {
@@ -540,4 +533,9 @@ impl RecentWrites {
 
 fn entry_bytes(key: &Key) -> usize {
     key.0.len() + ENTRY_OVERHEAD_BYTES
+}
+
+pub(crate) fn is_one_key(range: &KeyRange) -> bool {
+    let end = range.end.as_ref().and_then(|end| end.0.split_last());
+    end == Some((&0, range.start.as_ref()))
 }

@@ -55,23 +55,20 @@ impl Entry {
             .chain(promised.map(|(attempt, promise)| RecentWrite::Promised { attempt, promise }))
     }
 
-    /// The write that conflicts with a transaction with this start.
-    pub(super) fn conflict(&self, txn: TxnId, start: Timestamp, key: &Key) -> Option<Conflict> {
-        self.newer(txn, start, key).max_by_key(Conflict::rank)
-    }
-
-    /// The same for a transaction that has read nothing and writes the key: committed writes do not
-    /// conflict with it.
-    pub(super) fn blind_conflict(&self, txn: TxnId, start: Timestamp, key: &Key) -> Option<Conflict> {
-        self.newer(txn, start, key)
-            .filter(|conflict| !conflict.is_final())
-            .max_by_key(Conflict::rank)
-    }
-
-    fn newer(&self, txn: TxnId, start: Timestamp, key: &Key) -> impl Iterator<Item = Conflict> {
+    /// The write that conflicts with a transaction with this start. Committed writes do not
+    /// conflict with a blind one, which has read nothing.
+    pub(super) fn conflict(
+        &self,
+        txn: TxnId,
+        start: Timestamp,
+        is_blind: bool,
+        key: &Key,
+    ) -> Option<Conflict> {
         self.all()
-            .filter(move |recent| recent.timestamp() > start)
-            .map(move |recent| Conflict::new(txn, key, recent))
+            .filter(|recent| recent.timestamp() > start)
+            .map(|recent| Conflict::new(txn, key, recent))
+            .filter(|conflict| !(is_blind && conflict.is_final()))
+            .max_by_key(Conflict::rank)
     }
 
     pub(super) fn commit(&mut self, at: Timestamp, txn: TxnId) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
 
-use super::{Conflict, RecentWrite};
+use super::{Conflict, RecentWrite, is_one_key};
 
 /// The protected ranges of open attempts, called reads here. They are kept until the attempt ends.
 /// The caller limits how many there are.
@@ -30,7 +30,7 @@ impl Holds {
         self.promises.insert(attempt, promise);
         self.newest = self.newest.max(promise);
         for read in reads {
-            if is_point(read) {
+            if is_one_key(read) {
                 self.points.entry(read.start.clone()).or_default().push(attempt);
             } else {
                 self.ranges.entry(attempt).or_default().push(read.clone());
@@ -44,7 +44,7 @@ impl Holds {
             return;
         }
         self.ranges.remove(attempt);
-        for read in reads.iter().filter(|read| is_point(read)) {
+        for read in reads.iter().filter(|read| is_one_key(read)) {
             if let Some(attempts) = self.points.get_mut(&read.start) {
                 attempts.retain(|other| other != attempt);
                 if attempts.is_empty() {
@@ -134,11 +134,4 @@ impl Holds {
         let (attempt, promise) = (*attempt, *self.promises.get(attempt)?);
         (promise > start).then(|| Conflict::new(txn, key, RecentWrite::Promised { attempt, promise }))
     }
-}
-
-fn is_point(range: &KeyRange) -> bool {
-    range
-        .end
-        .as_ref()
-        .is_some_and(|end| end.0.len() == range.start.0.len() + 1 && *end == range.start.successor())
 }

@@ -90,10 +90,11 @@ impl RecentWrites {
             .into_iter()
             .filter_map(|ranges| self.newest_run_in(ranges, start))
             .map(|(run, key)| (run, Key::from(key)));
-        Conflict::worst(in_keys.chain(in_ranges).filter_map(|(run, key)| match is_blind {
-            true => run.entry().blind_conflict(txn, start, &key),
-            false => run.entry().conflict(txn, start, &key),
-        }))
+        Conflict::worst(
+            in_keys
+                .chain(in_ranges)
+                .filter_map(|(run, key)| run.entry().conflict(txn, start, is_blind, &key)),
+        )
     }
 
     /// The newest run after `since` that has a key in the ranges, and that key.

@@ -9,6 +9,7 @@ use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId, is_ta
 
 use super::LockTable;
 use super::turns::is_turn;
+use crate::conflict::is_one_key;
 
 /// What a commit touches in one range.
 #[derive(Clone, Copy, Debug, Default)]
@@ -111,9 +112,4 @@ impl LockTable {
         self.log_yielded(locker, key, at, is_wanted);
         until.is_some_and(|until| until > at)
     }
-}
-
-pub(super) fn is_one_key(range: &KeyRange) -> bool {
-    let end = range.end.as_ref().and_then(|end| end.0.split_last());
-    end == Some((&0, range.start.as_ref()))
 }

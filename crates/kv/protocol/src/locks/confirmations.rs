@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use meridian_types::{Grant, Key, KeyRange, LOCK_CERTAIN_FOR, Lock};
 
-use super::commits::is_one_key;
 use super::queues::Requester;
 use super::{CommitKeys, LockAction, LockTable, LockerRequest};
+use crate::conflict::is_one_key;
 
 /// If the commits of a grace period touch more, no further lock is reclaimed.
 const MAX_PASSED_BYTES: usize = 16 << 20;

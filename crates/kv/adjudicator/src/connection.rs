@@ -15,9 +15,9 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use crate::context::Context;
 use crate::registry::Registry;
-use crate::request::{LockWork, ReplyTo, Work, overloaded, wrong_epoch};
+use crate::request::{CommitWork, LockWork, ReplyTo, Work, overloaded, wrong_epoch};
 use crate::request_trace::RequestTrace;
-use check::{Checked, check_decide, check_locks, check_prepare};
+use check::{check_decide, check_locks, check_prepare};
 
 /// When to try again after the queue was full, in milliseconds.
 const QUEUE_FULL_DELAY_MS: u64 = 50;
@@ -111,18 +111,12 @@ async fn reserve(
 fn admit(
     ctx: &Context,
     registry: &Registry,
-    checked: Result<(StreamId, Checked), Refused>,
+    checked: Result<(StreamId, CommitWork), Refused>,
     reply: ReplyTo,
     region: &str,
 ) {
     match checked {
-        Ok((stream, checked)) => enqueue(
-            ctx,
-            registry,
-            stream,
-            Work::Commit(checked.into_work(reply)),
-            region,
-        ),
+        Ok((stream, checked)) => enqueue(ctx, registry, stream, Work::Commit(checked, reply), region),
         Err(refused) => reply.refused(refused),
     }
 }
@@ -137,7 +131,7 @@ fn enqueue(ctx: &Context, registry: &Registry, stream: StreamId, work: Work, reg
         let what = "too many bytes wait to be decided";
         return work.refuse(overloaded(what, QUEUE_FULL_DELAY_MS));
     }
-    if let Work::Commit(commit) = &work {
+    if let Work::Commit(commit, _) = &work {
         let has_mirrors = || ctx.map.borrow().cluster_version >= ClusterVersion::ELASTIC;
         stream.meter.count(commit, region, has_mirrors);
     }

@@ -2,9 +2,11 @@
 
 use meridian_rpc::error::{KvError, KvResult};
 use meridian_rpc::internal::{
-    AttemptEnd, Decided, ExchangeMessage, GaveUp, Refused, Vote, Yes, attempt_end, exchange_message, vote,
+    AttemptEnd, Decided, ExchangeMessage, GaveUp, Vote, attempt_end, exchange_message,
 };
 use meridian_types::{Attempt, NodeName, Position, StreamId, Timestamp};
+
+pub(crate) use meridian_rpc::internal::vote::Vote as PeerVote;
 
 /// A message of another adjudicator about one attempt.
 #[derive(Clone, Debug)]
@@ -31,13 +33,6 @@ pub(crate) enum PeerContent {
     Aborted,
 }
 
-/// A vote as a message carries it.
-#[derive(Clone, Debug)]
-pub(crate) enum PeerVote {
-    Yes { lower: Timestamp, promise: Timestamp },
-    No(Refused),
-}
-
 impl PeerMessage {
     /// The message to the owner of `to`.
     pub(crate) fn into_wire(self, to: StreamId) -> ExchangeMessage {
@@ -52,13 +47,7 @@ impl PeerMessage {
                 took_us,
                 from_stream: from.0,
                 from_node: node.0,
-                vote: Some(match vote {
-                    PeerVote::Yes { lower, promise } => vote::Vote::Yes(Yes {
-                        lower: lower.0,
-                        promise: promise.0,
-                    }),
-                    PeerVote::No(refused) => vote::Vote::No(refused),
-                }),
+                vote: Some(vote),
             }),
             PeerContent::Decided { commit, at } => Message::End(AttemptEnd {
                 end: Some(attempt_end::End::Committed(Decided {
@@ -93,13 +82,7 @@ impl TryFrom<ExchangeMessage> for PeerMessage {
                 from: StreamId(vote.from_stream),
                 node: NodeName(vote.from_node),
                 took_us: vote.took_us,
-                vote: match vote.vote.ok_or_else(missing)? {
-                    vote::Vote::Yes(yes) => PeerVote::Yes {
-                        lower: Timestamp(yes.lower),
-                        promise: Timestamp(yes.promise),
-                    },
-                    vote::Vote::No(refused) => PeerVote::No(refused),
-                },
+                vote: vote.vote.ok_or_else(missing)?,
             },
             Message::End(end) => match end.end.ok_or_else(missing)? {
                 attempt_end::End::Committed(decided) => PeerContent::Decided {

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use contention::Contention;
 pub(crate) use locks::{LockCall, LockQuestion, LockWork};
+pub(crate) use meridian_rpc::owner::Owner as KnownOwner;
 
 /// A request of a query processor. All go through one queue, so a lock that is released before a
 /// commit is sent does not hold that commit up.
@@ -38,7 +39,7 @@ pub(crate) use locks::{LockCall, LockQuestion, LockWork};
     reason = "most are commits, and a box would cost each an allocation"
 )]
 pub(crate) enum Work {
-    Commit(CommitWork),
+    Commit(CommitWork, ReplyTo),
     Locks(LockWork),
 }
 
@@ -46,7 +47,7 @@ impl Work {
     /// The part of the queue's memory that it uses.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Commit(work) => work.bytes,
+            Self::Commit(work, _) => work.bytes,
             Self::Locks(work) => match &work.question {
                 LockQuestion::Apply(call) => call.bytes,
                 LockQuestion::List { .. } => 0,
@@ -56,7 +57,7 @@ impl Work {
 
     pub(crate) fn refuse(self, refused: Refused) {
         match self {
-            Self::Commit(work) => work.reply.refused(refused),
+            Self::Commit(_, reply) => reply.refused(refused),
             Self::Locks(work) => work.reply.locks_refused(refused),
         }
     }
@@ -86,7 +87,6 @@ pub(crate) struct CommitWork {
     pub(crate) bytes: usize,
     /// The client does not wait for the answer after this.
     pub(crate) deadline: Option<Instant>,
-    pub(crate) reply: ReplyTo,
 }
 
 impl CommitWork {
@@ -324,13 +324,6 @@ impl Question {
             })),
         }
     }
-}
-
-/// The owner of a stream, as another node or the journal named it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KnownOwner {
-    pub(crate) node: NodeName,
-    pub(crate) epoch: Epoch,
 }
 
 fn named(owner: Option<&KnownOwner>) -> (String, u64) {

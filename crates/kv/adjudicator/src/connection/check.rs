@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_protocol::adjudication::EarlierCheck;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
     AttemptName, DecideRequest, DeletedRange, Participant, PrepareRequest, ReadRange, Refused, WriteRecord,
@@ -17,56 +16,17 @@ use meridian_rpc::internal::{
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{
-    Attempt, ClusterVersion, Key, KeyRange, KnownKeys, LockerId, NodeName, RangeMap, StreamId, Timestamp,
-    limits,
+    Attempt, ClusterVersion, Key, KeyRange, KnownKeys, NodeName, RangeMap, StreamId, Timestamp, limits,
 };
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::request::{CommitWork, HomeData, RangeRole, ReplyTo, refusal, wrong_epoch};
+use crate::request::{CommitWork, HomeData, RangeRole, refusal, wrong_epoch};
 
 pub(super) use locks::check_locks;
 
 /// The memory overhead of a key, or of a read to check.
 const KEY_OVERHEAD_BYTES: usize = 80;
-
-/// A request that passed the checks.
-pub(super) struct Checked {
-    attempt: Attempt,
-    start: Timestamp,
-    is_blind: bool,
-    written: Vec<Key>,
-    reads: Vec<KeyRange>,
-    deleted: Vec<KeyRange>,
-    locker: Option<LockerId>,
-    has_waited: bool,
-    ignores_locks: bool,
-    earlier: Vec<EarlierCheck>,
-    role: RangeRole,
-    bytes: usize,
-    deadline: Option<Instant>,
-}
-
-impl Checked {
-    pub(super) fn into_work(self, reply: ReplyTo) -> CommitWork {
-        CommitWork {
-            attempt: self.attempt,
-            start: self.start,
-            is_blind: self.is_blind,
-            written: self.written,
-            reads: self.reads,
-            deleted: self.deleted,
-            locker: self.locker,
-            has_waited: self.has_waited,
-            ignores_locks: self.ignores_locks,
-            earlier: self.earlier,
-            role: self.role,
-            bytes: self.bytes,
-            deadline: self.deadline,
-            reply,
-        }
-    }
-}
 
 fn invalid(what: impl Into<String>) -> Refused {
     refusal(Reason::Invalid, what)
@@ -86,7 +46,7 @@ fn deadline(timeout_ms: u64) -> Option<Instant> {
 }
 
 /// Checks a request to the home of a transaction, which may touch other ranges as well.
-pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(StreamId, Checked), Refused> {
+pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(StreamId, CommitWork), Refused> {
     let attempt = attempt(request.attempt.as_ref())?;
     let set = write_set::decode(request.write_set.clone())
         .map_err(|error| invalid(format!("the write set cannot be read: {error}")))?;
@@ -134,7 +94,7 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
         written.splice(..0, mirrored);
         deleted.extend(mirror.parts_of(&all_deleted));
     }
-    let checked = Checked {
+    let checked = CommitWork {
         attempt,
         start: Timestamp(request.start),
         is_blind: request.blind,
@@ -190,7 +150,10 @@ fn check_covered(
 }
 
 /// A request to another range that the transaction touches.
-pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(StreamId, Checked), Refused> {
+pub(super) fn check_prepare(
+    ctx: &Context,
+    request: PrepareRequest,
+) -> Result<(StreamId, CommitWork), Refused> {
     let (name, deleted) = match request.deleting {
         Some(deleting) => (deleting.attempt, deleting.ranges),
         None => (request.attempt, Vec::new()),
@@ -239,7 +202,7 @@ pub(super) fn check_prepare(ctx: &Context, request: PrepareRequest) -> Result<(S
         .sum::<usize>();
     let (reads, read_bytes) = check_reads(&known, request.reads)?;
     let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
-    let checked = Checked {
+    let checked = CommitWork {
         attempt,
         start: Timestamp(request.start),
         is_blind: request.blind,

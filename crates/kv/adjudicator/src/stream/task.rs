@@ -399,7 +399,7 @@ impl Task {
     fn on_commit(&mut self, work: Work) {
         self.handle.budget.release(work.bytes());
         if let Role::Owner(owner) = &mut self.role {
-            let is_commit = matches!(work, Work::Commit(_));
+            let is_commit = matches!(work, Work::Commit(..));
             owner.on_request(work);
             if is_commit {
                 owner.note_unsent("adjudicator: decided");

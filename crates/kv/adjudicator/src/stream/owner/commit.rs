@@ -97,34 +97,33 @@ impl Owner {
 
     pub(super) fn carry_out(&mut self, work: Work, now: Interval) {
         match work {
-            Work::Commit(work) => self.decide(work, now),
+            Work::Commit(work, reply) => self.decide(work, reply, now),
             Work::Locks(work) => self.on_locks(work),
         }
     }
 
-    fn decide(&mut self, mut work: CommitWork, now: Interval) {
+    fn decide(&mut self, work: CommitWork, mut reply: ReplyTo, now: Interval) {
         if let Some(question) = self.votes.on_request(&work.attempt) {
             self.ask_home(question);
         }
-        if let Some(trace) = &mut work.reply.trace {
+        if let Some(trace) = &mut reply.trace {
             trace.on_dequeued();
         } else if self.are_journals_near {
-            work.reply.early = None;
+            reply.early = None;
         }
         if work.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-            work.reply
-                .refused(not_ready("the deadline passed before it was decided"));
+            reply.refused(not_ready("the deadline passed before it was decided"));
             return;
         }
         match &work.role {
-            RangeRole::Participant(_) => self.prepare(work, now),
-            RangeRole::Home(home) if home.participants.is_empty() => self.decide_alone(work, now),
-            RangeRole::Home(_) => self.begin_pending(work, now),
+            RangeRole::Participant(_) => self.prepare(work, reply, now),
+            RangeRole::Home(home) if home.participants.is_empty() => self.decide_alone(work, reply, now),
+            RangeRole::Home(_) => self.begin_pending(work, reply, now),
         }
     }
 
     /// Decides a transaction that touches this range only.
-    fn decide_alone(&mut self, work: CommitWork, now: Interval) {
+    fn decide_alone(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
         let RangeRole::Home(home) = &work.role else {
             return;
         };
@@ -143,9 +142,9 @@ impl Owner {
         match decision {
             Decision::Commit { commit, lsn } => {
                 self.closing.on_write(now);
-                self.commit_alone(work, &repeated, commit, lsn);
+                self.commit_alone(work, reply, &repeated, commit, lsn);
             }
-            Decision::Known { commit, lsn } => self.answer_committed(work.reply, commit, lsn),
+            Decision::Known { commit, lsn } => self.answer_committed(reply, commit, lsn),
             Decision::Refused(Refusal::Conflict {
                 key,
                 with,
@@ -158,20 +157,27 @@ impl Owner {
                     LostConflict { written, key, with },
                     run_time,
                     work.deadline,
-                    work.reply,
+                    reply,
                 );
             }
-            Decision::Refused(refused) => self.refuse(work.reply, &refused),
+            Decision::Refused(refused) => self.refuse(reply, &refused),
         }
     }
 
     /// Appends the record of a transaction that touches this range only.
-    fn commit_alone(&mut self, work: CommitWork, repeated: &[Write], commit: Timestamp, lsn: Lsn) {
+    fn commit_alone(
+        &mut self,
+        work: CommitWork,
+        mut reply: ReplyTo,
+        repeated: &[Write],
+        commit: Timestamp,
+        lsn: Lsn,
+    ) {
         self.log_locks_passed(&work.attempt, &work.keys());
         let RangeRole::Home(home) = work.role else {
             return;
         };
-        let (txn, mut reply) = (work.attempt.txn, work.reply);
+        let txn = work.attempt.txn;
         let addition_reads = |adding: &AddingWrites| adding.additions.reads.clone();
         tracing::trace!(
             target: events::TARGET, event = "decided", stream = self.stream.0, epoch = self.log.epoch().0,

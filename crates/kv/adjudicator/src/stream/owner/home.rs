@@ -15,20 +15,19 @@ use super::Owner;
 use super::lock_events::spans;
 use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
 use crate::records;
-use crate::request::{CommitWork, RangeRole, overloaded};
+use crate::request::{CommitWork, RangeRole, ReplyTo, overloaded};
 use crate::stream::cross::PendingCommit;
 
 impl Owner {
     /// A request to decide an attempt that touches several ranges.
-    pub(super) fn begin_pending(&mut self, work: CommitWork, now: Interval) {
+    pub(super) fn begin_pending(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
         let RangeRole::Home(home) = &work.role else {
             return;
         };
         let attempt = work.attempt;
         let max_bytes = self.ctx.config.max_in_flight_bytes;
         if !self.pending.has_room(home.payload.len(), max_bytes) {
-            work.reply
-                .refused(overloaded("too many transactions wait for votes", 100));
+            reply.refused(overloaded("too many transactions wait for votes", 100));
             return;
         }
         let streams: Vec<StreamId> = home.participants.keys().copied().collect();
@@ -64,7 +63,7 @@ impl Owner {
             payload: home.payload,
             participants: home.participants,
             deadline,
-            reply: work.reply,
+            reply,
         };
         if let Some(before) = self.pending.remove(&attempt) {
             // The request was sent again: the sender does not wait for the first one any more.
@@ -90,7 +89,10 @@ impl Owner {
             trace.on_vote(from, &node, took_us);
         }
         let vote = match vote {
-            PeerVote::Yes { lower, promise } => Vote::Yes { lower, promise },
+            PeerVote::Yes(yes) => Vote::Yes {
+                lower: Timestamp(yes.lower),
+                promise: Timestamp(yes.promise),
+            },
             PeerVote::No(refused) => Vote::No(from_wire(refused)),
         };
         let now = self.ctx.now();

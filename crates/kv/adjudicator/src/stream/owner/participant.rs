@@ -6,14 +6,14 @@ use meridian_protocol::adjudication::{AttemptEnd, PrepareTerms, Refusal, Vote};
 use meridian_protocol::events;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{OutcomeAnswer, Refused};
+use meridian_rpc::internal::{OutcomeAnswer, Refused, Yes};
 use meridian_types::{Attempt, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 
 use super::Owner;
 use super::lock_events::spans;
 use crate::peer_message::{PeerContent, PeerMessage, PeerVote};
-use crate::request::{CommitWork, RangeRole, to_wire};
+use crate::request::{CommitWork, RangeRole, ReplyTo, to_wire};
 use crate::stream::calls;
 use crate::stream::cross::OutcomeQuestion;
 
@@ -30,7 +30,7 @@ impl Owner {
     }
 
     /// Votes on an attempt.
-    pub(super) fn prepare(&mut self, work: CommitWork, now: Interval) {
+    pub(super) fn prepare(&mut self, work: CommitWork, reply: ReplyTo, now: Interval) {
         let RangeRole::Participant(home_node) = &work.role else {
             return;
         };
@@ -47,7 +47,7 @@ impl Owner {
                 if !is_repeated {
                     self.log_locks_passed(&attempt, &work.keys());
                 }
-                self.vote_yes(work, &home_node, lower, promise);
+                self.vote_yes(work, reply, &home_node, lower, promise);
             }
             Vote::No(refused) => {
                 tracing::trace!(txn = %attempt.txn, stream = %self.stream, %refused, "voted no");
@@ -58,12 +58,19 @@ impl Owner {
                     self.append_lease(self.lease.requested_end());
                 }
                 let wire = to_wire(&refused, &self.ctx.env.node);
-                self.vote_no(work, &home_node, wire);
+                self.vote_no(work, reply, &home_node, wire);
             }
         }
     }
 
-    fn vote_yes(&mut self, work: CommitWork, home_node: &NodeName, lower: Timestamp, promise: Timestamp) {
+    fn vote_yes(
+        &mut self,
+        work: CommitWork,
+        reply: ReplyTo,
+        home_node: &NodeName,
+        lower: Timestamp,
+        promise: Timestamp,
+    ) {
         let CommitWork {
             attempt,
             start,
@@ -71,7 +78,6 @@ impl Owner {
             deleted,
             reads,
             earlier,
-            reply,
             ..
         } = work;
         tracing::trace!(
@@ -85,14 +91,17 @@ impl Owner {
         let trace = reply.trace.as_ref();
         let trace = trace.map(|trace| trace.voter(&self.ctx.env.region));
         let took_us = trace.as_ref().map_or(0, |trace| trace.took_us);
-        let vote = PeerVote::Yes { lower, promise };
+        let vote = PeerVote::Yes(Yes {
+            lower: lower.0,
+            promise: promise.0,
+        });
         self.send_vote(attempt, start, home_node, vote, took_us);
         reply.voted(trace);
     }
 
     /// Votes no, and gives the query processor the reason. A refusal that says nothing about the
     /// attempt is no vote: the query processor may send the request again.
-    fn vote_no(&mut self, work: CommitWork, home_node: &NodeName, refused: Refused) {
+    fn vote_no(&mut self, work: CommitWork, reply: ReplyTo, home_node: &NodeName, refused: Refused) {
         if !matches!(
             refused.reason(),
             Reason::WrongEpoch | Reason::NotReady | Reason::Overloaded
@@ -100,7 +109,7 @@ impl Owner {
             let vote = PeerVote::No(refused.clone());
             self.send_vote(work.attempt, work.start, home_node, vote, 0);
         }
-        work.reply.refused(refused);
+        reply.refused(refused);
     }
 
     fn send_vote(

@@ -1,15 +1,18 @@
 //! The metrics of an adjudicator process.
 
 use meridian_metrics::{Counter, Counters, Histogram, names};
-use meridian_rpc::internal::refused::Reason;
 
 /// Metrics since the start of the process, for all its ranges together.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    answers: Counters,
-    lock_answers: Counters,
-    takeovers: Counters,
-    epochs: Counters,
+    /// Answers to commit requests, by [`names::ANSWERS`].
+    pub(crate) answers: Counters,
+    /// Answers to requests about locks, by [`names::LOCK_ANSWERS`].
+    pub(crate) lock_answers: Counters,
+    /// Takeovers by their result: [`names::TAKEOVERS`].
+    pub(crate) takeovers: Counters,
+    /// Epochs by what their owner begins with: [`names::EPOCHS`].
+    pub(crate) epochs: Counters,
     /// Lease records appended.
     pub(crate) leases: Counter,
     /// Owners that were deposed by another one.
@@ -32,35 +35,10 @@ impl Default for Metrics {
     }
 }
 
-impl Metrics {
-    /// Counts an answer to a commit request: one of [`names::ANSWERS`].
-    pub(crate) fn count_answer(&self, answer: &'static str) {
-        self.answers.count(answer);
-    }
-
-    /// Counts a refused commit request.
-    pub(crate) fn count_refusal(&self, reason: Reason) {
-        self.answers.count(reason.as_str_name());
-    }
-
-    /// Counts an answer to a request about locks: one of [`names::LOCK_ANSWERS`].
-    pub(crate) fn count_lock_answer(&self, answer: &'static str) {
-        self.lock_answers.count(answer);
-    }
-
-    /// Counts a takeover by its result: one of [`names::TAKEOVERS`].
-    pub(crate) fn count_takeover(&self, result: &'static str) {
-        self.takeovers.count(result);
-    }
-
-    /// Counts an epoch by what its owner begins with: one of [`names::EPOCHS`].
-    pub(crate) fn count_epoch(&self, start: &'static str) {
-        self.epochs.count(start);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use meridian_rpc::internal::refused::Reason;
+
     use super::*;
 
     #[test]

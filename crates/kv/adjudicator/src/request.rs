@@ -217,23 +217,23 @@ impl ReplyTo {
     }
 
     pub(crate) fn voted(self, trace: Option<VoterTrace>) {
-        self.metrics.count_answer("voted");
+        self.metrics.answers.count("voted");
         self.send(decision::Result::Voted(Voted { trace }));
     }
 
     pub(crate) fn committed(self, mut committed: Committed) {
         committed.repeated_keys = self.repeated_keys();
-        self.metrics.count_answer("committed");
+        self.metrics.answers.count("committed");
         self.send(decision::Result::Committed(committed));
     }
 
     pub(crate) fn refused(self, refused: Refused) {
-        self.metrics.count_refusal(refused.reason());
+        self.metrics.answers.count(refused.reason().as_str_name());
         self.send(decision::Result::Refused(refused));
     }
 
     pub(crate) fn unknown(self) {
-        self.metrics.count_answer("unknown");
+        self.metrics.answers.count("unknown");
         self.send(decision::Result::Unknown(Unknown {}));
     }
 }

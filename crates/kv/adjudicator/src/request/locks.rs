@@ -92,7 +92,7 @@ impl ReplyTo {
     }
 
     fn send_about_locks(self, answer: &'static str, result: decision::Result) {
-        self.metrics.count_lock_answer(answer);
+        self.metrics.lock_answers.count(answer);
         self.send(result);
     }
 }

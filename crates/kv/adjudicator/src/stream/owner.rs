@@ -112,6 +112,10 @@ impl Owner {
         &self.log
     }
 
+    pub(super) fn log_mut(&mut self) -> &mut OwnerLog {
+        &mut self.log
+    }
+
     pub(super) fn lifecycle(&mut self) -> &mut Lifecycle {
         &mut self.lifecycle
     }

@@ -323,7 +323,7 @@ impl Task {
                 if link.on_disconnected(id)
                     && let Some(owner) = owner
                 {
-                    owner.on_disconnected(replica);
+                    owner.log_mut().on_disconnected(replica);
                 }
             }
             LinkEvent::Replies { id, replies, .. } => {
@@ -343,7 +343,7 @@ impl Task {
             } => {
                 link.is_fetching = false;
                 if let Some(owner) = owner.take_if(|owner| owner.epoch() == epoch) {
-                    owner.send_fetched(replica, link, entries, trimmed);
+                    owner.log_mut().send_fetched(replica, link, entries, trimmed);
                 }
             }
             LinkEvent::FetchedOlder {
@@ -354,7 +354,7 @@ impl Task {
             } => {
                 link.is_fetching = false;
                 if let Some(owner) = owner.take_if(|owner| owner.epoch() == epoch) {
-                    owner.on_fetched_older(&positions, trimmed);
+                    owner.log_mut().on_fetched_older(&positions, trimmed);
                 }
             }
         }
@@ -438,7 +438,9 @@ impl Task {
             if owner.phase() == Phase::Opening {
                 self.ctx.env.reached("adjudicator: opened").await;
             }
-            owner.catch_up(&mut self.links, &self.handle.link_events);
+            owner
+                .log_mut()
+                .catch_up(&mut self.links, &self.handle.link_events);
             self.fence_again_if_due(at);
         }
         self.answer_parked();

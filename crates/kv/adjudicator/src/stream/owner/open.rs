@@ -200,7 +200,7 @@ impl Owner {
             adopted_epoch = adopted.epoch.0, adopted_lsn = adopted.lsn.0, floor = floor.0, lease_end = lease_end.0,
             map = map.version, resumed = knowledge == Knowledge::Resumed, handed = knowledge == Knowledge::HandedOver
         );
-        self.ctx.metrics.count_epoch(knowledge.name());
+        self.ctx.metrics.epochs.count(knowledge.name());
         self.named_maps.on_appended(at.lsn, map);
         let record = self.lease_record(lease_end, map, fence.fenced.committed.min(adopted.lsn));
         self.log.push(records::opened(at, &record));

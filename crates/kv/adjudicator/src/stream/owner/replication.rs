@@ -1,14 +1,12 @@
 //! What the owner does when it sends its log, and when journal nodes answer.
 
 use meridian_protocol::replication::Standing;
-use meridian_rpc::internal::{AppendReply, Entry};
-use meridian_types::{LogBase, Lsn, Position};
-use tokio::sync::mpsc;
+use meridian_rpc::internal::AppendReply;
+use meridian_types::Lsn;
 use tokio::time::Instant;
 
 use super::Owner;
 use crate::config::LONGEST_LEASE;
-use crate::registry::LinkEvent;
 use crate::stream::replica_link::ReplicaLink;
 
 impl Owner {
@@ -35,36 +33,6 @@ impl Owner {
         self.log.on_disconnected(replica);
         self.closing.skip_batches(replica, self.log.last().lsn);
         link.closed_ts = self.closing.last().cloned();
-    }
-
-    /// A connection closed.
-    pub(in crate::stream) fn on_disconnected(&mut self, replica: usize) {
-        self.log.on_disconnected(replica);
-    }
-
-    /// Starts to read old entries for the journal nodes that lack them.
-    pub(in crate::stream) fn catch_up(
-        &mut self,
-        links: &mut [ReplicaLink],
-        events: &mpsc::Sender<LinkEvent>,
-    ) {
-        self.log.catch_up(links, events);
-    }
-
-    /// Older entries were read for a journal node.
-    pub(in crate::stream) fn send_fetched(
-        &mut self,
-        replica: usize,
-        link: &mut ReplicaLink,
-        entries: Vec<Entry>,
-        trimmed: Option<LogBase>,
-    ) {
-        self.log.send_fetched(replica, link, entries, trimmed);
-    }
-
-    /// The positions of older entries were read.
-    pub(in crate::stream) fn on_fetched_older(&mut self, positions: &[Position], trimmed: Option<LogBase>) {
-        self.log.on_fetched_older(positions, trimmed);
     }
 
     /// A journal node's replies to appends, in their order.

@@ -50,7 +50,7 @@ impl Task {
         let stream = self.stream;
         match verdict {
             Verdict::OwnedBy(owner) => {
-                self.ctx.metrics.count_takeover("owned_elsewhere");
+                self.ctx.metrics.takeovers.count("owned_elsewhere");
                 for question in self.parked.drain(..) {
                     question.not_owner(stream.0, Some(&owner));
                 }
@@ -60,7 +60,7 @@ impl Task {
             }
             Verdict::Won(won) => match self.ctx.range(stream) {
                 (Some(range), _) => {
-                    self.ctx.metrics.count_takeover("won");
+                    self.ctx.metrics.takeovers.count("won");
                     self.known_owner = None;
                     self.handover.request_end_check();
                     self.placement
@@ -95,7 +95,7 @@ impl Task {
                 }
             }
             Verdict::LogAhead(reaches) => {
-                self.ctx.metrics.count_takeover("failed");
+                self.ctx.metrics.takeovers.count("failed");
                 self.handle.ahead.note(reaches);
                 for question in self.parked.drain(..) {
                     question.not_owner(stream.0, None);
@@ -108,7 +108,7 @@ impl Task {
                 if let Role::Owner(owner) = &mut self.role {
                     owner.lifecycle().depose();
                 } else {
-                    self.ctx.metrics.count_takeover("failed");
+                    self.ctx.metrics.takeovers.count("failed");
                     let pause = RETRY_PAUSE.mul_f64(self.rng.random_range(0.5..=1.5));
                     self.retry_at = Some(Instant::now() + pause);
                 }

@@ -425,14 +425,14 @@ impl KvError {
             "TRANSACTION_NOT_FOUND" => Self::TransactionNotFound { txn: text("txn") },
             "TRANSACTION_ABORTED" => Self::Aborted { why: text("why") },
             "CONFLICT" => Self::Conflict {
-                key: decode_key(&text("key"))?,
+                key: Key::from_escaped(&text("key"))?,
                 with: Timestamp(number("min_start")?),
             },
             "SNAPSHOT_TOO_OLD" => Self::SnapshotTooOld {
                 min_start: Timestamp(number("min_start")?),
             },
             "PRECONDITION_FAILED" => Self::PreconditionFailed {
-                key: decode_key(&text("key"))?,
+                key: Key::from_escaped(&text("key"))?,
                 index: number("index")?,
             },
             "READ_ONLY" => Self::ReadOnly,
@@ -546,28 +546,6 @@ fn encode_key(key: &Key, max_bytes: usize) -> String {
         text.extend(escaped.map(char::from));
     }
     text
-}
-
-fn decode_key(text: &str) -> Option<Key> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'\\' {
-            bytes.push(byte);
-            continue;
-        }
-        match rest.next()? {
-            b'x' => {
-                let digits = [rest.next()?, rest.next()?];
-                bytes.push(u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?);
-            }
-            b'n' => bytes.push(b'\n'),
-            b'r' => bytes.push(b'\r'),
-            b't' => bytes.push(b'\t'),
-            other => bytes.push(other),
-        }
-    }
-    Some(Key(bytes.into()))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use meridian_types::{
 };
 use prost::Message;
 
-use crate::convert::{names_to_wire, range_from_bytes};
+use crate::convert::{names_to_wire, range_from_bytes, txn_id};
 use crate::error::{KvError, KvResult};
 use crate::internal::{
     AdjudicatorNode, Adjudicators as ProtoAdjudicators, MapDrained, MapOrigin, MapPosition, MapRange,
@@ -215,11 +215,7 @@ pub fn adjudicators_from_wire(adjudicators: ProtoAdjudicators) -> Adjudicators {
 }
 
 fn txns(ids: &[Bytes]) -> KvResult<BTreeSet<TxnId>> {
-    let txn = |id: &Bytes| {
-        let txn = TxnId::from_slice(id);
-        txn.ok_or_else(|| KvError::invalid(format!("a transaction's id has {} bytes, not 16", id.len())))
-    };
-    ids.iter().map(txn).collect()
+    ids.iter().map(|id| txn_id(id)).collect()
 }
 
 /// Whether each key is in exactly one range.

@@ -168,7 +168,7 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
             () = ctx.shutdown.cancelled() => break,
             Some(ended) = streams.join_next() => failed = failure_of(ended, "the task of a stream"),
             Some(ended) = links.join_next() => failed = failure_of(ended, "the link to a journal node or another adjudicator"),
-            () = changed(&mut map) => {}
+            Ok(()) = map.changed() => {}
             () = journal_links.are_more_needed() => {}
         }
     }
@@ -189,11 +189,4 @@ fn failure_of(ended: Result<(), tokio::task::JoinError>, which: &str) -> Option<
         role: ROLE,
         what: format!("{which} failed: {error}"),
     })
-}
-
-/// Ends when the map has changed; never if its sender is gone.
-async fn changed(map: &mut watch::Receiver<Arc<RangeMap>>) {
-    if map.changed().await.is_err() {
-        std::future::pending::<()>().await;
-    }
 }

@@ -41,11 +41,7 @@ pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>) {
         check_logs(&ctx, &registry).await;
         maintain(&ctx).await;
     };
-    tokio::select! {
-        biased;
-        () = ctx.shutdown.cancelled() => {}
-        () = work => {}
-    }
+    ctx.shutdown.run_until_cancelled(work).await;
 }
 
 /// Checks once whether any log is ahead of the clock. The node reports that it is ready only after

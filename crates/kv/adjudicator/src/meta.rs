@@ -60,12 +60,7 @@ pub(crate) async fn request_change(
 /// configured map for ever. The check repeats, because journal nodes may restart at any time. A
 /// meta stream that was never used stays unopened.
 pub(crate) async fn open_if_unknown(ctx: Arc<Context>, registry: Arc<Registry>) {
-    let shutdown = ctx.shutdown.clone();
-    tokio::select! {
-        biased;
-        () = shutdown.cancelled() => {}
-        () = open(&ctx, &registry) => {}
-    }
+    ctx.shutdown.run_until_cancelled(open(&ctx, &registry)).await;
 }
 
 async fn open(ctx: &Context, registry: &Registry) {

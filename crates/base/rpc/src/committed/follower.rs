@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::CommittedWatch;
+use crate::backoff::Backoff;
 use crate::direct::{self, Messages};
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{WatchBatch, WatchRequest};
@@ -47,12 +48,13 @@ enum FollowEnd {
 
 impl Follower {
     pub(super) async fn run(self, mut rng: StdRng) {
-        let mut pause = FIRST_PAUSE;
+        let first_pauses = Backoff::half_jitter(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut pauses = first_pauses.clone();
         loop {
             for (index, node) in self.journals.iter().enumerate() {
                 match self.open(node).await {
                     Ok(stream) => {
-                        pause = FIRST_PAUSE;
+                        pauses = first_pauses.clone();
                         self.follow(index, stream, &mut rng).await;
                         // Start again with the nearest node.
                         break;
@@ -62,8 +64,7 @@ impl Follower {
                     }
                 }
             }
-            tokio::time::sleep(pause.mul_f64(rng.random_range(0.5..=1.0))).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(pauses.next(&mut rng)).await;
         }
     }
 

@@ -73,13 +73,7 @@ pub fn follow(
             after: Lsn(0),
             rng: env.rng(),
         };
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = follower.run() => {}
-            }
-        });
+        tokio::spawn(stop.run_until_cancelled_owned(follower.run()));
     };
     keep_running(changes, stop.clone(), wanted, start);
     read

@@ -25,7 +25,7 @@ const SETTLED_PAUSE: Duration = Duration::from_secs(5);
 /// goes out first, because the next streams open as soon as the map names them.
 pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd, state: Option<HandedOver>) {
     let ctx = ctx.clone();
-    tokio::spawn(until_shutdown(ctx.clone(), async move {
+    tokio::spawn(ctx.shutdown.clone().run_until_cancelled_owned(async move {
         ctx.env.reached("adjudicator: sealed").await;
         if let Some(state) = state {
             super::calls::pass_on(&ctx, Arc::new(state)).await;
@@ -44,7 +44,7 @@ pub(super) fn sealed(ctx: &Arc<Context>, stream: StreamId, end: StreamEnd, state
 /// have barred, until the range map has dropped them.
 pub(super) fn settled(ctx: &Arc<Context>, stream: StreamId) {
     let ctx = ctx.clone();
-    tokio::spawn(until_shutdown(ctx.clone(), async move {
+    tokio::spawn(ctx.shutdown.clone().run_until_cancelled_owned(async move {
         let is_open = || ctx.map.borrow().unsettled().any(|unsettled| unsettled == stream);
         let change = || is_open().then_some(Change::Settled(stream.0));
         // An owner of an earlier version does not know this change.
@@ -56,7 +56,7 @@ pub(super) fn settled(ctx: &Arc<Context>, stream: StreamId) {
 /// asked for, until the map has ended that move or ordered another.
 pub(super) fn arrived(ctx: &Arc<Context>, stream: StreamId, version: u64) {
     let ctx = ctx.clone();
-    tokio::spawn(until_shutdown(ctx.clone(), async move {
+    tokio::spawn(ctx.shutdown.clone().run_until_cancelled_owned(async move {
         ctx.env.reached("adjudicator: arrived").await;
         let request = ChangeRequest {
             known_version: version,
@@ -75,14 +75,6 @@ pub(super) fn arrived(ctx: &Arc<Context>, stream: StreamId, version: u64) {
             tokio::time::sleep(ARRIVED_PAUSE).await;
         }
     }));
-}
-
-async fn until_shutdown(ctx: Arc<Context>, work: impl Future<Output = ()>) {
-    tokio::select! {
-        biased;
-        () = ctx.shutdown.cancelled() => {}
-        () = work => {}
-    }
 }
 
 /// Asks for a change of the range map until it is done, or until `change` returns none. Waits for

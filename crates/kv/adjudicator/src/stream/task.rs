@@ -473,10 +473,7 @@ impl Task {
 
 async fn next_result(calls: Option<&mut PendingCalls>) -> CallResult {
     match calls {
-        Some(calls) if !calls.is_empty() => match calls.next().await {
-            Some(result) => result,
-            None => std::future::pending().await,
-        },
+        Some(calls) if !calls.is_empty() => calls.select_next_some().await,
         _ => std::future::pending().await,
     }
 }

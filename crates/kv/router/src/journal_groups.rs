@@ -25,7 +25,7 @@ use meridian_types::{GroupId, NodeName, RangeMap, Role, StreamId};
 use tokio::time::{Instant, sleep};
 
 use crate::admin::ask;
-use crate::members::silence::{self, Silence};
+use crate::members::silence::{self, Since};
 use crate::ranges;
 use crate::router::Router;
 use policy::Survey;
@@ -39,13 +39,13 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(4);
 /// Runs until the router stops.
 pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
     let mut map = router.map.clone();
-    let (mut silence, mut loads) = (Silence::new(router), Loads::default());
+    let (mut silence, mut loads) = (Since::new(), Loads::default());
     while map.wait_for(|map| !map.journal.groups.is_empty()).await.is_ok() {
         if silence::acts(router).await {
             let known = map.borrow_and_update().clone();
             round(router, &known, &mut silence, &mut loads).await;
         } else {
-            silence.note(&[]);
+            silence = Since::new();
             publish(router, &RangeMap::default(), &[]);
         }
         sleep(SHORTEST_PAUSE).await;
@@ -58,21 +58,21 @@ pub(crate) async fn run(router: &Arc<Router>) -> Infallible {
     std::future::pending().await
 }
 
-async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Silence, loads: &mut Loads) {
+async fn round(router: &Arc<Router>, map: &RangeMap, silence: &mut Since<NodeName>, loads: &mut Loads) {
     let measures = loads.is_due() && map.journal_shape().groups > 1;
     let nodes = map.members.present();
     let asked = nodes.filter(|node| node.has(Role::Journal) || (measures && node.has(Role::Adjudicator)));
     let asked: Vec<_> = asked.map(|node| ask(router.clone(), node.clone())).collect();
     let statuses = join_all(asked).await;
-    silence.note(&statuses);
     publish(router, map, &statuses);
     if measures {
         loads.add(map, &statuses);
     }
     let silent = statuses.iter().filter(|status| !status.unreachable.is_empty());
     let silent = silent.map(|status| NodeName(status.node.clone()));
+    let replace_after = Duration::from_millis(router.config.replace_after_ms);
     let survey = Survey {
-        dead: silent.clone().filter(|node| silence.is_dead(node)).collect(),
+        dead: silence.lasting(silent.clone(), replace_after, Instant::now()),
         silent: silent.collect(),
         loads: loads.per_stream.clone(),
     };

@@ -1,47 +1,38 @@
 //! Failure detection: tells nodes that stay dead from those that only restart, and chooses the
 //! router that acts on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_rpc::v1::NodeStatus;
-use meridian_types::{NodeName, Role};
+use meridian_types::Role;
 use tokio::time::Instant;
 
 use crate::admin::ask;
 use crate::router::Router;
 
-/// Since when nodes have not answered this router.
-pub(crate) struct Silence {
-    limit: Duration,
-    since: BTreeMap<NodeName, Instant>,
-}
+/// Since when something has held without a break.
+pub(crate) struct Since<K>(BTreeMap<K, Instant>);
 
-impl Silence {
-    pub(crate) fn new(router: &Router) -> Self {
-        Self {
-            limit: Duration::from_millis(router.config.replace_after_ms),
-            since: BTreeMap::new(),
-        }
+impl<K: Ord + Clone> Since<K> {
+    pub(crate) fn new() -> Self {
+        Self(BTreeMap::new())
     }
 
-    /// Notes the answers of a survey, and forgets the nodes that were not asked.
-    pub(crate) fn note(&mut self, nodes: &[NodeStatus]) {
-        let silent = nodes.iter().filter(|node| !node.unreachable.is_empty());
-        let since = silent.map(|node| {
-            let name = NodeName(node.node.clone());
-            let since = self.since.get(&name).copied().unwrap_or_else(Instant::now);
-            (name, since)
-        });
-        self.since = since.collect();
-    }
-
-    /// Whether the node has been silent for so long that it is to be replaced.
-    pub(crate) fn is_dead(&self, node: &NodeName) -> bool {
-        self.since
-            .get(node)
-            .is_some_and(|since| since.elapsed() >= self.limit)
+    /// Notes for what it holds now, and returns for what it has held that long.
+    pub(crate) fn lasting(
+        &mut self,
+        keys: impl Iterator<Item = K>,
+        length: Duration,
+        now: Instant,
+    ) -> BTreeSet<K> {
+        let since = keys.map(|key| (self.0.get(&key).copied().unwrap_or(now), key));
+        self.0 = since.map(|(since, key)| (key, since)).collect();
+        let old = self
+            .0
+            .iter()
+            .filter(|(_, since)| now.saturating_duration_since(**since) >= length);
+        old.map(|(key, _)| key.clone()).collect()
     }
 }
 

@@ -12,28 +12,13 @@ use tokio::time::Instant;
 
 use super::layout::{Health, Survey, SurveyedNode};
 use super::settings::PlacementSettings;
+use crate::members::silence::Since;
 
 /// How long a leaving replica serves the query processors that have not heard of it, at most.
 const LINGER: Duration = Duration::from_secs(2);
 /// A load is known after so many intervals, and averaged over about so many.
 const FIRST_LOAD_INTERVALS: u32 = 2;
 const LOAD_INTERVALS: u32 = 24;
-
-/// Since when something has held without a break.
-struct Since<K>(BTreeMap<K, Instant>);
-
-impl<K: Ord + Clone> Since<K> {
-    /// Notes for what it holds now, and returns for what it has held that long.
-    fn lasting(&mut self, keys: impl Iterator<Item = K>, length: Duration, now: Instant) -> BTreeSet<K> {
-        let since = keys.map(|key| (self.0.get(&key).copied().unwrap_or(now), key));
-        self.0 = since.map(|(since, key)| (key, since)).collect();
-        let old = self
-            .0
-            .iter()
-            .filter(|(_, since)| now.saturating_duration_since(**since) >= length);
-        old.map(|(key, _)| key.clone()).collect()
-    }
-}
 
 /// The moving average of a shard's load.
 #[derive(Clone, Copy)]
@@ -78,9 +63,9 @@ impl Watch {
         Self {
             settings,
             replace_after,
-            silent: Since(BTreeMap::new()),
-            failed: Since(BTreeMap::new()),
-            leaving: Since(BTreeMap::new()),
+            silent: Since::new(),
+            failed: Since::new(),
+            leaving: Since::new(),
             loads: BTreeMap::new(),
         }
     }

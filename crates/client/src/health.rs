@@ -18,7 +18,6 @@ const MAX_FAILURES: u32 = 3;
 /// So do they when an operation gets no answer for this long and no other call succeeds. Longer
 /// than another region needs to take over.
 const MAX_SILENCE: Duration = Duration::from_secs(6);
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The recent results of a client's calls. Shared by all its users.
 pub(crate) struct Health {
@@ -57,11 +56,12 @@ impl Health {
     /// succeeded.
     pub(crate) async fn silent(&self, session: &Session) {
         loop {
-            sleep(CHECK_INTERVAL).await;
             let last_success = *self.last_success.lock().unwrap_or_else(PoisonError::into_inner);
-            if session.silent_for() >= MAX_SILENCE && last_success.elapsed() >= MAX_SILENCE {
+            let silence = session.silent_for().min(last_success.elapsed());
+            if silence >= MAX_SILENCE {
                 return;
             }
+            sleep(MAX_SILENCE.saturating_sub(silence)).await;
         }
     }
 

@@ -4,7 +4,6 @@
 pub mod sql;
 pub mod watch;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,19 +13,22 @@ use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::error::Result;
 use crate::load::open::Schedule;
-use crate::load::{ArrivalTimer, Failure, Recorder, Success, Summary, Window, Worker, closed, open};
+use crate::load::{Failure, Recorder, Success, Summary, Window, Worker, closed, open};
 use crate::procfs;
 use crate::system::{Client, ClientOptions, Region, System};
-use crate::workload::{Generator, Generators, Op, bank};
+use crate::timer;
+use crate::workload::{DataSize, Generator, Generators, Op, Workload, bank};
 
 /// An open loop gives up an operation that could not start within this time.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the clients of one measurement do.
+/// The clients and the times of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
-    /// Generators of the operations.
-    pub generators: Generators,
+    /// The seed of all operations.
+    pub seed: u64,
+    /// The number of the measurement. Each has its own operations.
+    pub number: u32,
     /// The number of clients in each region.
     pub clients: usize,
     /// The warm-up before the measurement.
@@ -64,19 +66,8 @@ impl ResourceUsage {
     }
 }
 
-/// The results of each region, and what all of them used.
-pub type Measured = (BTreeMap<Option<Region>, Summary>, ResourceUsage);
-
-/// The clients of a region.
-type RegionWorkers = (Option<Region>, Vec<Box<dyn Worker>>);
-
-/// When clients run.
-#[derive(Clone, Copy, Debug)]
-struct Times {
-    warm_up: Duration,
-    length: Duration,
-    rate: Option<f64>,
-}
+/// The results in the order of the regions, and what all of them used.
+pub type Measured = (Vec<Summary>, ResourceUsage);
 
 /// Runs clients in all of these regions concurrently.
 ///
@@ -85,56 +76,50 @@ struct Times {
 pub async fn measure(
     system: &dyn System,
     regions: &[Option<Region>],
+    workload: Workload,
+    size: DataSize,
     load: LoadOptions,
-    timer: &ArrivalTimer,
 ) -> Result<Measured> {
+    let generators = Generators::new(workload, size, load.seed, load.number);
     let mut by_region = Vec::new();
     let all_clients = (load.clients * regions.len()) as u64;
     for (region, first) in regions.iter().zip((0..).step_by(load.clients)) {
         let options = ClientOptions::new(*region, load.clients);
         let clients = system.connect(options).await?;
-        by_region.push((*region, workers(clients, load.generators, first, all_clients)));
+        by_region.push(workers(clients, generators, first, all_clients));
     }
-    let times = Times {
-        warm_up: load.warm_up,
-        length: load.length,
-        rate: load.rate,
-    };
-    Ok(run(system, by_region, times, timer).await)
+    run(system, by_region, load).await
 }
 
 /// Runs all workers concurrently.
 async fn run(
     system: &dyn System,
-    by_region: Vec<RegionWorkers>,
-    times: Times,
-    timer: &ArrivalTimer,
-) -> Measured {
+    by_region: Vec<Vec<Box<dyn Worker>>>,
+    load: LoadOptions,
+) -> Result<Measured> {
+    let timer = load.rate.map(|_| timer::exact()).transpose()?;
     let begin = Instant::now();
-    let window = Window::new(begin + times.warm_up, times.length);
-    let mut recorders = BTreeMap::new();
+    let window = Window::new(begin + load.warm_up, load.length);
+    let mut recorders = Vec::new();
     let mut runs: Vec<BoxFuture<'_, ()>> = Vec::new();
-    for (region, workers) in by_region {
-        let recorder = match times.rate {
+    for workers in by_region {
+        let recorder = match load.rate {
             None => Arc::new(Recorder::closed(window)),
             Some(_) => Arc::new(Recorder::open(window)),
         };
-        recorders.insert(region, recorder.clone());
-        runs.push(match times.rate {
+        recorders.push(recorder.clone());
+        runs.push(match load.rate {
             None => closed::run(workers, window.end, recorder).boxed(),
             Some(rate) => {
-                let schedule = Schedule::new([(rate, times.warm_up + times.length)]);
+                let schedule = Schedule::new([(rate, load.warm_up + load.length)]);
                 open::run(workers, schedule, begin, START_TIMEOUT, timer.clone(), recorder).boxed()
             }
         });
     }
     let (_, mut usage) = tokio::join!(futures::future::join_all(runs), usage_in(system, window));
-    let summaries: BTreeMap<_, _> = recorders
-        .into_iter()
-        .map(|(region, recorder)| (region, recorder.summary()))
-        .collect();
-    usage.operations = summaries.values().map(|summary| summary.operations).sum();
-    (summaries, usage)
+    let summaries: Vec<Summary> = recorders.iter().map(|recorder| recorder.summary()).collect();
+    usage.operations = summaries.iter().map(|summary| summary.operations).sum();
+    Ok((summaries, usage))
 }
 
 /// Processor time and disk reads within the window, and memory at its end.

@@ -1,5 +1,6 @@
 //! Where output goes: results to standard output, progress and warnings to standard error.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
@@ -19,4 +20,11 @@ pub fn print(text: &str) -> Result<()> {
 pub fn note(text: &str) {
     // Nothing useful is left to do if standard error is closed.
     let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+/// Prints how often each error of a measurement occurred.
+pub fn note_errors(subject: &str, counts: &BTreeMap<String, u64>) {
+    for (message, count) in counts {
+        note(&format!("{subject}: {count} times: {message}"));
+    }
 }

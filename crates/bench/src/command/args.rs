@@ -8,6 +8,7 @@ use meridian::embedded::Delay;
 use tempfile::TempDir;
 
 use crate::error::{Error, Result};
+use crate::measure::LoadOptions;
 use crate::output::note;
 use crate::system::{MeridianOptions, Programs, Regions, default_dir};
 use crate::workload::{DataSize, HALVES};
@@ -62,6 +63,18 @@ pub struct RoundsArgs {
 }
 
 impl RoundsArgs {
+    /// The closed loop of measurement `number`.
+    pub fn load(&self, clients: u32, seed: u64, number: u32) -> LoadOptions {
+        LoadOptions {
+            seed,
+            number,
+            clients: clients as usize,
+            warm_up: self.warm_up,
+            length: self.seconds,
+            rate: None,
+        }
+    }
+
     /// The largest number of clients of a measurement.
     pub fn most_clients(&self) -> usize {
         self.clients.iter().max().copied().unwrap_or_default() as usize

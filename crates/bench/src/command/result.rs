@@ -3,19 +3,9 @@
 use serde::Serialize;
 
 use crate::load::Summary;
-use crate::measure::ResourceUsage;
-use crate::report;
+use crate::measure::{LoadOptions, ResourceUsage};
+use crate::report::{self, rounded};
 use crate::system::{Region, SystemKind};
-
-/// What a result is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ResultKey {
-    pub(super) workload: &'static str,
-    /// Clients in each region.
-    pub(super) clients: usize,
-    pub(super) system: SystemKind,
-    pub(super) region: Option<Region>,
-}
 
 /// The result of one system, workload, number of clients and region. Programs read the JSON form,
 /// so the names and the order of the fields must not change.
@@ -59,7 +49,14 @@ pub struct WorkloadResult {
 }
 
 impl WorkloadResult {
-    pub(super) fn new(key: ResultKey, summary: &Summary, usage: &ResourceUsage, rate: Option<f64>) -> Self {
+    pub(super) fn new(
+        system: SystemKind,
+        workload: &'static str,
+        region: Option<Region>,
+        load: LoadOptions,
+        summary: &Summary,
+        usage: &ResourceUsage,
+    ) -> Self {
         let per_op = |micros: u64| rounded(micros as f64 / usage.operations.max(1) as f64, 10.0);
         let millis = |quantile| rounded(summary.quantile_ms(quantile), 1_000.0);
         let quantiles = [
@@ -67,10 +64,10 @@ impl WorkloadResult {
         ];
         let distribution = quantiles.map(|quantile| (quantile, millis(quantile)));
         Self {
-            system: key.system.name(),
-            workload: key.workload,
-            clients: key.clients,
-            region: key.region.map(Region::name),
+            system: system.name(),
+            workload,
+            clients: load.clients,
+            region: region.map(Region::name),
             ops_per_s: rounded(summary.rate(), 10.0),
             p50_ms: millis(0.5),
             p95_ms: millis(0.95),
@@ -83,7 +80,7 @@ impl WorkloadResult {
             server_cpu_us_per_op: usage.server_micros.map(per_op),
             client_cpu_us_per_op: per_op(usage.client_micros),
             rss_mb: usage.rss_mb.map(|megabytes| rounded(megabytes, 10.0)),
-            rate,
+            rate: load.rate,
             distribution: if summary.operations == 0 {
                 Vec::new()
             } else {
@@ -118,11 +115,6 @@ impl WorkloadResult {
             or_dash(self.rss_mb, 0),
         ]
     }
-}
-
-/// Rounds to a multiple of `1 / parts`.
-fn rounded(number: f64, parts: f64) -> f64 {
-    (number * parts).round() / parts
 }
 
 /// A table with a row for each result.

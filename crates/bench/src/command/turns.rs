@@ -2,85 +2,87 @@
 
 use std::collections::BTreeMap;
 
-use super::result::{ResultKey, WorkloadResult};
+use super::result::WorkloadResult;
 use super::running::RunningSystems;
+use crate::data::check_bank;
 use crate::error::Result;
 use crate::load::Summary;
-use crate::measure::{Measured, ResourceUsage};
-use crate::output::{note, print};
+use crate::measure::sql::measure_sql;
+use crate::measure::sql::tpcc::measure_tpcc;
+use crate::measure::{LoadOptions, Measured, ResourceUsage, measure};
+use crate::output::{note, note_errors, print};
 use crate::report::json_line;
-use crate::system::{System, SystemKind};
+use crate::system::{Regions, System};
+use crate::workload::sql::{SqlSize, SqlWorkload, Variables, tpcc};
+use crate::workload::{DataSize, Workload};
 
-/// What is measured.
+/// What the clients do, with the size of its data.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Measurement {
-    /// The name of the workload.
-    pub(super) workload: &'static str,
-    /// Clients in each region.
-    pub(super) clients: usize,
-    pub(super) rounds: u32,
-    /// Open loop: operations per second.
-    pub(super) rate: Option<f64>,
+pub(super) enum Work {
+    Keys(Workload, DataSize),
+    Sql(SqlWorkload, SqlSize),
+    Tpcc(Variables),
 }
 
-type AllMeasured = BTreeMap<ResultKey, (Summary, ResourceUsage)>;
+impl Work {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Keys(workload, _) => workload.name(),
+            Self::Sql(workload, _) => workload.name(),
+            Self::Tpcc(_) => tpcc::NAME,
+        }
+    }
 
-/// Calls `measure` with each system and the number of the round, and merges the rounds. The results
-/// are sorted by region, and within a region in the order in which the systems were named.
+    async fn measure(self, system: &dyn System, regions: &Regions, load: LoadOptions) -> Result<Measured> {
+        let of_clients = regions.of_clients();
+        let measured = match self {
+            Self::Keys(workload, size) => measure(system, &of_clients, workload, size, load).await?,
+            Self::Sql(workload, size) => measure_sql(system, &of_clients, workload, size, load).await?,
+            Self::Tpcc(size) => measure_tpcc(system, &of_clients, size, load).await?,
+        };
+        if matches!(self, Self::Keys(Workload::Bank, _)) {
+            check_bank(system, regions).await?;
+        }
+        Ok(measured)
+    }
+}
+
+/// Measures each system once in each round, and merges the rounds, whose numbers begin with that of
+/// `load`. The results are sorted by region, and then in the order in which the systems were named.
 ///
 /// # Errors
-/// That of `measure`.
+/// Clients cannot connect, or the bank's total changed.
 pub(super) async fn in_turns(
     running: &RunningSystems,
-    measurement: Measurement,
-    mut measure: impl AsyncFnMut(&dyn System, u32) -> Result<Measured>,
+    work: Work,
+    rounds: u32,
+    mut load: LoadOptions,
 ) -> Result<Vec<WorkloadResult>> {
-    let mut all = AllMeasured::new();
-    for round in 0..measurement.rounds {
+    let mut all: BTreeMap<_, (Summary, ResourceUsage)> = BTreeMap::new();
+    let count = running.systems.len();
+    for round in 0..rounds as usize {
         // Start each round with another system, so that none always follows the same one.
-        let (later, first) = running.systems.split_at(round as usize % running.systems.len());
-        for system in first.iter().chain(later) {
-            let measured = measure(system.as_ref(), round).await?;
-            add(&mut all, measurement, system.kind(), measured);
+        for index in (0..count).cycle().skip(round).take(count) {
+            let system = running.systems[index].as_ref();
+            let (summaries, usage) = work.measure(system, &running.regions, load).await?;
+            for (region, summary) in running.regions.of_clients().into_iter().zip(summaries) {
+                all.entry((region, index))
+                    .and_modify(|(total, total_usage)| {
+                        total.merge(&summary);
+                        total_usage.merge(&usage);
+                    })
+                    .or_insert((summary, usage));
+            }
         }
+        load.number += 1;
     }
-    let position = |kind: SystemKind| running.systems.iter().position(|system| system.kind() == kind);
-    let mut sorted: Vec<_> = all.into_iter().collect();
-    sorted.sort_by_key(|(key, _)| (key.region, position(key.system)));
-    let results = sorted.into_iter().map(|(key, (summary, usage))| {
-        note_errors(key, &summary);
-        WorkloadResult::new(key, &summary, &usage, measurement.rate)
+    let results = all.into_iter().map(|((region, index), (summary, usage))| {
+        let system = running.systems[index].kind();
+        let subject = format!("{system} {} with {} clients", work.name(), load.clients);
+        note_errors(&subject, &summary.error_counts);
+        WorkloadResult::new(system, work.name(), region, load, &summary, &usage)
     });
     Ok(results.collect())
-}
-
-fn add(all: &mut AllMeasured, measurement: Measurement, system: SystemKind, (summaries, usage): Measured) {
-    for (region, summary) in summaries {
-        let key = ResultKey {
-            workload: measurement.workload,
-            clients: measurement.clients,
-            system,
-            region,
-        };
-        match all.get_mut(&key) {
-            Some((total, total_usage)) => {
-                total.merge(&summary);
-                total_usage.merge(&usage);
-            }
-            None => {
-                all.insert(key, (summary, usage));
-            }
-        }
-    }
-}
-
-fn note_errors(key: ResultKey, summary: &Summary) {
-    for (message, count) in &summary.error_counts {
-        note(&format!(
-            "{} {} with {} clients: {count} times: {message}",
-            key.system, key.workload, key.clients
-        ));
-    }
 }
 
 /// Shows a result as soon as it is complete: as JSON, or as a note if a table follows at the end.

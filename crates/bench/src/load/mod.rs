@@ -9,7 +9,6 @@
 //!                                        |waits||--op--|    latency counts from when it was due
 //! ```
 
-mod arrival_timer;
 pub mod closed;
 pub mod open;
 mod record;
@@ -19,7 +18,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-pub use arrival_timer::ArrivalTimer;
 pub use record::{Recorder, Summary, Window};
 pub(crate) use record::{count_error, latency_histogram, record_latency};
 

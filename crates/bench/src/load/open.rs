@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use meridian::embedded::Timer;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{ArrivalTimer, Event, Sink, Worker};
+use super::{Event, Sink, Worker};
 
 /// When operations arrive: a sequence of rates.
 #[derive(Clone, Debug)]
@@ -75,13 +76,14 @@ impl Schedule {
 
 /// Runs all arrivals of the schedule. Each worker runs one at a time. An arrival that could start
 /// only `start_timeout` after it was due is given up. Returns when the last operation has ended.
-/// Dropping the future stops the workers.
+/// Dropping the future stops the workers. Without a `timer` it uses those of the runtime, whose
+/// clock tests can control.
 pub async fn run<S: Sink>(
     workers: Vec<Box<dyn Worker>>,
     schedule: Schedule,
     begin: Instant,
     start_timeout: Duration,
-    timer: ArrivalTimer,
+    timer: Option<Timer>,
     sink: Arc<S>,
 ) {
     let schedule = Arc::new(schedule);
@@ -94,7 +96,10 @@ pub async fn run<S: Sink>(
                 let taken = next.fetch_add(1, Ordering::Relaxed);
                 let Some(due) = schedule.due(taken) else { return };
                 let due = begin + due;
-                timer.wait_until(due).await;
+                match &timer {
+                    Some(timer) => timer.at(due.into_std()).await,
+                    None => tokio::time::sleep_until(due).await,
+                }
                 let now = Instant::now();
                 if now > due + start_timeout {
                     let first_in_time =
@@ -168,15 +173,7 @@ mod tests {
         let recorder = Arc::new(Recorder::open(window));
         let workers = stalling(50, begin + Duration::from_secs(4), Duration::from_secs(1));
         let schedule = Schedule::new([(1_000.0, Duration::from_secs(10))]);
-        run(
-            workers,
-            schedule,
-            begin,
-            START_TIMEOUT,
-            ArrivalTimer::Runtime,
-            recorder.clone(),
-        )
-        .await;
+        run(workers, schedule, begin, START_TIMEOUT, None, recorder.clone()).await;
         let summary = recorder.summary();
         assert_eq!(summary.operations, 10_000);
         assert_eq!(summary.errors, 0);
@@ -203,15 +200,7 @@ mod tests {
         // The only worker hangs for the first four seconds; arrivals wait for one second.
         let workers = stalling(1, begin, Duration::from_secs(4));
         let start_timeout = Duration::from_secs(1);
-        run(
-            workers,
-            schedule,
-            begin,
-            start_timeout,
-            ArrivalTimer::Runtime,
-            recorder.clone(),
-        )
-        .await;
+        run(workers, schedule, begin, start_timeout, None, recorder.clone()).await;
         let summary = recorder.summary();
         assert_eq!(summary.operations + summary.errors, 50);
         // All that were due in the first three seconds, except the first one, which started at
@@ -261,7 +250,7 @@ mod tests {
             schedule.clone(),
             begin,
             start_timeout,
-            ArrivalTimer::Runtime,
+            None,
             arrivals.clone(),
         )
         .await;

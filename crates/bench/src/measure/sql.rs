@@ -11,37 +11,12 @@ use tokio_postgres::Statement;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
-use super::{Measured, Times, run};
+use super::{LoadOptions, Measured, run};
 use crate::error::{Error, Result};
-use crate::load::{ArrivalTimer, Failure, Success, Worker};
+use crate::load::{Failure, Success, Worker};
 use crate::system::conflicts::ConflictRetries;
 use crate::system::{Region, SqlSession, System, message_of};
 use crate::workload::sql::{Call, SqlGenerator, SqlSize, SqlWorkload, create_tables};
-
-/// The clients and the times of one measurement.
-#[derive(Clone, Copy, Debug)]
-pub struct SqlLoad {
-    /// The seed of all operations.
-    pub seed: u64,
-    /// The number of the measurement. Each has its own operations.
-    pub number: u32,
-    /// The number of clients in each region.
-    pub clients: usize,
-    /// The warm-up before the measurement.
-    pub warm_up: std::time::Duration,
-    /// How long the measurement takes.
-    pub length: std::time::Duration,
-}
-
-impl SqlLoad {
-    fn times(&self) -> Times {
-        Times {
-            warm_up: self.warm_up,
-            length: self.length,
-            rate: None,
-        }
-    }
-}
 
 /// Creates the tables and their rows.
 ///
@@ -64,8 +39,7 @@ pub async fn measure_sql(
     regions: &[Option<Region>],
     workload: SqlWorkload,
     size: SqlSize,
-    load: SqlLoad,
-    timer: &ArrivalTimer,
+    load: LoadOptions,
 ) -> Result<Measured> {
     let mut by_region = Vec::new();
     for (region, first) in regions.iter().zip((0..).step_by(load.clients)) {
@@ -77,9 +51,9 @@ pub async fn measure_sql(
             let client = SqlClient::prepare(session, workload, generator).await?;
             Ok::<_, Error>(Box::new(client) as Box<dyn Worker>)
         });
-        by_region.push((*region, try_join_all(clients).await?));
+        by_region.push(try_join_all(clients).await?);
     }
-    Ok(run(system, by_region, load.times(), timer).await)
+    run(system, by_region, load).await
 }
 
 /// A client with its connection and the generator of its operations.

@@ -6,3 +6,8 @@ mod table;
 
 pub use json::json_line;
 pub use table::table;
+
+/// Rounds to a multiple of `1 / parts`.
+pub fn rounded(number: f64, parts: f64) -> f64 {
+    (number * parts).round() / parts
+}

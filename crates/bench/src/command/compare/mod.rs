@@ -3,8 +3,6 @@
 mod args;
 mod plot;
 
-use std::path::Path;
-
 pub use args::{CompareArgs, LoadArgs, RunArgs};
 
 use self::plot::plot;
@@ -12,15 +10,11 @@ use super::args::CommonArgs;
 pub use super::result::WorkloadResult;
 use super::result::table;
 use super::running::RunningSystems;
-use super::turns::{Measurement, in_turns, show_result};
-use crate::data::check_bank;
+use super::turns::{Work, in_turns, show_result};
 use crate::error::{Error, Result};
-use crate::load::ArrivalTimer;
-use crate::measure::{LoadOptions, measure};
+use crate::measure::LoadOptions;
 use crate::output::print;
 use crate::system::SystemKind;
-use crate::timer;
-use crate::workload::{Generators, Workload};
 
 /// Starts the systems, measures them and prints the results.
 ///
@@ -40,13 +34,9 @@ pub async fn run(kinds: &[SystemKind], load: &LoadArgs, common: &CommonArgs) -> 
         print(&table(&results))?;
     }
     if let Some(path) = &load.plot {
-        write_file(path, &plot(&results))?;
+        std::fs::write(path, plot(&results)).map_err(Error::io("write", path))?;
     }
     Ok(())
-}
-
-fn write_file(path: &Path, text: &str) -> Result<()> {
-    std::fs::write(path, text).map_err(Error::io("write", path))
 }
 
 /// Makes all measurements, and passes each result to `show` as soon as it is complete.
@@ -59,33 +49,16 @@ pub async fn measure_all(
     common: &CommonArgs,
     mut show: impl FnMut(&WorkloadResult),
 ) -> Result<Vec<WorkloadResult>> {
-    let timer = ArrivalTimer::Exact(timer::exact()?);
-    let (mut results, mut number) = (Vec::new(), 0);
+    let (mut results, mut number) = (Vec::new(), 1);
     for workload in &load.workload {
         let repeated = |clients| std::iter::repeat_n(clients, load.repeat.into());
         for clients in load.rounds.clients.iter().flat_map(repeated) {
-            let measurement = Measurement {
-                workload: workload.name(),
-                clients: *clients as usize,
-                rounds: load.rounds.rounds,
+            let options = LoadOptions {
                 rate: load.rate,
+                ..load.rounds.load(*clients, common.seed, number)
             };
-            let measured = in_turns(running, measurement, async |system, round| {
-                let number = number + round + 1;
-                let options = LoadOptions {
-                    generators: Generators::new(*workload, common.data_size(), common.seed, number),
-                    clients: measurement.clients,
-                    warm_up: load.rounds.warm_up,
-                    length: load.rounds.seconds,
-                    rate: load.rate,
-                };
-                let measured = measure(system, &running.regions.of_clients(), options, &timer).await?;
-                if *workload == Workload::Bank {
-                    check_bank(system, &running.regions).await?;
-                }
-                Ok(measured)
-            });
-            let measured = measured.await?;
+            let work = Work::Keys(*workload, common.data_size());
+            let measured = in_turns(running, work, load.rounds.rounds, options).await?;
             number += load.rounds.rounds;
             measured.iter().for_each(&mut show);
             results.extend(measured);

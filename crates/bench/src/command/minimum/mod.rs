@@ -16,13 +16,12 @@ use self::probes::{CallProbe, SyncProbe, measure_together};
 use super::args::{CommonArgs, seconds};
 use super::running::RunningSystems;
 use crate::error::{Error, Result};
-use crate::load::{ArrivalTimer, latency_histogram};
+use crate::load::latency_histogram;
 use crate::measure::{LoadOptions, measure};
 use crate::output::print;
 use crate::report::{json_line, table};
 use crate::system::SystemKind;
-use crate::timer;
-use crate::workload::{Generators, Workload};
+use crate::workload::Workload;
 
 /// The multiple of its minimum that a put may take, as the JSON form reports it.
 const TARGET: f64 = 1.5;
@@ -95,7 +94,6 @@ async fn measure_all(running: &RunningSystems, args: &MinimumArgs, dir: &Path) -
     let address = system
         .grpc_address()
         .ok_or_else(|| Error::Usage(format!("{} does not serve gRPC", system.kind())))?;
-    let timer = ArrivalTimer::Exact(timer::exact()?);
     let mut three = [
         SyncProbe::new(dir, 0)?,
         SyncProbe::new(dir, 1)?,
@@ -111,16 +109,16 @@ async fn measure_all(running: &RunningSystems, args: &MinimumArgs, dir: &Path) -
         calls.measure().await?;
         for (workload, medians) in WORKLOADS.into_iter().zip(&mut of_workloads) {
             let load = LoadOptions {
-                generators: Generators::new(workload, args.common.data_size(), args.common.seed, round),
+                seed: args.common.seed,
+                number: round,
                 clients: 1,
                 warm_up: Duration::from_millis(300),
                 length: args.seconds,
                 rate: None,
             };
-            let (summaries, _) = measure(system.as_ref(), &[None], load, &timer).await?;
-            for summary in summaries.values() {
-                medians.saturating_record((summary.quantile_ms(0.5) * 1e3) as u64);
-            }
+            let size = args.common.data_size();
+            let (summaries, _) = measure(system.as_ref(), &[None], workload, size, load).await?;
+            medians.saturating_record((summaries[0].quantile_ms(0.5) * 1e3) as u64);
         }
     }
     let median = |latencies: &Histogram<u64>| latencies.value_at_quantile(0.5);

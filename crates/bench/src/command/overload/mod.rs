@@ -21,10 +21,10 @@ use self::result::table;
 use self::windows::{WINDOW, WindowCounts, Windows};
 use super::running::RunningSystems;
 use crate::error::Result;
+use crate::load::open;
 use crate::load::open::Schedule;
-use crate::load::{ArrivalTimer, open};
 use crate::measure::{LoadOptions, measure, workers};
-use crate::output::{note, print};
+use crate::output::{note, note_errors, print};
 use crate::procfs::{self, MachineCpu};
 use crate::report::json_line;
 use crate::system::ClientOptions;
@@ -76,25 +76,22 @@ pub async fn overload(
     running: &RunningSystems,
     args: &OverloadArgs,
 ) -> Result<Vec<(Vec<StepResult>, RecoveryResult)>> {
-    let timer = ArrivalTimer::Exact(timer::with_slack(SLACK)?);
+    let timer = Some(timer::with_slack(SLACK)?);
     let mut all = Vec::new();
     for system in &running.systems {
         let name = system.kind().name();
-        let generators =
-            |number| Generators::new(args.workload, args.common.data_size(), args.common.seed, number);
+        let size = args.common.data_size();
         let load = LoadOptions {
-            generators: generators(1),
+            seed: args.common.seed,
+            number: 1,
             clients: args.clients as usize,
             warm_up: args.seconds / 2,
             length: args.seconds,
             rate: None,
         };
         let region = running.regions.of_clients().into_iter().flatten().next();
-        let (summaries, _) = measure(system.as_ref(), &[region], load, &timer).await?;
-        let peak = summaries
-            .values()
-            .next()
-            .map_or(1.0, |summary| summary.rate().max(1.0));
+        let (summaries, _) = measure(system.as_ref(), &[region], args.workload, size, load).await?;
+        let peak = summaries[0].rate().max(1.0);
         note(&format!(
             "{name}: peak {peak:.0}/s, now offering up to ten times as much"
         ));
@@ -107,7 +104,8 @@ pub async fn overload(
             retries_refusals: false,
         };
         let clients = system.connect(options).await?;
-        let workers = workers(clients, generators(2), 0, u64::from(args.in_flight));
+        let generators = Generators::new(args.workload, size, args.common.seed, 2);
+        let workers = workers(clients, generators, 0, u64::from(args.in_flight));
         let schedule = Schedule::new(STEPS.map(|step| (step * peak, args.seconds)));
         let per_step = (args.seconds.as_micros() / WINDOW.as_micros()).max(1) as usize;
         let begin = Instant::now() + WINDOW;
@@ -122,9 +120,7 @@ pub async fn overload(
             windows.clone(),
         );
         let ((), cpu) = tokio::join!(load, cpu_per_step(&pids, begin, args.seconds));
-        for (message, count) in windows.error_counts() {
-            note(&format!("{name}: {count} times: {message}"));
-        }
+        note_errors(name, &windows.error_counts());
         let windows = windows.counts();
         let steps = step_results(name, args.workload.name(), &windows, per_step, &cpu);
         let recovery = RecoveryResult {

@@ -12,12 +12,11 @@ use super::layout::Layout;
 use super::result::{IdleCost, IdleRangeCost, Measurement, OperationCost};
 use crate::data::load_all;
 use crate::error::Result;
-use crate::load::{ArrivalTimer, Summary};
 use crate::measure::{LoadOptions, measure};
-use crate::output::note;
+use crate::output::{note, note_errors};
+use crate::report::rounded;
 use crate::system::Regions;
-use crate::timer;
-use crate::workload::{Generators, Workload};
+use crate::workload::Workload;
 
 const WORKLOADS: [Workload; 3] = [Workload::Put, Workload::Get, Workload::Txn];
 /// The limit of operations in flight.
@@ -33,7 +32,6 @@ pub(super) async fn measure_layouts(
     launcher: &Launcher,
     args: &ScaleArgs,
 ) -> Result<(Vec<Measurement>, Vec<Measurement>)> {
-    let timer = ArrivalTimer::Exact(timer::exact()?);
     let is_needed = |layout: &Layout| args.has(Part::Growth) || is_for_idle(layout, args);
     let (mut growth, mut idle) = (Vec::new(), Vec::new());
     for layout in Layout::series(&args.ranges, &args.nodes)
@@ -44,7 +42,7 @@ pub(super) async fn measure_layouts(
         load_all(&cluster, &Regions::default(), args.data_size(), args.seed).await?;
         if args.has(Part::Growth) {
             for (number, workload) in (1..).zip(WORKLOADS) {
-                let cost = measure_workload(&cluster, layout, args, &timer, (workload, number)).await?;
+                let cost = measure_workload(&cluster, layout, args, workload, number).await?;
                 note(&format!(
                     "{workload}: {:.0} us of all servers",
                     cost.cpu_us_per_op.total
@@ -69,11 +67,12 @@ async fn measure_workload(
     cluster: &Cluster,
     layout: Layout,
     args: &ScaleArgs,
-    timer: &ArrivalTimer,
-    (workload, number): (Workload, u32),
+    workload: Workload,
+    number: u32,
 ) -> Result<OperationCost> {
     let load = LoadOptions {
-        generators: Generators::new(workload, args.data_size(), args.seed, number),
+        seed: args.seed,
+        number,
         clients: IN_FLIGHT,
         warm_up: WARM_UP,
         length: args.seconds,
@@ -81,42 +80,27 @@ async fn measure_workload(
     };
     let begin = Instant::now() + WARM_UP;
     let (measured, cpu) = tokio::join!(
-        measure(cluster, &[None], load, timer),
+        measure(cluster, &[None], workload, args.data_size(), load),
         cpu_micros_in(cluster, begin, args.seconds)
     );
     let (summaries, _) = measured?;
-    let summary = summaries.into_values().next();
-    let mut cost = OperationCost {
+    let summary = &summaries[0];
+    note_errors(workload.name(), &summary.error_counts);
+    // Estimate the operations within the time for which processor time was measured: on a slow
+    // machine the last ones end after it.
+    let operations = (summary.rate() * args.seconds.as_secs_f64()).max(1.0);
+    Ok(OperationCost {
         ranges: layout.ranges,
         adjudicators: layout.adjudicators,
         storage_nodes: layout.storages,
         query_processors: layout.queries,
         workload: workload.name(),
-        ops_per_s: 0.0,
-        p50_ms: 0.0,
-        p99_ms: 0.0,
-        errors: 0,
-        cpu_us_per_op: ByRole::default(),
-    };
-    if let Some(summary) = summary {
-        set_figures(&mut cost, &summary, &cpu, args.seconds);
-    }
-    Ok(cost)
-}
-
-fn set_figures(cost: &mut OperationCost, summary: &Summary, cpu: &ByRole, length: Duration) {
-    for (message, count) in &summary.error_counts {
-        note(&format!("{}: {count} times: {message}", cost.workload));
-    }
-    let thousandths = |number: f64| (number * 1e3).round() / 1e3;
-    cost.ops_per_s = (summary.rate() * 10.0).round() / 10.0;
-    cost.p50_ms = thousandths(summary.quantile_ms(0.5));
-    cost.p99_ms = thousandths(summary.quantile_ms(0.99));
-    cost.errors = summary.errors;
-    // Estimate the operations within the time for which processor time was measured: on a slow
-    // machine the last ones end after it.
-    let operations = (summary.rate() * length.as_secs_f64()).max(1.0);
-    cost.cpu_us_per_op = cpu.times(1.0 / operations).rounded(10.0);
+        ops_per_s: rounded(summary.rate(), 10.0),
+        p50_ms: rounded(summary.quantile_ms(0.5), 1e3),
+        p99_ms: rounded(summary.quantile_ms(0.99), 1e3),
+        errors: summary.errors,
+        cpu_us_per_op: cpu.times(1.0 / operations).rounded(10.0),
+    })
 }
 
 /// Processor time of the cluster from `begin` on.

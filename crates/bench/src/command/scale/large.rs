@@ -18,12 +18,10 @@ use super::recovery::{time_to_read, time_to_write};
 use super::result::{LoadingRate, Measurement, ReadTimes, RestartTimes};
 use crate::data::load_users;
 use crate::error::{Error, Result};
-use crate::load::ArrivalTimer;
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
 use crate::system::Regions;
-use crate::timer;
-use crate::workload::{DataSize, Generators, Workload, keys};
+use crate::workload::{DataSize, Workload, keys};
 
 /// The loading rate is reported for this many parts.
 const PARTS: u64 = 6;
@@ -111,7 +109,7 @@ pub(super) async fn measure_reads(
     for (clients, number) in CLIENTS.into_iter().zip(0..) {
         // Some systems drop pages that were not used for a while.
         page_cache::fill(&dirs).map_err(unreadable())?;
-        results.extend(read_keys(cluster, args, "get, with page cache", clients, number).await?);
+        results.push(read_keys(cluster, args, "get, with page cache", clients, number).await?);
     }
     let names = [
         "in turns, with page cache: any key",
@@ -122,7 +120,7 @@ pub(super) async fn measure_reads(
     for (clients, number) in CLIENTS.into_iter().zip(100..) {
         tokio::select! {
             failed = keep_evicting(&dirs) => failed?,
-            read = read_keys(cluster, args, "get, from the disk", clients, number) => results.extend(read?),
+            read = read_keys(cluster, args, "get, from the disk", clients, number) => results.push(read?),
         }
     }
     if let Some(mut cgroup) = cgroup {
@@ -136,7 +134,7 @@ pub(super) async fn measure_reads(
         // Pages that are cached already would not count towards the limit.
         evict(&dirs)?;
         for (clients, number) in CLIENTS.into_iter().zip(200..) {
-            results.extend(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
+            results.push(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
         }
         let names = [
             "in turns, with limited memory: any key",
@@ -211,24 +209,25 @@ async fn read_keys(
     what: &'static str,
     clients: usize,
     number: u32,
-) -> Result<Option<ReadTimes>> {
+) -> Result<ReadTimes> {
     let size = DataSize {
         keys: args.large_keys,
         ..args.data_size()
     };
     let load = LoadOptions {
-        generators: Generators::new(Workload::Get, size, args.seed, number),
+        seed: args.seed,
+        number,
         clients,
         warm_up: args.seconds,
         length: args.seconds,
         rate: None,
     };
-    let timer = ArrivalTimer::Exact(timer::exact()?);
-    let (summaries, usage) = measure(cluster, &[None], load, &timer).await?;
+    let (summaries, usage) = measure(cluster, &[None], Workload::Get, size, load).await?;
     let disk_bytes = usage
         .disk_read_bytes
         .and_then(|bytes| bytes.checked_div(usage.operations));
-    Ok(summaries.into_values().next().map(|summary| ReadTimes {
+    let summary = &summaries[0];
+    Ok(ReadTimes {
         what,
         clients,
         ops_per_s: summary.rate(),
@@ -236,7 +235,7 @@ async fn read_keys(
         p99_ms: summary.quantile_ms(0.99),
         disk_kib: disk_bytes.map(|bytes| bytes as f64 / 1024.0),
         errors: summary.errors,
-    }))
+    })
 }
 
 fn unreadable() -> impl FnOnce(io::Error) -> Error {

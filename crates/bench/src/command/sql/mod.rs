@@ -10,18 +10,15 @@ pub use suites::measure_suites;
 
 use super::result::{WorkloadResult, table};
 use super::running::RunningSystems;
-use super::turns::{Measurement, in_turns, show_result};
+use super::turns::{Work, in_turns, show_result};
 use crate::error::{Error, Result};
-use crate::load::ArrivalTimer;
+use crate::measure::sql::load_tables;
 use crate::measure::sql::scripts::load;
-use crate::measure::sql::tpcc::{check_tpcc, measure_tpcc};
-use crate::measure::sql::{SqlLoad, load_tables, measure_sql};
-use crate::measure::{LoadOptions, measure};
+use crate::measure::sql::tpcc::check_tpcc;
 use crate::output::{note, print};
 use crate::system::{MeridianOptions, SystemKind};
-use crate::timer;
+use crate::workload::Workload;
 use crate::workload::sql::{SqlWorkload, tpcc};
-use crate::workload::{Generators, Workload};
 
 /// The systems that serve SQL to everyone who connects.
 const SYSTEMS: [SystemKind; 3] = [SystemKind::Dev, SystemKind::Meridian, SystemKind::Postgres];
@@ -110,56 +107,21 @@ pub async fn measure_all(
     args: &SqlArgs,
     mut show: impl FnMut(&WorkloadResult),
 ) -> Result<Vec<WorkloadResult>> {
-    let timer = ArrivalTimer::Exact(timer::exact()?);
-    let regions = running.regions.of_clients();
     let (mut results, mut number) = (Vec::new(), 0);
     for choice in &args.workload {
-        let (name, operation) = match choice {
-            Choice::Operation(workload) => (workload.name(), Some(*workload)),
-            Choice::Tpcc => (tpcc::NAME, None),
+        let work = match *choice {
+            Choice::Operation(SqlWorkload::Get) => Work::Keys(Workload::Get, args.common.data_size()),
+            Choice::Operation(workload) => Work::Sql(workload, args.size()),
+            Choice::Tpcc => Work::Tpcc(args.variables()),
             Choice::Suite(_) => continue,
         };
         for clients in &args.rounds.clients {
-            let measurement = Measurement {
-                workload: name,
-                clients: *clients as usize,
-                rounds: args.rounds.rounds,
-                rate: None,
-            };
-            let load = SqlLoad {
-                seed: args.common.seed,
-                number,
-                clients: measurement.clients,
-                warm_up: args.rounds.warm_up,
-                length: args.rounds.seconds,
-            };
-            let measured = in_turns(running, measurement, async |system, round| {
-                let number = number + round;
-                let load = SqlLoad { number, ..load };
-                match operation {
-                    Some(SqlWorkload::Get) => measure(system, &regions, get(args, load), &timer).await,
-                    Some(workload) => {
-                        measure_sql(system, &regions, workload, args.size(), load, &timer).await
-                    }
-                    None => measure_tpcc(system, &regions, args.variables(), load, &timer).await,
-                }
-            });
-            let measured = measured.await?;
-            number += measurement.rounds;
+            let load = args.rounds.load(*clients, args.common.seed, number);
+            let measured = in_turns(running, work, args.rounds.rounds, load).await?;
+            number += args.rounds.rounds;
             measured.iter().for_each(&mut show);
             results.extend(measured);
         }
     }
     Ok(results)
-}
-
-/// The key-value interface with the same clients and times.
-fn get(args: &SqlArgs, load: SqlLoad) -> LoadOptions {
-    LoadOptions {
-        generators: Generators::new(Workload::Get, args.common.data_size(), load.seed, load.number),
-        clients: load.clients,
-        warm_up: load.warm_up,
-        length: load.length,
-        rate: None,
-    }
 }

@@ -10,10 +10,10 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
 use super::scripts::connect;
-use super::{Problem, SqlLoad, until_committed};
+use super::{Problem, until_committed};
 use crate::error::{Error, Result};
-use crate::load::{ArrivalTimer, Failure, Success, Worker};
-use crate::measure::{Measured, run};
+use crate::load::{Failure, Success, Worker};
+use crate::measure::{LoadOptions, Measured, run};
 use crate::system::{Region, SqlSession, System, message_of};
 use crate::workload::sql::tpcc::{self, Customer, DISTRICTS, District, Line, Terminal, Transaction};
 use crate::workload::sql::{Step, Variables};
@@ -29,8 +29,7 @@ pub async fn measure_tpcc(
     system: &dyn System,
     regions: &[Option<Region>],
     size: Variables,
-    load: SqlLoad,
-    timer: &ArrivalTimer,
+    load: LoadOptions,
 ) -> Result<Measured> {
     let mut by_region = Vec::new();
     for (region, first) in regions.iter().zip(0..) {
@@ -42,9 +41,9 @@ pub async fn measure_tpcc(
             let client = TpccClient::connect(*address, size, terminal).await?;
             Ok::<_, Error>(Box::new(client) as Box<dyn Worker>)
         });
-        by_region.push((*region, try_join_all(clients).await?));
+        by_region.push(try_join_all(clients).await?);
     }
-    Ok(run(system, by_region, load.times(), timer).await)
+    run(system, by_region, load).await
 }
 
 /// Checks the consistency conditions.

@@ -12,19 +12,10 @@ use tokio::time::Instant;
 use super::args::{FilesArgs, seconds};
 use crate::error::{Error, Result};
 use crate::output::print;
-use crate::report::table;
+use crate::report::{Row, table};
 
 /// The time that one row of the table covers.
 const WINDOW: Duration = Duration::from_secs(5);
-const HEADER: [&str; 7] = [
-    "until s",
-    "a: puts/s",
-    "p50 ms",
-    "max ms",
-    "b: puts/s",
-    "p50 ms",
-    "max ms",
-];
 
 /// The flags of `kv-bench balance`.
 #[derive(Debug, Args)]
@@ -68,13 +59,20 @@ async fn measure(cluster: &Cluster, args: &BalanceArgs) -> meridian_client::Resu
     let (began, mut rows) = (Instant::now(), Vec::new());
     while began.elapsed() < args.seconds {
         let (in_a, in_b) = try_join(window(&a, "a", args.clients), window(&b, "b", args.clients)).await?;
-        rows.push([vec![began.elapsed().as_secs().to_string()], in_a, in_b].concat());
+        rows.push(
+            [
+                vec![("until s", began.elapsed().as_secs().to_string())],
+                in_a,
+                in_b,
+            ]
+            .concat(),
+        );
     }
     let nodes = a.cluster_status().await?.nodes.into_iter();
     let logs = nodes
         .flat_map(|node| node.services)
         .map(|service| service.balancer_log);
-    let mut lines = vec![table(&HEADER, 0, rows)];
+    let mut lines = vec![table(0, rows)];
     lines.extend(
         logs.max_by_key(Vec::len)
             .into_iter()
@@ -85,7 +83,7 @@ async fn measure(cluster: &Cluster, args: &BalanceArgs) -> meridian_client::Resu
 }
 
 /// The cells of one region for one window.
-async fn window(client: &Client, region: &str, clients: u32) -> meridian_client::Result<Vec<String>> {
+async fn window(client: &Client, region: &str, clients: u32) -> meridian_client::Result<Row<'static>> {
     let began = Instant::now();
     let puts = (0..clients).map(|_| async move {
         let mut times = Vec::new();
@@ -100,9 +98,10 @@ async fn window(client: &Client, region: &str, clients: u32) -> meridian_client:
     times.sort();
     let millis = |time: Option<&Duration>| format!("{:.1}", time.map_or(0.0, Duration::as_secs_f64) * 1e3);
     let rate = times.len() as f64 / began.elapsed().as_secs_f64();
+    let title = if region == "a" { "a: puts/s" } else { "b: puts/s" };
     Ok(vec![
-        format!("{rate:.0}"),
-        millis(times.get(times.len() / 2)),
-        millis(times.last()),
+        (title, format!("{rate:.0}")),
+        ("p50 ms", millis(times.get(times.len() / 2))),
+        ("max ms", millis(times.last())),
     ])
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::load::Summary;
 use crate::measure::{LoadOptions, ResourceUsage};
-use crate::report::{self, rounded};
+use crate::report::{self, Row, fixed, rounded};
 use crate::system::{Region, SystemKind};
 
 /// The result of one system, workload, number of clients and region. Programs read the JSON form,
@@ -89,52 +89,30 @@ impl WorkloadResult {
         }
     }
 
-    fn row(&self) -> Vec<String> {
-        let or_dash = |number: Option<f64>, digits: usize| match number {
-            Some(number) => format!("{number:.digits$}"),
-            None => "-".to_owned(),
-        };
-        let millis = |millis: f64| format!("{millis:.2}");
+    fn row(&self) -> Row<'static> {
+        let server = fixed(self.server_cpu_us_per_op, 0);
+        let cpu = format!("{server} + {:.0}", self.client_cpu_us_per_op);
         vec![
-            self.workload.to_owned(),
-            self.clients.to_string(),
-            self.system.to_owned(),
-            self.region.unwrap_or("-").to_owned(),
-            format!("{:.0}", self.ops_per_s),
-            millis(self.p50_ms),
-            millis(self.p95_ms),
-            millis(self.p99_ms),
-            millis(self.p999_ms),
-            or_dash(self.aborts_per_commit, 3),
-            self.errors.to_string(),
-            format!(
-                "{} + {:.0}",
-                or_dash(self.server_cpu_us_per_op, 0),
-                self.client_cpu_us_per_op
-            ),
-            or_dash(self.rss_mb, 0),
+            ("workload", self.workload.to_string()),
+            ("clients", self.clients.to_string()),
+            ("system", self.system.to_string()),
+            ("region", self.region.unwrap_or("-").to_owned()),
+            ("ops/s", fixed(self.ops_per_s, 0)),
+            ("p50 ms", fixed(self.p50_ms, 2)),
+            ("p95 ms", fixed(self.p95_ms, 2)),
+            ("p99 ms", fixed(self.p99_ms, 2)),
+            ("p99.9 ms", fixed(self.p999_ms, 2)),
+            ("aborts/commit", fixed(self.aborts_per_commit, 3)),
+            ("errors", self.errors.to_string()),
+            ("cpu us/op server + client", cpu),
+            ("rss MB", fixed(self.rss_mb, 0)),
         ]
     }
 }
 
 /// A table with a row for each result.
 pub(super) fn table(results: &[WorkloadResult]) -> String {
-    let header = [
-        "workload",
-        "clients",
-        "system",
-        "region",
-        "ops/s",
-        "p50 ms",
-        "p95 ms",
-        "p99 ms",
-        "p99.9 ms",
-        "aborts/commit",
-        "errors",
-        "cpu us/op server + client",
-        "rss MB",
-    ];
-    report::table(&header, 4, results.iter().map(WorkloadResult::row))
+    report::table(4, results.iter().map(WorkloadResult::row).collect())
 }
 
 #[cfg(test)]

@@ -13,21 +13,8 @@ use super::running::RunningSystems;
 use crate::error::Result;
 use crate::measure::watch::{Delivered, KEYS, WatchLoad, measure};
 use crate::output::{note, print};
-use crate::report::{json_line, table};
+use crate::report::{Row, fixed, json_line, table};
 use crate::system::{Region, SystemKind};
-
-const HEADER: [&str; 10] = [
-    "system",
-    "clients",
-    "watchers",
-    "puts/s",
-    "of unwatched",
-    "put p99 ms",
-    "sent to event: p50 ms",
-    "p99 ms",
-    "ack to event: p99 ms",
-    "errors",
-];
 
 /// The flags of `kv-bench watch`.
 #[derive(Debug, Args)]
@@ -81,19 +68,18 @@ pub struct WatchResult {
 }
 
 impl WatchResult {
-    fn row(&self) -> Vec<String> {
-        let shown = |number: Option<f64>| number.map_or("-".to_owned(), |number| format!("{number:.2}"));
+    fn row(&self) -> Row<'static> {
         vec![
-            self.system.to_owned(),
-            self.clients.to_string(),
-            self.watchers.to_string(),
-            format!("{:.0}", self.puts_per_s),
-            shown(self.share_of_unwatched),
-            shown(Some(self.put_p99_ms)),
-            shown(self.sent_to_event_p50_ms),
-            shown(self.sent_to_event_p99_ms),
-            shown(self.ack_to_event_p99_ms),
-            self.errors.to_string(),
+            ("system", self.system.to_string()),
+            ("clients", self.clients.to_string()),
+            ("watchers", self.watchers.to_string()),
+            ("puts/s", fixed(self.puts_per_s, 0)),
+            ("of unwatched", fixed(self.share_of_unwatched, 2)),
+            ("put p99 ms", fixed(self.put_p99_ms, 2)),
+            ("sent to event: p50 ms", fixed(self.sent_to_event_p50_ms, 2)),
+            ("p99 ms", fixed(self.sent_to_event_p99_ms, 2)),
+            ("ack to event: p99 ms", fixed(self.ack_to_event_p99_ms, 2)),
+            ("errors", self.errors.to_string()),
         ]
     }
 }
@@ -111,7 +97,7 @@ pub async fn run(args: &WatchArgs) -> Result<()> {
     if args.common.json {
         return results.iter().try_for_each(|result| print(&json_line(result)));
     }
-    print(&table(&HEADER, 1, results.iter().map(WatchResult::row)))
+    print(&table(1, results.iter().map(WatchResult::row).collect()))
 }
 
 /// Makes all measurements. The results are sorted by clients, watchers and system.

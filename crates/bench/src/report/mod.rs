@@ -5,7 +5,7 @@ pub mod svg;
 mod table;
 
 pub use json::json_line;
-pub use table::table;
+pub use table::{Row, fixed, table};
 
 /// Rounds to a multiple of `1 / parts`.
 pub fn rounded(number: f64, parts: f64) -> f64 {

@@ -46,8 +46,8 @@ pub async fn run(args: &FaultsArgs) -> Result<()> {
     if args.list {
         let rows = CASES
             .iter()
-            .map(|case| vec![case.name.to_owned(), case.what.to_owned()]);
-        return print(&table(&["case", "what happens"], 2, rows));
+            .map(|case| vec![("case", case.name.into()), ("what happens", case.what.into())]);
+        return print(&table(2, rows.collect()));
     }
     let mut trials = args.trials()?;
     let is_etcd = |trial: &Trial| trial.system == SystemKind::Etcd;

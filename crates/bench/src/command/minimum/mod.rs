@@ -161,8 +161,9 @@ impl MinimumLatency {
             ("get", self.get_us.to_string()),
             ("txn", self.txn_us.to_string()),
         ];
-        let rows = rows.map(|(what, micros)| vec![what.to_owned(), micros]);
-        table(&["p50 of one client", "microseconds"], 2, rows)
+        let rows =
+            rows.map(|(what, micros)| vec![("p50 of one client", what.to_owned()), ("microseconds", micros)]);
+        table(2, rows.into())
     }
 }
 

@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep_until};
 pub use args::OverloadArgs;
 pub use result::{RecoveryResult, StepResult};
 
-use self::result::table;
 use self::windows::{WINDOW, WindowCounts, Windows};
 use super::running::RunningSystems;
 use crate::error::Result;
@@ -26,7 +25,7 @@ use crate::load::open::Schedule;
 use crate::measure::{LoadOptions, measure, workers};
 use crate::output::{note, note_errors, print};
 use crate::procfs::{self, MachineCpu};
-use crate::report::json_line;
+use crate::report::{json_line, table};
 use crate::system::ClientOptions;
 use crate::timer;
 use crate::workload::Generators;
@@ -56,7 +55,7 @@ pub async fn run(args: &OverloadArgs) -> Result<()> {
             steps.iter().try_for_each(|step| print(&json_line(step)))?;
             print(&json_line(&recovery))?;
         } else {
-            print(&table(&steps))?;
+            print(&table(1, steps.iter().map(result::row).collect()))?;
             let time = recovery.recovery_s.map_or_else(
                 || "not within the last step".to_owned(),
                 |seconds| format!("{seconds:.1} s after the load was back at half of the peak"),

@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use crate::report;
+use crate::report::{Row, fixed};
 
 /// One step of the load. All rates are per second.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -52,41 +52,23 @@ pub struct RecoveryResult {
     pub recovery_s: Option<f64>,
 }
 
-/// A table with a row for each step.
-pub(super) fn table(steps: &[StepResult]) -> String {
-    let header = [
-        "load",
-        "offered/s",
-        "goodput/s",
-        "answers/s",
-        "shed/s",
-        "given up/s",
-        "errors/s",
-        "p50 ms",
-        "p99 ms",
-        "cores server + client",
-        "stolen",
-    ];
-    report::table(&header, 1, steps.iter().map(row))
-}
-
-fn row(step: &StepResult) -> Vec<String> {
-    let whole = |number: f64| format!("{number:.0}");
+pub(super) fn row(step: &StepResult) -> Row<'static> {
+    let cores = match step.server_cores {
+        Some(servers) => format!("{servers:.2} + {:.2}", step.client_cores),
+        None => fixed(step.client_cores, 2),
+    };
+    let stolen = step.stolen.map(|share| format!("{:.0} %", share * 100.0));
     vec![
-        format!("{} x peak", step.load),
-        whole(step.offered_per_s),
-        whole(step.goodput_per_s),
-        whole(step.answers_per_s),
-        whole(step.shed_per_s),
-        whole(step.given_up_per_s),
-        whole(step.errors_per_s),
-        format!("{:.2}", step.p50_ms),
-        format!("{:.2}", step.p99_ms),
-        match step.server_cores {
-            Some(servers) => format!("{servers:.2} + {:.2}", step.client_cores),
-            None => format!("{:.2}", step.client_cores),
-        },
-        step.stolen
-            .map_or_else(|| "-".to_owned(), |share| format!("{:.0} %", share * 100.0)),
+        ("load", format!("{} x peak", step.load)),
+        ("offered/s", fixed(step.offered_per_s, 0)),
+        ("goodput/s", fixed(step.goodput_per_s, 0)),
+        ("answers/s", fixed(step.answers_per_s, 0)),
+        ("shed/s", fixed(step.shed_per_s, 0)),
+        ("given up/s", fixed(step.given_up_per_s, 0)),
+        ("errors/s", fixed(step.errors_per_s, 0)),
+        ("p50 ms", fixed(step.p50_ms, 2)),
+        ("p99 ms", fixed(step.p99_ms, 2)),
+        ("cores server + client", cores),
+        ("stolen", stolen.unwrap_or("-".to_owned())),
     ]
 }

@@ -1,150 +1,112 @@
 //! Tables of the results.
 
-use super::by_role::ByRole;
-use super::result::{Measurement, MemoryGrowth, MemoryUse, OperationCost, RecoveryTimes};
-use crate::report;
+use meridian::config::Role;
 
-const ROLES: [&str; 6] = ["all", "journal", "adjudicator", "storage", "query", "router"];
+use super::by_role::ByRole;
+use super::result::Measurement;
+use crate::report::{self, Row, fixed};
 
 /// A table of results of one kind, and of their growth.
 pub(super) fn table(results: &[Measurement]) -> String {
-    let rows = results.iter().map(row);
-    match results.first() {
-        None => String::new(),
-        Some(Measurement::Growth(_)) => {
-            let first = [
-                "ranges", "adj.", "stor.", "query p.", "workload", "ops/s", "p50 ms", "p99 ms", "errors",
-            ];
-            titled(
-                "Processor time of servers, us per operation",
-                report::table(&with_roles(&first), 0, rows),
-            )
-        }
-        Some(Measurement::Idle(_) | Measurement::IdleRange(_)) => titled(
+    let Some(first) = results.first() else {
+        return String::new();
+    };
+    let (title, text_columns) = match first {
+        Measurement::Growth(_) => ("Processor time of servers, us per operation", 0),
+        Measurement::Idle(_) | Measurement::IdleRange(_) => (
             "Idle: processor time, ms per second, and memory of all servers, MB",
-            report::table(&with_roles(&["ranges", "rss MB"]), 1, rows),
+            1,
         ),
-        Some(Measurement::Memory(_) | Measurement::MemoryPerMillionKeys(_)) => titled(
-            "Memory of servers, MB",
-            report::table(&with_roles(&["keys"]), 1, rows),
-        ),
-        Some(Measurement::Transactions(_) | Measurement::MemoryPerThousandTransactions(_)) => titled(
-            "Memory of servers, MB",
-            report::table(&with_roles(&["open transactions"]), 1, rows),
-        ),
-        Some(Measurement::Recovery(_)) => {
-            let header = [
-                "log MB",
-                "killed: read again s",
-                "written again s",
-                "disk lost: read again s",
-            ];
-            titled("Recovery", report::table(&header, 0, rows))
-        }
-        Some(Measurement::Loading(_)) => titled(
-            "Loading, and memory of servers, MB",
-            report::table(&with_roles(&["keys", "keys/s"]), 0, rows),
-        ),
-        Some(Measurement::LargeReads(_)) => {
-            let header = ["", "clients", "ops/s", "p50 ms", "p99 ms", "disk KiB", "errors"];
-            titled("Random reads", report::table(&header, 1, rows))
-        }
-        Some(Measurement::Restart(_)) => {
-            let header = ["killed", "read again s", "written again s"];
-            titled("Restart without page cache", report::table(&header, 1, rows))
-        }
-        Some(Measurement::Takeover(_)) => {
-            let header = [
-                "recent transactions",
-                "owner killed: written again s",
-                "back: longest write s",
-            ];
-            titled("Takeover", report::table(&header, 0, rows))
-        }
-    }
-}
-
-fn titled(title: &str, table: String) -> String {
+        Measurement::Memory(_)
+        | Measurement::MemoryPerMillionKeys(_)
+        | Measurement::Transactions(_)
+        | Measurement::MemoryPerThousandTransactions(_) => ("Memory of servers, MB", 1),
+        Measurement::Recovery(_) => ("Recovery", 0),
+        Measurement::Loading(_) => ("Loading, and memory of servers, MB", 0),
+        Measurement::LargeReads(_) => ("Random reads", 1),
+        Measurement::Restart(_) => ("Restart without page cache", 1),
+        Measurement::Takeover(_) => ("Takeover", 0),
+    };
+    let table = report::table(text_columns, results.iter().map(row).collect());
     format!("{title}\n{table}\n")
 }
 
-fn with_roles(first: &[&'static str]) -> Vec<&'static str> {
-    first.iter().copied().chain(ROLES).collect()
-}
-
-fn row(one: &Measurement) -> Vec<String> {
+fn row(one: &Measurement) -> Row<'static> {
     match one {
-        Measurement::Growth(cost) => growth_row(cost),
+        Measurement::Growth(cost) => {
+            let first = vec![
+                ("ranges", cost.ranges.to_string()),
+                ("adj.", cost.adjudicators.to_string()),
+                ("stor.", cost.storage_nodes.to_string()),
+                ("query p.", cost.query_processors.to_string()),
+                ("workload", cost.workload.to_string()),
+                ("ops/s", fixed(cost.ops_per_s, 0)),
+                ("p50 ms", fixed(cost.p50_ms, 2)),
+                ("p99 ms", fixed(cost.p99_ms, 2)),
+                ("errors", cost.errors.to_string()),
+            ];
+            with_figures(first, &cost.cpu_us_per_op, 0)
+        }
         Measurement::Idle(idle) => {
-            let first = vec![idle.ranges.to_string(), format!("{:.1}", idle.rss_mb.total)];
+            let first = vec![
+                ("ranges", idle.ranges.to_string()),
+                ("rss MB", fixed(idle.rss_mb.total, 1)),
+            ];
             with_figures(first, &idle.cpu_ms_per_s, 2)
         }
         Measurement::IdleRange(more) => {
             let first = vec![
-                "one more costs".to_owned(),
-                format!("{:.3}", more.rss_kb.total / 1024.0),
+                ("ranges", "one more costs".to_owned()),
+                ("rss MB", fixed(more.rss_kb.total / 1024.0, 3)),
             ];
             with_figures(first, &more.cpu_us_per_s.times(1e-3), 3)
         }
-        Measurement::Memory(MemoryUse { count, rss_mb }) => with_figures(vec![count.to_string()], rss_mb, 1),
-        Measurement::Transactions(MemoryUse { count, rss_mb }) => {
-            with_figures(vec![count.to_string()], rss_mb, 2)
+        Measurement::Memory(used) => with_figures(vec![("keys", used.count.to_string())], &used.rss_mb, 1),
+        Measurement::Transactions(used) => {
+            let first = vec![("open transactions", used.count.to_string())];
+            with_figures(first, &used.rss_mb, 2)
         }
-        Measurement::MemoryPerMillionKeys(MemoryGrowth { rss_mb }) => {
-            with_figures(vec!["a million more cost".to_owned()], rss_mb, 1)
+        Measurement::MemoryPerMillionKeys(more) => {
+            let first = vec![("keys", "a million more cost".to_owned())];
+            with_figures(first, &more.rss_mb, 1)
         }
-        Measurement::MemoryPerThousandTransactions(MemoryGrowth { rss_mb }) => {
-            with_figures(vec!["a thousand more cost".to_owned()], rss_mb, 2)
+        Measurement::MemoryPerThousandTransactions(more) => {
+            let first = vec![("open transactions", "a thousand more cost".to_owned())];
+            with_figures(first, &more.rss_mb, 2)
         }
-        Measurement::Recovery(times) => recovery_row(times),
+        Measurement::Recovery(times) => vec![
+            ("log MB", times.log_mb.to_string()),
+            ("killed: read again s", seconds(times.read_s)),
+            ("written again s", seconds(times.written_s)),
+            ("disk lost: read again s", seconds(times.rebuilt_s)),
+        ],
         Measurement::Loading(part) => {
-            let first = vec![part.keys.to_string(), format!("{:.0}", part.keys_per_s)];
+            let first = vec![
+                ("keys", part.keys.to_string()),
+                ("keys/s", fixed(part.keys_per_s, 0)),
+            ];
             with_figures(first, &part.rss_mb, 0)
         }
         Measurement::LargeReads(times) => vec![
-            times.what.to_owned(),
-            times.clients.to_string(),
-            format!("{:.0}", times.ops_per_s),
-            format!("{:.3}", times.p50_ms),
-            format!("{:.2}", times.p99_ms),
-            times.disk_kib.map_or("-".to_owned(), |kib| format!("{kib:.1}")),
-            times.errors.to_string(),
+            ("", times.what.to_string()),
+            ("clients", times.clients.to_string()),
+            ("ops/s", fixed(times.ops_per_s, 0)),
+            ("p50 ms", fixed(times.p50_ms, 3)),
+            ("p99 ms", fixed(times.p99_ms, 2)),
+            ("disk KiB", fixed(times.disk_kib, 1)),
+            ("errors", times.errors.to_string()),
         ],
         Measurement::Restart(times) => vec![
-            times.killed.to_owned(),
-            seconds(times.read_s),
-            seconds(times.written_s),
+            ("killed", times.killed.to_string()),
+            ("read again s", seconds(times.read_s)),
+            ("written again s", seconds(times.written_s)),
         ],
         Measurement::Takeover(times) => vec![
-            times.recent.to_string(),
-            seconds(times.killed_s),
-            seconds(Some(times.moved_s)),
+            ("recent transactions", times.recent.to_string()),
+            ("owner killed: written again s", seconds(times.killed_s)),
+            ("back: longest write s", fixed(times.moved_s, 2)),
         ],
     }
-}
-
-fn growth_row(cost: &OperationCost) -> Vec<String> {
-    let first = vec![
-        cost.ranges.to_string(),
-        cost.adjudicators.to_string(),
-        cost.storage_nodes.to_string(),
-        cost.query_processors.to_string(),
-        cost.workload.to_owned(),
-        format!("{:.0}", cost.ops_per_s),
-        format!("{:.2}", cost.p50_ms),
-        format!("{:.2}", cost.p99_ms),
-        cost.errors.to_string(),
-    ];
-    with_figures(first, &cost.cpu_us_per_op, 0)
-}
-
-fn recovery_row(times: &RecoveryTimes) -> Vec<String> {
-    vec![
-        times.log_mb.to_string(),
-        seconds(times.read_s),
-        seconds(times.written_s),
-        seconds(times.rebuilt_s),
-    ]
 }
 
 /// `None` is a timeout after a minute.
@@ -152,25 +114,17 @@ fn seconds(time: Option<f64>) -> String {
     time.map_or_else(|| "not in 60".to_owned(), |time| format!("{time:.2}"))
 }
 
-fn with_figures(first: Vec<String>, by_role: &ByRole, digits: usize) -> Vec<String> {
-    first.into_iter().chain(figures(by_role, digits)).collect()
-}
-
-fn figures(by_role: &ByRole, digits: usize) -> Vec<String> {
-    let each = [
-        by_role.total,
-        by_role.journal,
-        by_role.adjudicator,
-        by_role.storage,
-        by_role.query,
-        by_role.router,
-    ];
-    each.iter().map(|figure| format!("{figure:.digits$}")).collect()
+fn with_figures(mut row: Row<'static>, by_role: &ByRole, digits: usize) -> Row<'static> {
+    row.push(("all", fixed(by_role.total, digits)));
+    row.extend(Role::NEEDED.map(|role| (role.name(), fixed(by_role.of(role), digits))));
+    row
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::result::{IdleCost, IdleRangeCost, TakeoverTimes};
+    use super::super::result::{
+        IdleCost, IdleRangeCost, MemoryGrowth, MemoryUse, OperationCost, RecoveryTimes, TakeoverTimes,
+    };
     use super::*;
     use crate::report::json_line;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::measure::sql::queries::Timed;
-use crate::report;
+use crate::report::{self, fixed};
 use crate::system::SystemKind;
 
 /// The time of one query, or of loading one file, on one system.
@@ -101,48 +101,38 @@ fn median_ms(timed: &Timed) -> Option<f64> {
 
 /// A table with a row for each query, and columns for each system.
 pub(super) fn query_table(results: &[QueryResult], systems: &[SystemKind]) -> String {
-    let number =
-        |number: Option<f64>, or: &str| number.map_or(or.to_owned(), |number| format!("{number:.2}"));
-    let mut header = vec!["workload".to_owned(), "query".to_owned()];
-    for system in systems {
-        header.extend([format!("{system} ms"), "first run".to_owned()]);
-        header.extend((*system != SystemKind::Postgres).then(|| "ratio".to_owned()));
-    }
+    let titles: Vec<String> = systems.iter().map(|system| format!("{system} ms")).collect();
     let queries = results.chunk_by(|a, b| (a.workload, a.query) == (b.workload, b.query));
     let rows = queries.map(|query| {
-        let mut row = vec![query[0].workload.to_owned(), query[0].query.to_owned()];
-        for system in systems {
+        let mut row = vec![
+            ("workload", query[0].workload.to_string()),
+            ("query", query[0].query.to_string()),
+        ];
+        for (system, title) in systems.iter().zip(&titles) {
             for result in query.iter().filter(|result| result.system == system.name()) {
-                row.extend([number(result.p50_ms, "FAILED"), number(result.first_ms, "-")]);
-                row.extend((*system != SystemKind::Postgres).then(|| number(result.ratio, "-")));
+                let median = result.p50_ms.map_or("FAILED".to_owned(), |ms| fixed(ms, 2));
+                row.extend([(title.as_str(), median), ("first run", fixed(result.first_ms, 2))]);
+                row.extend((*system != SystemKind::Postgres).then(|| ("ratio", fixed(result.ratio, 2))));
             }
         }
         row
     });
-    report::table(&header.iter().map(String::as_str).collect::<Vec<_>>(), 2, rows)
+    report::table(2, rows.collect())
 }
 
 /// A table with a row for each suite and system.
 pub(super) fn suite_table(results: &[SuiteResult]) -> String {
-    let header = [
-        "workload",
-        "system",
-        "worst query",
-        "its ratio",
-        "geometric mean",
-        "failures",
-    ];
     let rows = results.iter().map(|result| {
         vec![
-            result.workload.to_owned(),
-            result.system.to_owned(),
-            result.worst_query.to_owned(),
-            format!("{:.2}", result.worst_ratio),
-            format!("{:.2}", result.geometric_mean),
-            result.failures.to_string(),
+            ("workload", result.workload.to_string()),
+            ("system", result.system.to_string()),
+            ("worst query", result.worst_query.to_string()),
+            ("its ratio", fixed(result.worst_ratio, 2)),
+            ("geometric mean", fixed(result.geometric_mean, 2)),
+            ("failures", result.failures.to_string()),
         ]
     });
-    report::table(&header, 3, rows)
+    report::table(3, rows.collect())
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ pub const LOADERS: usize = 8;
 /// # Errors
 /// A row cannot be written.
 pub async fn load_all(system: &dyn System, regions: &Regions, size: DataSize, seed: u64) -> Result<()> {
-    let clients = load_users(system, regions, 0..size.keys, size.value_bytes, seed).await?;
+    let region = regions.have_delays().then_some(Region::A);
+    let clients = load_users(system, region, 0..size.keys, size.value_bytes, seed).await?;
     let accounts = 0..bank::ACCOUNTS;
     let accounts: Vec<Row> = accounts
         .map(|index| {
@@ -40,12 +41,12 @@ pub async fn load_all(system: &dyn System, regions: &Regions, size: DataSize, se
 /// A row cannot be written.
 pub async fn load_users(
     system: &dyn System,
-    regions: &Regions,
+    region: Option<Region>,
     users: Range<u64>,
     value_bytes: usize,
     seed: u64,
 ) -> Result<Vec<Arc<dyn Client>>> {
-    let options = ClientOptions::new(regions.have_delays().then_some(Region::A), LOADERS);
+    let options = ClientOptions::new(region, LOADERS);
     let clients = system.connect(options).await?;
     let each = (users.end.saturating_sub(users.start))
         .div_ceil(LOADERS as u64)

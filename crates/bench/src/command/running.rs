@@ -14,7 +14,7 @@ pub struct RunningSystems {
     pub systems: Vec<Box<dyn System>>,
     /// The delays between regions.
     pub regions: Regions,
-    dir: Option<TempDir>,
+    dir: TempDir,
 }
 
 impl RunningSystems {
@@ -40,11 +40,7 @@ impl RunningSystems {
         let regions = args.region_delays()?;
         let programs = args.files.programs.programs();
         let dir = args.files.create_dir()?;
-        let mut running = Self {
-            systems: Vec::new(),
-            regions: regions.clone(),
-            dir: None,
-        };
+        let mut systems = Vec::new();
         for kind in kinds {
             if let Some(missing) = programs.missing(*kind) {
                 note(&format!("{kind} is left out: {missing}"));
@@ -61,13 +57,16 @@ impl RunningSystems {
             note(&format!("{kind}: starting, loading {} keys", args.keys));
             let system = system::start(*kind, options).await?;
             load_all(system.as_ref(), &regions, args.data_size(), args.seed).await?;
-            running.systems.push(system);
+            systems.push(system);
         }
-        if running.systems.is_empty() {
+        if systems.is_empty() {
             return Err(Error::Usage("no system can be measured".to_owned()));
         }
-        running.dir = Some(dir);
-        Ok(running)
+        Ok(Self {
+            systems,
+            regions,
+            dir,
+        })
     }
 
     /// Stops the systems and removes their files.

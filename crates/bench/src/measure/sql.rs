@@ -8,14 +8,13 @@ pub mod tpcc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use tokio_postgres::Statement;
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
 use super::{LoadOptions, Measured, run};
 use crate::error::{Error, Result};
 use crate::load::{Failure, Success, Worker};
-use crate::system::conflicts::ConflictRetries;
-use crate::system::{Region, SqlSession, System, message_of};
+use crate::system::conflicts::{ConflictRetries, is_conflict};
+use crate::system::{Region, SqlSession, System};
 use crate::workload::sql::{Call, SqlGenerator, SqlSize, SqlWorkload, create_tables};
 
 /// Creates the tables and their rows.
@@ -80,14 +79,10 @@ impl Problem {
 
 impl From<tokio_postgres::Error> for Problem {
     fn from(error: tokio_postgres::Error) -> Self {
-        let retryable = [
-            &SqlState::T_R_SERIALIZATION_FAILURE,
-            &SqlState::T_R_DEADLOCK_DETECTED,
-        ];
-        match error.code() {
-            Some(code) if retryable.contains(&code) => Self::Conflict,
-            _ => Self::Failure(Failure::Failed(message_of(&error))),
+        if is_conflict(&error) {
+            return Self::Conflict;
         }
+        Self::Failure(error.into())
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_rpc::backoff;
 use tokio::time::{Instant, sleep};
+use tokio_postgres::error::SqlState;
 
 use crate::load::Failure;
 
@@ -63,4 +64,11 @@ impl ConflictRetries {
         }
         Err(Failure::Failed(format!("conflicts for {} s", DEADLINE.as_secs())))
     }
+}
+
+/// Serialization failures and deadlocks are conflicts: the transaction had no effect and can be
+/// retried.
+pub fn is_conflict(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE)
+        || error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED)
 }

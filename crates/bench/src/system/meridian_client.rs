@@ -53,12 +53,16 @@ pub fn share(instances: &[Client], count: usize) -> Vec<Arc<dyn api::Client>> {
 
 struct MeridianClient(Client);
 
-fn failure(error: Error) -> Failure {
-    match error.kv() {
-        Some(KvError::Overloaded { what, .. }) => Failure::Refused(what.clone()),
-        // The error's own message names the transaction, so each would count as another kind.
-        Some(KvError::OutcomeUnknown { .. }) => Failure::Failed("outcome unknown at the deadline".to_owned()),
-        _ => Failure::Failed(error.to_string()),
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error.kv() {
+            Some(KvError::Overloaded { what, .. }) => Self::Refused(what.clone()),
+            // The error's own message names the transaction, so each would count as another kind.
+            Some(KvError::OutcomeUnknown { .. }) => {
+                Self::Failed("outcome unknown at the deadline".to_owned())
+            }
+            _ => Self::Failed(error.to_string()),
+        }
     }
 }
 
@@ -72,31 +76,19 @@ async fn next_values(mut watch: Watch) -> Option<(Vec<Result<Bytes, Failure>>, W
             }
         }
         Ok(_) => {}
-        Err(error) => values.push(Err(failure(error))),
+        Err(error) => values.push(Err(Failure::from(error))),
     }
     Some((values, watch))
-}
-
-/// Why a transaction failed.
-enum TransactionError {
-    Client(Error),
-    WrongValues(Failure),
-}
-
-impl From<Error> for TransactionError {
-    fn from(error: Error) -> Self {
-        Self::Client(error)
-    }
 }
 
 #[tonic::async_trait]
 impl api::Client for MeridianClient {
     async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
-        self.0.get(key).await.map_err(failure)
+        self.0.get(key).await.map_err(Failure::from)
     }
 
     async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
-        self.0.put(key, value).await.map_err(failure)?;
+        self.0.put(key, value).await?;
         Ok(())
     }
 
@@ -106,7 +98,7 @@ impl api::Client for MeridianClient {
             end: Some(Key(to)),
         };
         let options = ScanOptions::default().limit(u64::from(limit));
-        let rows = self.0.scan(range, options).await.map_err(failure)?;
+        let rows = self.0.scan(range, options).await?;
         Ok(rows.into_iter().map(|row| (row.key.0, row.value)).collect())
     }
 
@@ -118,24 +110,21 @@ impl api::Client for MeridianClient {
             for key in keys {
                 read.push(txn.get(key.clone()).await?);
             }
-            let values = compute(&read).ok_or_else(|| TransactionError::WrongValues(wrong_values(&read)))?;
+            let values = compute(&read).ok_or_else(|| wrong_values(&read))?;
             for (key, value) in keys.iter().zip(values) {
                 txn.put(key.clone(), value).await?;
             }
-            Ok::<_, TransactionError>(())
+            Ok::<_, Failure>(())
         });
-        match updated.await {
-            Ok(()) => Ok(attempts.load(Ordering::Relaxed).saturating_sub(1)),
-            Err(TransactionError::Client(error)) => Err(failure(error)),
-            Err(TransactionError::WrongValues(failure)) => Err(failure),
-        }
+        updated.await?;
+        Ok(attempts.load(Ordering::Relaxed).saturating_sub(1))
     }
 
     async fn load(&self, rows: Vec<Row>) -> Result<(), Failure> {
         for batch in rows.chunks(BATCH) {
             let put = |execute: Execute, (key, value): &Row| execute.put(key.clone(), value.clone());
             let execute = batch.iter().fold(Execute::new(), put);
-            self.0.execute(&execute).await.map_err(failure)?;
+            self.0.execute(&execute).await?;
         }
         Ok(())
     }
@@ -144,11 +133,7 @@ impl api::Client for MeridianClient {
         let mut all: Vec<WatchedValues> = Vec::new();
         for range in ranges {
             let keys = KeyRange::new(Key(range.start), Key(range.end));
-            let watch = self
-                .0
-                .watch(keys, WatchOptions::default())
-                .await
-                .map_err(failure)?;
+            let watch = self.0.watch(keys, WatchOptions::default()).await?;
             all.push(stream::unfold(watch, next_values).flat_map(stream::iter).boxed());
         }
         Ok(all)

@@ -14,13 +14,12 @@ use tokio::time::{Instant, sleep};
 use super::args::ScaleArgs;
 use super::cluster::Cluster;
 use super::page_cache::{self, Disk};
-use super::recovery::{time_to_read, time_to_write};
+use super::recovery::{restart, time_to_read};
 use super::result::{LoadingRate, Measurement, ReadTimes, RestartTimes};
 use crate::data::load_users;
 use crate::error::{Error, Result};
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
-use crate::system::Regions;
 use crate::workload::{DataSize, Workload, keys};
 
 /// The loading rate is reported for this many parts.
@@ -43,14 +42,7 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
             let batch = loaded..keys.min(loaded + BATCH);
             loaded = batch.end;
             let value_bytes = args.value_bytes as usize;
-            load_users(
-                cluster,
-                &Regions::default(),
-                batch,
-                value_bytes,
-                args.seed ^ loaded,
-            )
-            .await?;
+            load_users(cluster, None, batch, value_bytes, args.seed ^ loaded).await?;
             let readable = time_to_read(cluster, Instant::now(), loaded).await?;
             readable.ok_or_else(|| Error::System {
                 system: "meridian",
@@ -263,12 +255,7 @@ pub(super) async fn measure_restarts(cluster: &mut Cluster, args: &ScaleArgs) ->
     for (killed, roles) in [("storage", &[Role::Storage][..]), ("all", &Role::ALL)] {
         cluster.kill(roles);
         evict(&cluster.dirs(roles))?;
-        let began = Instant::now();
-        cluster.start_stopped()?;
-        let (read_s, written_s) = tokio::try_join!(
-            time_to_read(cluster, began, args.large_keys),
-            time_to_write(cluster, began)
-        )?;
+        let (read_s, written_s) = restart(cluster, args.large_keys).await?;
         results.push(Measurement::Restart(RestartTimes {
             killed,
             read_s,

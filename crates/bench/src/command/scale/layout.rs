@@ -57,33 +57,20 @@ impl Layout {
     /// The layouts that vary in the number of ranges, and then those that vary in the nodes of one
     /// role, without duplicates.
     pub fn series(ranges: &[u32], nodes: &[u32]) -> Vec<Self> {
-        let base = Self::default();
-        let by_ranges = ranges.iter().map(|count| Self {
-            ranges: *count,
-            ..base
-        });
-        let by_adjudicators = nodes.iter().map(|count| Self {
-            adjudicators: *count,
-            ..base
-        });
-        let by_storages = nodes.iter().map(|count| Self {
-            storages: *count,
-            ..base
-        });
-        let by_queries = nodes.iter().map(|count| Self {
-            queries: *count,
-            ..base
-        });
         let mut all: Vec<Self> = Vec::new();
-        let each = by_ranges
-            .chain(by_adjudicators)
-            .chain(by_storages)
-            .chain(by_queries);
-        for layout in each {
-            if !all.contains(&layout) {
-                all.push(layout);
+        let mut vary = |counts: &[u32], number: fn(&mut Self) -> &mut u32| {
+            for count in counts {
+                let mut layout = Self::default();
+                *number(&mut layout) = *count;
+                if !all.contains(&layout) {
+                    all.push(layout);
+                }
             }
-        }
+        };
+        vary(ranges, |layout| &mut layout.ranges);
+        vary(nodes, |layout| &mut layout.adjudicators);
+        vary(nodes, |layout| &mut layout.storages);
+        vary(nodes, |layout| &mut layout.queries);
         all
     }
 

@@ -14,7 +14,6 @@ use super::result::{Measurement, MemoryGrowth, MemoryUse};
 use crate::data::load_users;
 use crate::error::{Error, Result};
 use crate::output::note;
-use crate::system::Regions;
 use crate::workload::keys;
 
 /// After this time everything that was written is applied and flushed to disk.
@@ -41,7 +40,7 @@ pub(super) async fn measure_memory(
         note(&format!("loading {count} keys"));
         load_users(
             &cluster,
-            &Regions::default(),
+            None,
             loaded..count,
             args.value_bytes as usize,
             args.seed,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use meridian::config::Role;
+use meridian_client::Client;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::{ScaleArgs, ascending};
@@ -14,7 +15,6 @@ use super::result::{Measurement, RecoveryTimes};
 use crate::data::load_users;
 use crate::error::{Error, Result};
 use crate::output::note;
-use crate::system::Regions;
 use crate::workload::keys;
 
 /// The length of values. Longer values need fewer writes for a long log.
@@ -33,22 +33,10 @@ pub(super) async fn measure_recovery(launcher: &Launcher, args: &ScaleArgs) -> R
     for log_mb in ascending(&args.log_mb) {
         let count = (log_mb * 1_000_000).div_ceil(VALUE_BYTES as u64).max(1);
         note(&format!("writing a log of {log_mb} MB"));
-        load_users(
-            &cluster,
-            &Regions::default(),
-            loaded..count,
-            VALUE_BYTES,
-            args.seed,
-        )
-        .await?;
+        load_users(&cluster, None, loaded..count, VALUE_BYTES, args.seed).await?;
         loaded = count;
         cluster.kill(&Role::ALL);
-        let began = Instant::now();
-        cluster.start_stopped()?;
-        let (read_s, written_s) = tokio::try_join!(
-            time_to_read(&cluster, began, loaded),
-            time_to_write(&cluster, began)
-        )?;
+        let (read_s, written_s) = restart(&mut cluster, loaded).await?;
         cluster.kill(&[Role::Storage]);
         cluster.remove_files(Role::Storage)?;
         let began = Instant::now();
@@ -85,15 +73,28 @@ pub(super) async fn time_to_read(cluster: &Cluster, began: Instant, loaded: u64)
 }
 
 /// The time until a write is acknowledged. `None`: more than a minute.
-pub(super) async fn time_to_write(cluster: &Cluster, began: Instant) -> Result<Option<f64>> {
-    let client = cluster.client(1)?;
+pub(super) async fn time_to_write(
+    client: &Client,
+    key: &'static str,
+    pause: Duration,
+    began: Instant,
+) -> Option<f64> {
     while began.elapsed() < TIMEOUT {
-        if let Ok(Ok(_)) = timeout(ATTEMPT_TIMEOUT, client.put("recovered", "yes")).await {
-            return Ok(Some(seconds(began)));
+        if let Ok(Ok(_)) = timeout(ATTEMPT_TIMEOUT, client.put(key, "yes")).await {
+            return Some(seconds(began));
         }
-        sleep(PAUSE).await;
+        sleep(pause).await;
     }
-    Ok(None)
+    None
+}
+
+/// Starts the killed nodes. Returns the times to the first read and to the first write.
+pub(super) async fn restart(cluster: &mut Cluster, loaded: u64) -> Result<(Option<f64>, Option<f64>)> {
+    let began = Instant::now();
+    cluster.start_stopped()?;
+    let client = cluster.client(1)?;
+    let written = async { Ok::<_, Error>(time_to_write(&client, "recovered", PAUSE, began).await) };
+    tokio::try_join!(time_to_read(cluster, began, loaded), written)
 }
 
 pub(super) fn seconds(began: Instant) -> f64 {

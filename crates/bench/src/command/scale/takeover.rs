@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::Client;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::args::{ScaleArgs, ascending};
 use super::launcher::Launcher;
 use super::layout::Layout;
-use super::recovery::seconds;
+use super::recovery::{seconds, time_to_write};
 use super::result::{Measurement, TakeoverTimes};
 use crate::error::{Error, Result};
 use crate::output::note;
@@ -25,13 +25,11 @@ const AT_ONCE: usize = 512;
 const SESSIONS: usize = 16;
 /// The number of keys that they write.
 const KEYS: u64 = 10_000;
-/// Gives up after this time.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long writes are measured after the preferred owner restarts. It gets the range back some
 /// seconds later.
 const UNTIL_RETURNED: Duration = Duration::from_secs(12);
-/// The timeout of one attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The key whose writes are timed.
+const KEY: &str = "taken over";
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -50,7 +48,7 @@ pub(super) async fn measure_takeover(launcher: &Launcher, args: &ScaleArgs) -> R
         commit(&client, committed..recent, args.value_bytes as usize).await?;
         committed = recent;
         cluster.kill_node(OWNER);
-        let killed_s = time_to_write(&client).await;
+        let killed_s = time_to_write(&client, KEY, PAUSE, Instant::now()).await;
         cluster.start_stopped()?;
         let times = TakeoverTimes {
             recent,
@@ -74,35 +72,14 @@ async fn commit(client: &Client, numbers: std::ops::Range<u64>, value_bytes: usi
     all.map_err(Error::system("meridian", "cannot commit a transaction"))
 }
 
-/// The time until a write is acknowledged. `None`: more than a minute.
-async fn time_to_write(client: &Client) -> Option<f64> {
-    let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
-        if try_write(client).await {
-            return Some(seconds(began));
-        }
-        sleep(PAUSE).await;
-    }
-    None
-}
-
 /// Writes again and again for `length`, and returns the time of the longest write.
 async fn longest_write(client: &Client, length: Duration) -> f64 {
     let (began, mut longest) = (Instant::now(), 0.0_f64);
     while began.elapsed() < length {
         let write = Instant::now();
-        while !try_write(client).await && write.elapsed() < TIMEOUT {
-            sleep(PAUSE).await;
-        }
+        time_to_write(client, KEY, PAUSE, write).await;
         longest = longest.max(seconds(write));
         sleep(PAUSE).await;
     }
     longest
-}
-
-async fn try_write(client: &Client) -> bool {
-    matches!(
-        timeout(ATTEMPT_TIMEOUT, client.put("taken over", "yes")).await,
-        Ok(Ok(_))
-    )
 }

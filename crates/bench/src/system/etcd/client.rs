@@ -35,27 +35,6 @@ pub struct EtcdClient {
     watches: WatchClient<Channel>,
 }
 
-/// A value and the revision that wrote it, or 0 if there is no value.
-struct Versioned {
-    value: Option<Bytes>,
-    revision: i64,
-}
-
-impl Versioned {
-    fn first_of(kvs: Vec<KeyValue>) -> Self {
-        match kvs.into_iter().next() {
-            Some(found) => Self {
-                value: Some(found.value),
-                revision: found.mod_revision,
-            },
-            None => Self {
-                value: None,
-                revision: 0,
-            },
-        }
-    }
-}
-
 impl EtcdClient {
     /// A client on this connection.
     pub fn new(channel: Channel) -> Self {
@@ -67,11 +46,11 @@ impl EtcdClient {
 
     async fn range(&self, request: RangeRequest) -> Result<Vec<KeyValue>, Failure> {
         let answer = self.kv.clone().range(with_deadline(request)).await;
-        Ok(answer.map_err(failure)?.into_inner().kvs)
+        Ok(answer?.into_inner().kvs)
     }
 
-    async fn read(&self, key: &Bytes) -> Result<Versioned, Failure> {
-        Ok(Versioned::first_of(self.range(single_key(key)).await?))
+    async fn read(&self, key: &Bytes) -> Result<Option<KeyValue>, Failure> {
+        Ok(self.range(single_key(key)).await?.pop())
     }
 
     /// Writes `values` if the keys are unchanged since they were read, and otherwise reads them
@@ -79,14 +58,15 @@ impl EtcdClient {
     async fn write(
         &self,
         keys: &[Bytes],
-        read: &[Versioned],
+        read: &[Option<KeyValue>],
         values: Vec<Bytes>,
     ) -> Result<TxnResponse, Failure> {
-        let unchanged = |(key, found): (&Bytes, &Versioned)| Compare {
+        let unchanged = |(key, found): (&Bytes, &Option<KeyValue>)| Compare {
             result: compare::Result::Equal.into(),
             target: compare::Target::Mod.into(),
             key: key.clone(),
-            mod_revision: Some(found.revision),
+            // A missing key has the revision 0.
+            mod_revision: Some(found.as_ref().map_or(0, |found| found.mod_revision)),
         };
         let put = |(key, value): (&Bytes, Bytes)| put_op(key.clone(), value);
         let range = |key: &Bytes| RequestOp {
@@ -98,7 +78,7 @@ impl EtcdClient {
             failure: keys.iter().map(range).collect(),
         };
         let answer = self.kv.clone().txn(with_deadline(request)).await;
-        Ok(answer.map_err(failure)?.into_inner())
+        Ok(answer?.into_inner())
     }
 }
 
@@ -121,21 +101,23 @@ fn with_deadline<T>(message: T) -> Request<T> {
     request
 }
 
-fn failure(status: Status) -> Failure {
-    match status.code() {
-        // The message is "etcdserver: too many requests".
-        Code::ResourceExhausted => Failure::Refused(status.message().to_owned()),
-        code => Failure::Failed(format!("{code:?}: {}", status.message())),
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            // The message is "etcdserver: too many requests".
+            Code::ResourceExhausted => Failure::Refused(status.message().to_owned()),
+            code => Failure::Failed(format!("{code:?}: {}", status.message())),
+        }
     }
 }
 
 /// The values of a transaction that read the keys again instead of writing them.
-fn values_read_again(answer: TxnResponse) -> Vec<Versioned> {
+fn values_read_again(answer: TxnResponse) -> Vec<Option<KeyValue>> {
     let ranges = answer.responses.into_iter().map(|each| match each.response {
         Some(response_op::Response::ResponseRange(range)) => range.kvs,
         Some(response_op::Response::ResponsePut(_)) | None => Vec::new(),
     });
-    ranges.map(Versioned::first_of).collect()
+    ranges.map(|mut found| found.pop()).collect()
 }
 
 fn watch_request(range: Range<Bytes>) -> WatchRequest {
@@ -155,23 +137,19 @@ fn watched_values(response: Result<WatchResponse, Status>) -> Vec<Result<Bytes, 
             let written = response.events.into_iter().filter_map(|event| event.kv);
             written.map(|written| Ok(written.value)).collect()
         }
-        Err(status) => vec![Err(failure(status))],
+        Err(status) => vec![Err(status.into())],
     }
 }
 
 #[tonic::async_trait]
 impl Client for EtcdClient {
     async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
-        Ok(self.read(&key).await?.value)
+        Ok(self.read(&key).await?.map(|found| found.value))
     }
 
     async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
-        let answer = self
-            .kv
-            .clone()
-            .put(with_deadline(PutRequest { key, value }))
-            .await;
-        answer.map_err(failure)?;
+        let request = with_deadline(PutRequest { key, value });
+        self.kv.clone().put(request).await?;
         Ok(())
     }
 
@@ -192,11 +170,8 @@ impl Client for EtcdClient {
             found.push(self.read(key).await?);
         }
         loop {
-            let read: Vec<_> = found.iter().map(|found| found.value.clone()).collect();
-            let values = match compute(&read) {
-                Some(values) => values,
-                None => return Err(wrong_values(&read)),
-            };
+            let read = Vec::from_iter(found.iter().map(|found| Some(found.as_ref()?.value.clone())));
+            let values = compute(&read).ok_or_else(|| wrong_values(&read))?;
             let answer = self.write(keys, &found, values).await?;
             if answer.succeeded {
                 return Ok(retries.conflicts());
@@ -218,11 +193,7 @@ impl Client for EtcdClient {
                     .collect(),
                 ..TxnRequest::default()
             };
-            self.kv
-                .clone()
-                .txn(with_deadline(request))
-                .await
-                .map_err(failure)?;
+            self.kv.clone().txn(with_deadline(request)).await?;
         }
         Ok(())
     }
@@ -233,9 +204,9 @@ impl Client for EtcdClient {
         let mut watches = self.watches.clone();
         let count = requests.len();
         let requests = stream::iter(requests).chain(stream::pending());
-        let mut responses = watches.watch(requests).await.map_err(failure)?.into_inner();
+        let mut responses = watches.watch(requests).await?.into_inner();
         for _ in 0..count {
-            match responses.message().await.map_err(failure)? {
+            match responses.message().await? {
                 Some(response) if response.created && !response.canceled => {}
                 other => return Err(Failure::Failed(format!("a watch was answered with {other:?}"))),
             }

@@ -2,12 +2,11 @@
 //! each other.
 
 use bytes::Bytes;
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Statement};
 
 use super::super::api::{Client, ComputeValues, Row, wrong_values};
-use super::super::conflicts::ConflictRetries;
+use super::super::conflicts::{ConflictRetries, is_conflict};
 use super::super::sql_session::{SqlSession, message_of};
 use crate::load::Failure;
 
@@ -90,62 +89,41 @@ impl PostgresClient {
         let sets = futures::future::join_all(writes.iter().map(|(key, value)| set(key, value)));
         // After a write that failed, COMMIT rolls back.
         let (sets, committed) = futures::join!(sets, client.batch_execute("COMMIT"));
-        for set in sets {
-            if let Err(error) = set {
-                return conflict_or(error);
-            }
-        }
-        match committed {
-            Ok(()) => Ok(Attempt::Committed),
-            Err(error) => conflict_or(error),
+        match sets.into_iter().find_map(Result::err).or(committed.err()) {
+            None => Ok(Attempt::Committed),
+            Some(error) if is_conflict(&error) => Ok(Attempt::Conflict),
+            Some(error) => Err(error),
         }
     }
 }
 
-/// Serialization failures and deadlocks are conflicts: the transaction had no effect and can be
-/// retried.
-fn conflict_or(error: Error) -> Result<Attempt, Error> {
-    let retryable = [
-        &SqlState::T_R_SERIALIZATION_FAILURE,
-        &SqlState::T_R_DEADLOCK_DETECTED,
-    ];
-    match error.code() {
-        Some(code) if retryable.contains(&code) => Ok(Attempt::Conflict),
-        _ => Err(error),
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Failed(message_of(&error))
     }
-}
-
-fn failure(error: Error) -> Failure {
-    Failure::Failed(message_of(&error))
 }
 
 #[tonic::async_trait]
 impl Client for PostgresClient {
     async fn get(&self, key: Bytes) -> Result<Option<Bytes>, Failure> {
-        self.read(&key).await.map_err(failure)
+        self.read(&key).await.map_err(Failure::from)
     }
 
     async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Failure> {
         let values: [&(dyn ToSql + Sync); 2] = [&key.as_ref(), &value.as_ref()];
-        let written = self.session.client.execute(&self.put, &values).await;
-        written.map_err(failure)?;
+        self.session.client.execute(&self.put, &values).await?;
         Ok(())
     }
 
     async fn scan(&self, from: Bytes, to: Bytes, limit: u32) -> Result<Vec<Row>, Failure> {
         let limit = i64::from(limit);
         let values: [&(dyn ToSql + Sync); 3] = [&from.as_ref(), &to.as_ref(), &limit];
-        let rows = self
-            .session
-            .client
-            .query(&self.scan, &values)
-            .await
-            .map_err(failure)?;
+        let rows = self.session.client.query(&self.scan, &values).await?;
         let bytes = |row: &tokio_postgres::Row, column: usize| -> Result<Bytes, Error> {
             Ok(Bytes::copy_from_slice(row.try_get(column)?))
         };
         let pairs = rows.iter().map(|row| Ok((bytes(row, 0)?, bytes(row, 1)?)));
-        pairs.collect::<Result<_, Error>>().map_err(failure)
+        pairs.collect::<Result<_, Error>>().map_err(Failure::from)
     }
 
     async fn update(&self, keys: &[Bytes], compute: &ComputeValues) -> Result<u64, Failure> {
@@ -156,7 +134,7 @@ impl Client for PostgresClient {
                 // The next transaction must not start inside this one.
                 let _ = self.session.client.batch_execute("ROLLBACK").await;
             }
-            match attempt.map_err(failure)? {
+            match attempt? {
                 Attempt::Committed => return Ok(retries.conflicts()),
                 Attempt::WrongValues(failure) => return Err(failure),
                 Attempt::Conflict => retries.delay().await?,
@@ -168,8 +146,7 @@ impl Client for PostgresClient {
         for batch in rows.chunks(BATCH) {
             let keys: Vec<&[u8]> = batch.iter().map(|(key, _)| key.as_ref()).collect();
             let values: Vec<&[u8]> = batch.iter().map(|(_, value)| value.as_ref()).collect();
-            let loaded = self.session.client.execute(&self.load, &[&keys, &values]).await;
-            loaded.map_err(failure)?;
+            self.session.client.execute(&self.load, &[&keys, &values]).await?;
         }
         Ok(())
     }

@@ -158,9 +158,9 @@ mod tests {
     fn the_seed_and_the_client_determine_the_operations() {
         for workload in [SqlWorkload::Tpcb, SqlWorkload::Range, SqlWorkload::TenStatements] {
             let operations = drawn(workload, 7, 0);
-            assert_eq!(operations, drawn(workload, 7, 0), "{workload}");
-            assert_ne!(operations, drawn(workload, 8, 0), "{workload}");
-            assert_ne!(operations, drawn(workload, 7, 1), "{workload}");
+            assert_eq!(operations, drawn(workload, 7, 0), "{workload:?}");
+            assert_ne!(operations, drawn(workload, 8, 0), "{workload:?}");
+            assert_ne!(operations, drawn(workload, 7, 1), "{workload:?}");
         }
         assert_eq!(drawn(SqlWorkload::TenStatements, 1, 0)[0].len(), 12);
     }

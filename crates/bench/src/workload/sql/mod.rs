@@ -6,8 +6,6 @@ mod suite;
 mod tables;
 pub mod tpcc;
 
-use std::fmt;
-
 use clap::ValueEnum;
 
 pub use generator::{Call, SqlGenerator};
@@ -100,11 +98,5 @@ impl SqlWorkload {
     /// Whether an operation has several statements.
     pub fn is_transaction(self) -> bool {
         self.statements().contains(&COMMIT)
-    }
-}
-
-impl fmt::Display for SqlWorkload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::cluster::{Border, Dev, Fault, FaultAction, NodeAction, RegionAction, Wait};
-#[cfg(feature = "embedded")]
 pub(crate) use self::data::position;
 pub use self::data::{Atomic, Bench, Put, RangeArgs, Trace, Traced, Watch};
 pub use self::leases::{Elect, Holding, LeaseAction, Lock};
@@ -190,11 +189,9 @@ pub enum Action {
     Migrate(Migrate),
     /// Archive the cluster continuously, check the archive, and restore any moment of it
     /// (point-in-time recovery).
-    #[cfg(feature = "embedded")]
     #[command(subcommand)]
     Archive(crate::archive::ArchiveAction),
     /// Open a moment of the archive as a separate cluster in this process, without copying it.
-    #[cfg(feature = "embedded")]
     Fork(crate::archive::Fork),
     /// Show all nodes, services, ranges and streams, how far each node lags, and alarms.
     Status {
@@ -211,7 +208,6 @@ pub enum Action {
     Verify(crate::verify::Verify),
     /// Export the commits that the cluster has lost after an older copy of a disk has voted, and
     /// end the alarm about them. For administrators.
-    #[cfg(feature = "embedded")]
     #[command(subcommand)]
     LostCommits(crate::lost_commits::LostCommitsAction),
     /// Show the key ranges: their keys, owners and regions, their lead, and how far each region

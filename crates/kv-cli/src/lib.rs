@@ -7,14 +7,12 @@
 
 pub mod access;
 mod address;
-#[cfg(feature = "embedded")]
 pub mod archive;
 pub mod args;
 mod bench;
 mod changes;
 pub mod command;
 mod decommission;
-#[cfg(feature = "embedded")]
 mod dev;
 pub mod doctor;
 pub mod failure;
@@ -25,7 +23,6 @@ mod journal_groups;
 pub mod key_names;
 mod lock;
 pub mod login;
-#[cfg(feature = "embedded")]
 pub mod lost_commits;
 mod manual;
 mod migrate;
@@ -85,7 +82,6 @@ async fn run_command(cli: Cli) -> ExitCode {
 async fn act(cli: Cli) -> Result<(), Failure> {
     let Cli { mut global, action } = cli;
     // These also work without a cluster, so they log in only when they have to.
-    #[cfg(feature = "embedded")]
     let action = match action {
         Some(Action::Fork(fork)) => return archive::fork(&fork, &global).await,
         Some(Action::Archive(action)) if global.execute.is_none() => {
@@ -123,7 +119,7 @@ async fn act(cli: Cli) -> Result<(), Failure> {
         return lock::hold(&client, claim, program, &mut printer(&global)).await;
     }
     match action {
-        Action::Dev(dev) => run_dev(&dev, &global).await,
+        Action::Dev(dev) => dev::dev(&dev, &global).await,
         Action::Postgres {
             listen,
             read_committed,
@@ -163,7 +159,6 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             let client = connect(&global, &credentials).await?;
             verify::command(&client, &args, &mut printer(&global)).await
         }
-        #[cfg(feature = "embedded")]
         Action::LostCommits(action) => {
             let client = connect(&global, &credentials).await?;
             or_interrupted(lost_commits::run(&client, &action, &mut printer(&global))).await
@@ -197,18 +192,6 @@ async fn act(cli: Cli) -> Result<(), Failure> {
             shell_on(shell, &global).await
         }
     }
-}
-
-#[cfg(feature = "embedded")]
-async fn run_dev(args: &args::Dev, global: &Global) -> Result<(), Failure> {
-    dev::dev(args, global).await
-}
-
-#[cfg(not(feature = "embedded"))]
-async fn run_dev(_: &args::Dev, _: &Global) -> Result<(), Failure> {
-    Err(Failure::failed(
-        "this kv-cli was built without `dev` (the feature `embedded`)",
-    ))
 }
 
 /// Runs the shell with the commands of `-e`, of piped input, or of the user at the terminal.

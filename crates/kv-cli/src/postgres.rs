@@ -21,10 +21,7 @@ pub async fn serve(client: Client, address: SocketAddr, is_read_committed: bool)
         "PostgreSQL clients: psql postgres://{}/meridian",
         socket.local_addr()?
     ));
-    #[cfg(feature = "embedded")]
     let memory_bytes = meridian::memory::available();
-    #[cfg(not(feature = "embedded"))]
-    let memory_bytes = None;
     let setting = is_read_committed.then(|| ("meridian.read_committed".to_owned(), "on".to_owned()));
     let options = meridian_sql_gateway::Options::for_process(memory_bytes).settings(setting);
     meridian_sql_gateway::serve_with(options, socket, client, None, None, CancellationToken::new()).await?;

@@ -212,8 +212,7 @@ async fn wait_for_no_lead(client: &Client, targets: &[Target]) -> Result<(), Err
 }
 
 /// The sorted latencies of reads in a cluster of one region, started in this process. `None` if it
-/// does not start or this build cannot start one.
-#[cfg(feature = "embedded")]
+/// does not start.
 async fn reads_in_one_region(time: Duration) -> Option<Vec<Duration>> {
     use meridian::embedded::{Cluster, Options};
     remark("measuring: read in a cluster of one region");
@@ -238,11 +237,6 @@ async fn reads_in_one_region(time: Duration) -> Option<Vec<Duration>> {
     let mut latencies = measured?;
     latencies.sort_unstable();
     Some(latencies)
-}
-
-#[cfg(not(feature = "embedded"))]
-async fn reads_in_one_region(_: Duration) -> Option<Vec<Duration>> {
-    None
 }
 
 fn local_row(sorted: &[Duration]) -> Vec<String> {

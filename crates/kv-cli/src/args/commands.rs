@@ -81,9 +81,10 @@ impl Action {
             | Self::Migrate(_)
             | Self::User(_)
             | Self::Role(_)
-            | Self::Bench(_) => return Ok(None),
-            #[cfg(feature = "embedded")]
-            Self::Archive(_) | Self::Fork(_) | Self::LostCommits(_) => return Ok(None),
+            | Self::Bench(_)
+            | Self::Archive(_)
+            | Self::Fork(_)
+            | Self::LostCommits(_) => return Ok(None),
         };
         Ok(Some(commands))
     }

@@ -1,13 +1,10 @@
 //! Runs the binary against an in-memory cluster on the loopback interface.
 #![allow(clippy::unwrap_used)]
 
-#[cfg(feature = "embedded")]
 mod backups;
 mod commands;
-#[cfg(feature = "embedded")]
 mod dev;
 mod files;
-#[cfg(feature = "embedded")]
 mod migrate;
 mod parser;
 mod printer;
@@ -15,9 +12,7 @@ mod reader;
 mod scripts;
 #[cfg(target_os = "linux")]
 mod secured;
-#[cfg(feature = "embedded")]
 mod statement_log;
-#[cfg(feature = "embedded")]
 mod tables;
 mod terminal;
 mod transfers;

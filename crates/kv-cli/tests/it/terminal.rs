@@ -139,7 +139,6 @@ async fn ctrl_c_clears_the_line_or_stops_the_command_and_exits_only_on_an_empty_
     assert_eq!(server.stored().await, "a=1");
 }
 
-#[cfg(feature = "embedded")]
 #[tokio::test]
 async fn dev_loads_a_file_and_warns_before_ctrl_c_stops_it() {
     let dir = tempfile::tempdir().unwrap();

@@ -305,7 +305,8 @@ async fn use_it(cluster: &Cluster, args: &Dev, global: &Global) -> Result<(), Fa
     let client = client.ok_or_else(|| Failure::failed("the cluster has no active region"))?;
     // The prompt shows the region, which the client knows once it is connected.
     client.get("\0").await?;
-    let shell = Shell::new(client, Regions::embedded(clients, &first), printer(global));
+    let regions = Regions::embedded(clients, &first);
+    let shell = Shell::new(client, regions, printer(global), global.timeout);
     shell_on(shell, global).await
 }
 

@@ -63,15 +63,9 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, ExitCode> {
 }
 
 async fn run_command(cli: Cli) -> ExitCode {
-    let result = match act(cli).await {
-        Err(Failure {
-            code: Code::OutputClosed,
-            ..
-        }) => Ok(()),
-        result => result,
-    };
-    match result {
+    match act(cli).await {
         Ok(()) => ExitCode::SUCCESS,
+        Err(failure) if failure.code == Code::OutputClosed => ExitCode::SUCCESS,
         Err(failure) => {
             remark(&failure.to_string());
             ExitCode::from(failure.code as u8)
@@ -105,98 +99,57 @@ async fn act(cli: Cli) -> Result<(), Failure> {
     if global.execute.is_some() && !matches!(action, Action::Shell | Action::Dev(_)) {
         return Err(Failure::usage("-e works only with the commands shell and dev"));
     }
-    if let Some(commands) = action.commands()? {
-        let mut shell = Shell::new(
-            connect(&global, &credentials).await?,
-            remote(&global, &credentials),
-            printer(&global),
-        );
-        shell.set_timeout(global.timeout);
-        return shell.run_all(commands, &mut Interrupt::listen()?).await;
-    }
-    if let Some((claim, program)) = action.claim()? {
-        let client = connect(&global, &credentials).await?;
-        return lock::hold(&client, claim, program, &mut printer(&global)).await;
+    let builder = match &action {
+        Action::Dev(args) => return dev::dev(args, &global).await,
+        Action::Migrate(args) => {
+            let printer = &mut printer(&global);
+            return or_interrupted(migrate::migrate(args, &global, &credentials, printer)).await;
+        }
+        Action::Postgres { .. } => Client::builder().changes_tables().pin_holder("kv-cli postgres"),
+        Action::Export(_) => Client::builder().pin_holder("kv-cli export"),
+        _ => Client::builder(),
+    };
+    // Wrong arguments are reported even if no cluster answers.
+    let commands = action.commands()?;
+    let claim = action.claim()?;
+    let client = connect(builder, &global, &credentials).await?;
+    let mut printer = printer(&global);
+    if let Some((claim, program)) = claim {
+        return lock::hold(&client, claim, program, &mut printer).await;
     }
     match action {
-        Action::Dev(dev) => dev::dev(&dev, &global).await,
         Action::Postgres {
             listen,
             read_committed,
-        } => {
-            let builder = Client::builder().changes_tables().pin_holder("kv-cli postgres");
-            let client = connect_with(builder, &global, &credentials).await?;
-            or_interrupted(postgres::serve(client, listen, read_committed)).await
+        } => or_interrupted(postgres::serve(client, listen, read_committed)).await,
+        Action::Import(args) => {
+            let origin = transfer::Origin::CommandLine(&global);
+            transfer::import(&client, &args, global.format, origin).await
         }
-        Action::Import(import) => {
-            let client = connect(&global, &credentials).await?;
-            transfer::import(
-                &client,
-                &import,
-                global.format,
-                transfer::Origin::CommandLine(&global),
-            )
-            .await
-        }
-        Action::Export(export) => {
-            let builder = Client::builder().pin_holder("kv-cli export");
-            let client = connect_with(builder, &global, &credentials).await?;
-            or_interrupted(transfer::export(&client, &export, global.format)).await
-        }
-        Action::Migrate(args) => {
-            let printer = &mut printer(&global);
-            or_interrupted(migrate::migrate(&args, &global, &credentials, printer)).await
-        }
+        Action::Export(args) => or_interrupted(transfer::export(&client, &args, global.format)).await,
         Action::Status { watch: Some(every) } => {
-            let client = connect(&global, &credentials).await?;
-            or_interrupted(watch::watch(&client, every, &mut printer(&global))).await
+            or_interrupted(watch::watch(&client, every, &mut printer)).await
         }
-        Action::Watch(args) => {
-            let client = connect(&global, &credentials).await?;
-            changes::watch(&client, &args, &mut printer(&global), &mut Interrupt::listen()?).await
-        }
-        Action::Verify(args) => {
-            let client = connect(&global, &credentials).await?;
-            verify::command(&client, &args, &mut printer(&global)).await
-        }
-        Action::LostCommits(action) => {
-            let client = connect(&global, &credentials).await?;
-            or_interrupted(lost_commits::run(&client, &action, &mut printer(&global))).await
-        }
-        Action::User(action) => {
-            let client = connect(&global, &credentials).await?;
-            or_interrupted(access::user(&client, &action, &mut printer(&global))).await
-        }
-        Action::Role(action) => {
-            let client = connect(&global, &credentials).await?;
-            or_interrupted(access::role(&client, &action, &mut printer(&global))).await
-        }
-        Action::Bench(args) if args.by_region => {
-            let mut shell = Shell::new(
-                connect(&global, &credentials).await?,
-                remote(&global, &credentials),
-                printer(&global),
-            );
-            shell.run(Command::Bench(args.time)).await
-        }
-        Action::Bench(args) => {
-            let client = connect(&global, &credentials).await?;
-            bench::bench(&client, &args, &mut printer(&global)).await
-        }
-        _ => {
-            let shell = Shell::new(
-                connect(&global, &credentials).await?,
-                remote(&global, &credentials),
-                printer(&global),
-            );
-            shell_on(shell, &global).await
+        Action::Watch(args) => changes::watch(&client, &args, &mut printer, &mut Interrupt::listen()?).await,
+        Action::Verify(args) => verify::command(&client, &args, &mut printer).await,
+        Action::LostCommits(args) => or_interrupted(lost_commits::run(&client, &args, &mut printer)).await,
+        Action::User(args) => or_interrupted(access::user(&client, &args, &mut printer)).await,
+        Action::Role(args) => or_interrupted(access::role(&client, &args, &mut printer)).await,
+        Action::Bench(args) if !args.by_region => bench::bench(&client, &args, &mut printer).await,
+        action => {
+            let regions = Regions::remote(&global, credentials);
+            let mut shell = Shell::new(client, regions, printer, global.timeout);
+            match (action, commands) {
+                (Action::Bench(args), _) => shell.run(Command::Bench(args.time)).await,
+                (_, Some(commands)) => shell.run_all(commands, &mut Interrupt::listen()?).await,
+                (_, None) => shell_on(shell, &global).await,
+            }
         }
     }
 }
 
 /// Runs the shell with the commands of `-e`, of piped input, or of the user at the terminal.
 async fn shell_on(mut shell: Shell, global: &Global) -> Result<(), Failure> {
-    shell.set_timeout(global.timeout);
     let result = match &global.execute {
         Some(text) => script::run_text(&mut shell, text).await,
         None if interactive::wanted() => interactive::run(&mut shell).await,
@@ -210,34 +163,10 @@ async fn or_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Resu
     Interrupt::listen()?.stops(work).await
 }
 
-/// The regions of the cluster at the endpoints.
-fn remote(global: &Global, credentials: &Credentials) -> Regions {
-    let endpoints: Vec<String> = global
-        .endpoint
-        .iter()
-        .chain(&global.far_endpoint)
-        .cloned()
-        .collect();
-    Regions::remote(&endpoints, global.timeout, credentials.clone())
-}
-
-async fn connect(global: &Global, credentials: &Credentials) -> Result<Client, Failure> {
-    connect_with(Client::builder(), global, credentials).await
-}
-
-async fn connect_with(
-    builder: Builder,
-    global: &Global,
-    credentials: &Credentials,
-) -> Result<Client, Failure> {
-    let builder = global.endpoint.iter().fold(
-        credentials.apply(builder.deadline(global.timeout)),
-        |builder, address| builder.endpoint(address.trim()),
-    );
-    let builder = global
-        .far_endpoint
-        .iter()
-        .fold(builder, |builder, address| builder.far_endpoint(address.trim()));
+async fn connect(builder: Builder, global: &Global, credentials: &Credentials) -> Result<Client, Failure> {
+    let builder = credentials.apply(builder.deadline(global.timeout));
+    let builder = global.endpoint.iter().fold(builder, Builder::endpoint);
+    let builder = global.far_endpoint.iter().fold(builder, Builder::far_endpoint);
     builder.connect().await.map_err(|error| {
         let failure = Failure::from(error);
         match failure.code {

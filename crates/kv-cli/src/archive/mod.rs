@@ -65,7 +65,7 @@ impl<'a> Running<'a> {
         let connect = async || {
             let mut global = self.global.clone();
             let credentials = global.complete()?;
-            crate::connect(&global, &credentials).await
+            crate::connect(Client::builder(), &global, &credentials).await
         };
         self.client.get_or_try_init(connect).await
     }

@@ -52,8 +52,8 @@ struct OpenTxn {
 }
 
 impl Shell {
-    /// A shell without an open transaction.
-    pub fn new(client: Client, regions: Regions, printer: Printer) -> Self {
+    /// A shell without an open transaction. `split`, `merge` and `move` wait for up to `timeout`.
+    pub fn new(client: Client, regions: Regions, printer: Printer, timeout: Duration) -> Self {
         Self {
             client,
             regions,
@@ -61,14 +61,9 @@ impl Shell {
             open: None,
             locks: BTreeMap::new(),
             traces: false,
-            timeout: Duration::from_secs(10),
+            timeout,
             reads_standard_input: false,
         }
-    }
-
-    /// Sets how long `split`, `merge` and `move` wait for their change.
-    pub fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
     }
 
     /// The prompt: the region and the state of the transaction. `a via b` means that region b

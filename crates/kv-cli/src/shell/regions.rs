@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_client::{Client, KvError};
+use meridian_client::{Builder, Client, KvError};
 
+use crate::args::Global;
 use crate::failure::Failure;
 use crate::login::Credentials;
 
@@ -24,7 +25,7 @@ pub struct Regions {
     /// Addresses to use while the routers of the chosen region do not answer.
     fallback: Vec<String>,
     /// How long a call may take.
-    deadline: Option<Duration>,
+    deadline: Duration,
     credentials: Credentials,
 }
 
@@ -39,14 +40,11 @@ impl Regions {
         }
     }
 
-    /// The regions of a cluster that was reached at these addresses.
-    pub fn remote(endpoints: &[String], deadline: Duration, credentials: Credentials) -> Self {
+    /// The regions of a cluster that was reached with these options.
+    pub fn remote(global: &Global, credentials: Credentials) -> Self {
         Self {
-            fallback: endpoints
-                .iter()
-                .map(|address| address.trim().to_owned())
-                .collect(),
-            deadline: Some(deadline),
+            fallback: [&global.endpoint[..], &global.far_endpoint[..]].concat(),
+            deadline: global.timeout,
             credentials,
             ..Self::default()
         }
@@ -113,16 +111,10 @@ impl Regions {
         let near = routers
             .get(region)
             .ok_or_else(|| unknown(region, routers.keys()))?;
-        let mut builder = self.credentials.apply(Client::builder());
-        if let Some(deadline) = self.deadline {
-            builder = builder.deadline(deadline);
-        }
-        builder = near
-            .iter()
-            .fold(builder, |builder, address| builder.endpoint(address));
+        let builder = self.credentials.apply(Client::builder()).deadline(self.deadline);
+        let builder = near.iter().fold(builder, Builder::endpoint);
         let far = self.fallback.iter().filter(|address| !near.contains(address));
-        builder = far.fold(builder, |builder, address| builder.far_endpoint(address));
-        Ok(builder.connect_lazy()?)
+        Ok(far.fold(builder, Builder::far_endpoint).connect_lazy()?)
     }
 }
 

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use meridian_client::proto::{AdoptAdjudicators, RangeMove};
-use meridian_client::{AtomicOperation, CommitToken, Key, KeyRange, RangeChange};
+use meridian_client::{AtomicOperation, CommitToken, Expiry, Key, KeyRange, RangeChange};
 
 pub use self::leases::{Claim, LeaseCommand};
 use crate::args::seconds;
@@ -53,14 +53,9 @@ pub enum Command {
         /// The key.
         key: Key,
         /// Its new value.
-        value: Vec<u8>,
-    },
-    /// Set one key to a value that has to be read first.
-    PutFrom {
-        /// The key.
-        key: Key,
-        /// Where its new value is.
-        source: Source,
+        value: Source,
+        /// When it expires.
+        expiry: Option<Expiry>,
     },
     /// Change the number that is the value of a key.
     Atomic {
@@ -239,8 +234,8 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
         Some("verify") => Command::Verify,
         Some("ranges") => Command::Ranges,
         Some("region") => match rest.optional_text("a region")?.as_deref() {
-            Some("drain") => drain(rest.text("a region")?),
-            Some("undrain") => undrain(rest.text("a region")?),
+            Some("drain") => Command::ChangeRanges(RangeChange::Drain(rest.text("a region")?)),
+            Some("undrain") => Command::ChangeRanges(RangeChange::Undrain(rest.text("a region")?)),
             region => Command::Region(region.map(str::to_owned)),
         },
         Some("node") => match rest.text("what to do")?.as_str() {
@@ -287,15 +282,16 @@ pub fn parse(words: &[Word]) -> Result<Command, Failure> {
 /// `-` is an ordinary value here, because standard input may have the commands.
 fn put(rest: &mut Rest<'_>) -> Result<Command, Failure> {
     let (key, word) = (rest.key()?, rest.word("a value")?);
-    Ok(match &word.bytes[..] {
+    let value = match &word.bytes[..] {
         [b'@', path @ ..] if word.starts_bare && !path.is_empty() => {
-            let source = Source::File(OsStr::from_bytes(&with_home(path)).into());
-            Command::PutFrom { key, source }
+            Source::File(OsStr::from_bytes(&with_home(path)).into())
         }
-        value => Command::Put {
-            key,
-            value: value.to_vec(),
-        },
+        value => Source::Given(value.to_vec()),
+    };
+    Ok(Command::Put {
+        key,
+        value,
+        expiry: None,
     })
 }
 
@@ -340,8 +336,6 @@ pub fn traced(command: Command) -> Result<Command, Failure> {
         Command::Begin { .. }
         | Command::Get { .. }
         | Command::Put { .. }
-        | Command::PutFrom { .. }
-        | Command::Lease(LeaseCommand::Put { .. })
         | Command::Atomic { .. }
         | Command::Delete(_)
         | Command::DeleteRange(_)
@@ -505,16 +499,6 @@ impl<'a> Rest<'a> {
         self.words = rest;
         Some(word.bytes.as_slice().into())
     }
-}
-
-/// `region drain a`
-pub fn drain(region: String) -> Command {
-    Command::ChangeRanges(RangeChange::Drain(region))
-}
-
-/// `region undrain a`
-pub fn undrain(region: String) -> Command {
-    Command::ChangeRanges(RangeChange::Undrain(region))
 }
 
 /// `adopt`

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use meridian_client::{Error, KvError};
+use meridian_client::{Error, KvError, Timestamp};
 
 use crate::text::{escape, token_text};
 
@@ -58,6 +58,12 @@ impl Failure {
         Self::new(Code::Failed, what.to_string())
     }
 
+    /// The conflict with a transaction that has committed at `with`.
+    pub(crate) fn overwritten(key: &[u8], with: Timestamp) -> Self {
+        let why = format!("another transaction wrote it at {with}, after this one's snapshot");
+        Self::new(Code::Conflict, format!("conflict on key {}: {why}", escape(key)))
+    }
+
     /// Adds a line of advice.
     #[must_use]
     pub fn advise(mut self, line: impl Into<String>) -> Self {
@@ -94,14 +100,8 @@ impl From<KvError> for Failure {
                 ),
             )
             .advise("nothing was applied; run the whole transaction again"),
-            KvError::Conflict { key, with } => Self::new(
-                Code::Conflict,
-                format!(
-                    "conflict on key {}: another transaction wrote it at {with}, after this one's snapshot",
-                    escape(key.as_ref())
-                ),
-            )
-            .advise("nothing was applied; run the whole transaction again: it will then see that write"),
+            KvError::Conflict { key, with } => Self::overwritten(key.as_ref(), *with)
+                .advise("nothing was applied; run the whole transaction again: it will then see that write"),
             KvError::SnapshotTooOld { .. } | KvError::Aborted { .. } => {
                 plain(Code::Conflict).advise("nothing was applied; run it again")
             }

@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use meridian_client::{Committed, Outcome, Row};
+use meridian_client::{Committed, Outcome};
 use serde_json::{Map, Value, json};
 
 use crate::shell::remark;
@@ -261,21 +261,20 @@ pub struct Rows<'a> {
 
 impl Rows<'_> {
     /// Prints one row.
-    pub fn row(&mut self, row: &Row) -> io::Result<()> {
-        let value = (!self.keys_only).then_some(row.value.as_ref());
+    pub fn row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let value = (!self.keys_only).then_some(value);
         match self.printer.format {
-            Format::Table => {
-                self.pairs
-                    .add(&mut self.printer.out, row.key.as_ref(), value.unwrap_or_default())
-            }
+            Format::Table => self
+                .pairs
+                .add(&mut self.printer.out, key, value.unwrap_or_default()),
             Format::Raw => {
-                self.printer.out.write_all(value.unwrap_or(row.key.as_ref()))?;
+                self.printer.out.write_all(value.unwrap_or(key))?;
                 writeln!(self.printer.out)
             }
-            Format::Json => write_json(&mut self.printer.out, row.key.as_ref(), value),
+            Format::Json => write_json(&mut self.printer.out, key, value),
             Format::Csv => {
                 self.csv_header()?;
-                write_csv(&mut self.printer.out, row.key.as_ref(), value)
+                write_csv(&mut self.printer.out, key, value)
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Values that `put` reads from a file or from standard input.
+//! The values of `put`: given, or read from a file or from standard input.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,6 +12,8 @@ use crate::failure::Failure;
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
+    /// The argument itself.
+    Given(Vec<u8>),
     /// `-`
     StandardInput,
     /// `@FILE`
@@ -29,16 +31,17 @@ impl Source {
     }
 
     /// All bytes, a final line break included.
-    pub(crate) async fn read(&self) -> Result<Vec<u8>, Failure> {
+    pub(crate) async fn read(self) -> Result<Vec<u8>, Failure> {
         let (mut value, limit) = (Vec::new(), MAX_VALUE_BYTES as u64 + 1);
         let (name, read) = match self {
+            Self::Given(value) => return Ok(value),
             Self::StandardInput => (
                 "standard input".to_owned(),
                 tokio::io::stdin().take(limit).read_to_end(&mut value).await,
             ),
             Self::File(path) => {
                 let read = async {
-                    tokio::fs::File::open(path)
+                    tokio::fs::File::open(&path)
                         .await?
                         .take(limit)
                         .read_to_end(&mut value)

@@ -15,15 +15,7 @@ impl Action {
     /// The same as commands of the shell; `None` if the shell has no such command.
     pub fn commands(&self) -> Result<Option<Vec<Command>>, Failure> {
         let commands = match self {
-            Self::Get { keys } => keys
-                .iter()
-                .map(|name| {
-                    Ok(Command::Get {
-                        key: key(name)?,
-                        for_update: false,
-                    })
-                })
-                .collect::<Result<_, Failure>>()?,
+            Self::Get { keys } => keys.iter().map(get).collect::<Result<_, _>>()?,
             Self::Put(put) => vec![put.command()?],
             Self::Add(atomic) => vec![atomic.command(AtomicOperation::Add)?],
             Self::Min(atomic) => vec![atomic.command(AtomicOperation::Min)?],
@@ -58,8 +50,12 @@ impl Action {
             Self::Move { range, node, wait } => vec![wait.command(command::move_range(range, node.clone())?)],
             Self::Split(border) => vec![border.command(true)?],
             Self::Merge(border) => vec![border.command(false)?],
-            Self::Region(RegionAction::Drain { region }) => vec![command::drain(region.clone())],
-            Self::Region(RegionAction::Undrain { region }) => vec![command::undrain(region.clone())],
+            Self::Region(RegionAction::Drain { region }) => {
+                vec![Command::ChangeRanges(RangeChange::Drain(region.clone()))]
+            }
+            Self::Region(RegionAction::Undrain { region }) => {
+                vec![Command::ChangeRanges(RangeChange::Undrain(region.clone()))]
+            }
             Self::Node(NodeAction::Decommission { name }) => vec![Command::Decommission(name.clone())],
             Self::Adopt => vec![command::adopt()],
             Self::RaiseVersion => vec![Command::RaiseVersion],
@@ -109,10 +105,7 @@ impl Action {
 impl Traced {
     fn command(&self) -> Result<Command, Failure> {
         let command = match self {
-            Self::Get { key: name } => Command::Get {
-                key: key(name)?,
-                for_update: false,
-            },
+            Self::Get { key: name } => get(name)?,
             Self::Put(put) => put.command()?,
             Self::Del { keys } => Command::Delete(keys.iter().map(key).collect::<Result<_, _>>()?),
             Self::Scan { range } => Command::Scan(Scan {
@@ -127,18 +120,12 @@ impl Traced {
 
 impl Put {
     fn command(&self) -> Result<Command, Failure> {
-        let (key, value) = (key(&self.key)?, self.value.as_bytes().to_vec());
-        let source = Source::of(&value).filter(|_| !self.literal);
-        let expiry = self.ttl.map(Expiry::Ttl).or(self.lease.map(Expiry::Lease));
-        Ok(match (source, expiry) {
-            (source, Some(expiry)) => Command::Lease(LeaseCommand::Put {
-                key,
-                value,
-                source,
-                expiry,
-            }),
-            (Some(source), None) => Command::PutFrom { key, source },
-            (None, None) => Command::Put { key, value },
+        let value = self.value.as_bytes();
+        let source = Source::of(value).filter(|_| !self.literal);
+        Ok(Command::Put {
+            key: key(&self.key)?,
+            value: source.unwrap_or_else(|| Source::Given(value.to_vec())),
+            expiry: self.ttl.map(Expiry::Ttl).or(self.lease.map(Expiry::Lease)),
         })
     }
 }
@@ -192,4 +179,11 @@ fn key(text: &OsString) -> Result<Key, Failure> {
         [] => Err(Failure::usage("a key must not be empty")),
         bytes => Ok(bytes.into()),
     }
+}
+
+fn get(name: &OsString) -> Result<Command, Failure> {
+    Ok(Command::Get {
+        key: key(name)?,
+        for_update: false,
+    })
 }

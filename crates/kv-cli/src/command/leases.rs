@@ -2,27 +2,15 @@
 
 use std::time::Duration;
 
-use meridian_client::{Expiry, Key, Timestamp};
+use meridian_client::{Key, Timestamp};
 
 use super::Rest;
 use crate::args::{LOCK_TTL, LeaseAction, lease_id, ttl};
 use crate::failure::Failure;
-use crate::value::Source;
 
 /// One of these commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseCommand {
-    /// Set a key to a value that expires.
-    Put {
-        /// The key.
-        key: Key,
-        /// Its new value, unless there is a source.
-        value: Vec<u8>,
-        /// Where its new value is.
-        source: Option<Source>,
-        /// When it expires.
-        expiry: Expiry,
-    },
     /// Show when a key expires.
     Ttl(Key),
     /// Create, change or show leases.

@@ -1,7 +1,7 @@
 //! The commands that read and write keys, in the open transaction or in one of their own.
 
 use meridian_client::{
-    AtomicOperation, Execute, Key, KvError, Row, ScanOptions, Timestamp, Trace, Transaction, Txn, TxnOptions,
+    AtomicOperation, Execute, Expiry, Key, KvError, ScanOptions, Trace, Transaction, Txn, TxnOptions,
 };
 
 use super::{Shell, remark};
@@ -33,12 +33,7 @@ impl Shell {
             Some(value) if self.printer.format() == Format::Raw => self.printer.raw(&value)?,
             Some(value) => {
                 let mut rows = self.printer.rows(false);
-                let row = Row {
-                    key,
-                    value,
-                    timestamp: Timestamp::ZERO,
-                };
-                rows.row(&row)?;
+                rows.row(key.as_ref(), &value)?;
                 rows.finish()?;
             }
             None if self.printer.format() == Format::Raw => {
@@ -52,15 +47,28 @@ impl Shell {
         self.print_trace(trace.as_ref())
     }
 
-    pub(super) async fn put(&mut self, key: Key, value: Vec<u8>) -> Result<(), Failure> {
-        match &mut self.open {
-            Some(open) => {
-                open.txn.put(key, value).await?;
-                open.writes += 1;
-                Ok(())
+    pub(super) async fn put(
+        &mut self,
+        key: Key,
+        value: Vec<u8>,
+        expiry: Option<Expiry>,
+    ) -> Result<(), Failure> {
+        let Some(open) = &mut self.open else {
+            let mut put = self.execute().put(key.clone(), value);
+            if let Some(expiry) = expiry {
+                put = put.expire(key, expiry);
             }
-            None => self.autocommit(&self.execute().put(key, value)).await,
+            return self.autocommit(&put).await;
+        };
+        open.txn.put(key.clone(), value).await?;
+        open.writes += 1;
+        if let Some(expiry) = expiry {
+            // Set first, because ^C may end this command.
+            let before = open.refusal.replace("a value has not got its expiry");
+            open.txn.expire(key, expiry).await?;
+            open.refusal = before;
         }
+        Ok(())
     }
 
     pub(super) async fn atomic(
@@ -142,13 +150,9 @@ impl Shell {
             keys_only: scan.keys_only,
             ..ScanOptions::default()
         };
-        let reader = self.reader().await?;
-        let mut found = reader.txn().scan(scan.range, options).await?;
         // Dropping the transaction rolls it back, so keep it until all pages are read.
-        let own = match reader {
-            Reader::Open(_) => None,
-            Reader::Own(txn) => Some(txn),
-        };
+        let (txn, own) = self.reader().await?;
+        let mut found = txn.scan(scan.range, options).await?;
         let mut rows = self.printer.rows(scan.keys_only);
         loop {
             let page = match found.next_page().await {
@@ -161,24 +165,19 @@ impl Shell {
             if page.is_empty() {
                 break;
             }
-            page.iter().try_for_each(|row| rows.row(row))?;
+            page.iter()
+                .try_for_each(|row| rows.row(row.key.as_ref(), &row.value))?;
         }
         rows.finish()?;
         self.print_snapshot_age();
-        let trace = match own {
-            Some(txn) => finish_reading(txn).await?,
-            None => None,
-        };
+        let trace = finish_reading(own).await?;
         self.print_trace(trace.as_ref())
     }
 
     pub(super) async fn count(&mut self, range: meridian_client::KeyRange) -> Result<(), Failure> {
-        let reader = self.reader().await?;
-        let count = reader.txn().count(range).await?;
-        let trace = match reader {
-            Reader::Open(_) => None,
-            Reader::Own(txn) => finish_reading(txn).await?,
-        };
+        let (txn, own) = self.reader().await?;
+        let count = txn.count(range).await?;
+        let trace = finish_reading(own).await?;
         self.print_snapshot_age();
         self.printer.number("count", count)?;
         self.print_trace(trace.as_ref())
@@ -207,44 +206,29 @@ impl Shell {
         self.print_trace(executed.trace.as_ref())
     }
 
-    /// The transaction to read in: the open one, or a new one for this command.
-    async fn reader(&self) -> Result<Reader<'_>, Failure> {
-        Ok(match &self.open {
-            Some(open) => Reader::Open(&open.txn),
-            None => {
-                let options = TxnOptions {
-                    trace: self.traces,
-                    ..TxnOptions::read_only()
-                };
-                Reader::Own(self.client.begin(options).await?)
-            }
-        })
+    /// The transaction to read in: the open one, or a new one, which this command then owns.
+    async fn reader(&self) -> Result<(Txn, Option<Transaction>), Failure> {
+        if let Some(open) = &self.open {
+            return Ok((Txn::clone(&open.txn), None));
+        }
+        let options = TxnOptions {
+            trace: self.traces,
+            ..TxnOptions::read_only()
+        };
+        let own = self.client.begin(options).await?;
+        Ok((Txn::clone(&own), Some(own)))
     }
 }
 
 /// Ends a transaction that has only read. A traced one is committed, because the answer contains
 /// the measurements.
-async fn finish_reading(txn: Transaction) -> Result<Option<Trace>, Failure> {
-    if txn.trace().is_none() {
+async fn finish_reading(own: Option<Transaction>) -> Result<Option<Trace>, Failure> {
+    let Some(txn) = own.filter(|txn| txn.trace().is_some()) else {
         return Ok(None);
-    }
+    };
     let traced = Txn::clone(&txn);
     txn.commit().await?;
     Ok(traced.trace())
-}
-
-enum Reader<'a> {
-    Open(&'a Transaction),
-    Own(Transaction),
-}
-
-impl Reader<'_> {
-    fn txn(&self) -> &Txn {
-        match self {
-            Self::Open(txn) => txn,
-            Self::Own(txn) => txn,
-        }
-    }
 }
 
 /// Deletes all keys of a range. Returns how many there were; `None` if there were too many to

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use meridian_client::{Error, Expiry, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
+use meridian_client::{Error, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
 use serde_json::Map;
 
 use super::{Shell, remark};
@@ -17,15 +17,6 @@ use crate::text::escape;
 impl Shell {
     pub(super) async fn lease_command(&mut self, command: LeaseCommand) -> Result<(), Failure> {
         match command {
-            LeaseCommand::Put {
-                key,
-                value,
-                source,
-                expiry,
-            } => match source {
-                Some(source) => self.put_expiring(key, source.read().await?, expiry).await,
-                None => self.put_expiring(key, value, expiry).await,
-            },
             LeaseCommand::Guard { key, token } => self.guard(key, token).await,
             _ if self.in_transaction() => Err(Failure::failed(
                 "this command cannot be part of the open transaction",
@@ -52,20 +43,6 @@ impl Shell {
                 ));
             }
         }
-    }
-
-    async fn put_expiring(&mut self, key: Key, value: Vec<u8>, expiry: Expiry) -> Result<(), Failure> {
-        let Some(open) = &mut self.open else {
-            let put = self.execute().put(key.clone(), value).expire(key, expiry);
-            return self.autocommit(&put).await;
-        };
-        open.txn.put(key.clone(), value).await?;
-        open.writes += 1;
-        // Set first, because ^C may end this command.
-        let before = open.refusal.replace("a value has not got its expiry");
-        open.txn.expire(key, expiry).await?;
-        open.refusal = before;
-        Ok(())
     }
 
     async fn guard(&mut self, key: Key, token: Option<Timestamp>) -> Result<(), Failure> {

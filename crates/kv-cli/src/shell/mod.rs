@@ -22,7 +22,6 @@ use crate::command::{Command, HELP, Past, Tracing};
 use crate::failure::{Code, Failure};
 use crate::key_names::KeyNames;
 use crate::output::Printer;
-use crate::text::escape;
 use crate::{doctor, faults, range_change, ranges, region_bench, status, trace};
 use regions::Regions;
 
@@ -103,15 +102,11 @@ impl Shell {
                 past,
             } => self.begin(serializable, read_only, past).await,
             Command::Commit => return self.commit().await,
-            Command::Rollback => return self.rollback().await,
-            Command::Savepoint(name) => match self.txn() {
-                Ok(txn) => txn.savepoint(name).await.map_err(Failure::from),
-                Err(failure) => Err(failure),
-            },
-            Command::RollbackTo(name) => self.rollback_to(name).await,
+            Command::Rollback => return Ok(self.open.take().ok_or_else(not_open)?.txn.rollback().await?),
+            Command::Savepoint(name) => self.txn()?.savepoint(name).await.map_err(Failure::from),
+            Command::RollbackTo(name) => self.txn()?.rollback_to(name).await.map_err(Failure::from),
             Command::Get { key, for_update } => self.get(key, for_update).await,
-            Command::Put { key, value } => self.put(key, value).await,
-            Command::PutFrom { key, source } => self.put(key, source.read().await?).await,
+            Command::Put { key, value, expiry } => self.put(key, value.read().await?, expiry).await,
             Command::Atomic {
                 key,
                 operation,
@@ -226,10 +221,7 @@ impl Shell {
     }
 
     fn txn(&self) -> Result<&Txn, Failure> {
-        self.open
-            .as_ref()
-            .map(|open| &*open.txn)
-            .ok_or_else(|| Failure::failed("no transaction is open").advise("open one with begin"))
+        self.open.as_ref().map(|open| &*open.txn).ok_or_else(not_open)
     }
 
     async fn begin(
@@ -265,10 +257,7 @@ impl Shell {
     }
 
     async fn commit(&mut self) -> Result<(), Failure> {
-        self.txn()?;
-        let Some(open) = self.open.take() else {
-            return Ok(());
-        };
+        let open = self.open.take().ok_or_else(not_open)?;
         if let Some(why) = open.refusal {
             return Err(Failure::failed(format!("the transaction cannot commit: {why}"))
                 .advise("the transaction has ended and nothing of it was applied"));
@@ -280,18 +269,14 @@ impl Shell {
                 self.acknowledge(&committed)?;
                 self.print_trace(traced.trace().as_ref())
             }
-            Err(Error::Kv(KvError::Conflict { key, with })) if with != Timestamp::ZERO => Err(Failure::new(
-                Code::Conflict,
-                format!(
-                    "conflict on key {}: another transaction wrote it at {with}, after this one's snapshot",
-                    escape(key.as_ref())
-                ),
-            )
-            .advise("the transaction has ended and nothing of it was applied")
-            .advise(format!(
-                "begin again and repeat its {statements} command{}, which will then see that write",
-                if statements == 1 { "" } else { "s" }
-            ))),
+            Err(Error::Kv(KvError::Conflict { key, with })) if with != Timestamp::ZERO => {
+                Err(Failure::overwritten(key.as_ref(), with)
+                    .advise("the transaction has ended and nothing of it was applied")
+                    .advise(format!(
+                        "begin again and repeat its {statements} command{}, which will then see that write",
+                        if statements == 1 { "" } else { "s" }
+                    )))
+            }
             Err(error) => {
                 let is_definite = error.is_definite();
                 let failure = Failure::from(error);
@@ -301,18 +286,6 @@ impl Shell {
                 Err(failure)
             }
         }
-    }
-
-    async fn rollback(&mut self) -> Result<(), Failure> {
-        self.txn()?;
-        match self.open.take() {
-            Some(open) => Ok(open.txn.rollback().await?),
-            None => Ok(()),
-        }
-    }
-
-    async fn rollback_to(&mut self, name: String) -> Result<(), Failure> {
-        Ok(self.txn()?.rollback_to(name).await?)
     }
 
     async fn region(&mut self, region: Option<String>) -> Result<(), Failure> {
@@ -352,6 +325,10 @@ impl Shell {
         });
         Ok(())
     }
+}
+
+fn not_open() -> Failure {
+    Failure::failed("no transaction is open").advise("open one with begin")
 }
 
 /// Prints a line on standard error.

@@ -34,7 +34,7 @@ RollbackTo("s1")
 Savepoint("s1")
 Get { key: "k", for_update: false }
 Get { key: "for", for_update: true }
-Put { key: "k", value: [118, 32, 119] }
+Put { key: "k", value: Given([118, 32, 119]), expiry: None }
 Delete(["a", "b"])
 DeleteRange(KeyRange { start: "a/", end: Some("a0") })
 DeleteRange(KeyRange { start: "a", end: Some("b") })

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use meridian_client::{
     Client, Error, KeyRange, KvError, Timestamp, WatchEvent, WatchOptions, WatchedTransaction,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::args::Watch;
 use crate::failure::{Code, Failure};
@@ -169,11 +169,11 @@ fn end(keys: &KeyRange) -> Option<&[u8]> {
 
 /// An object with two fields of bytes, of which the second may be null.
 fn pair(first: (&str, &[u8]), second: (&str, Option<&[u8]>)) -> Value {
-    let mut object = Map::new();
+    let mut object = json!({});
     put_bytes(&mut object, first.0, first.1);
     match second {
         (name, Some(bytes)) => put_bytes(&mut object, name, bytes),
-        (name, None) => drop(object.insert(name.to_owned(), Value::Null)),
+        (name, None) => object[name] = Value::Null,
     }
-    Value::Object(object)
+    object
 }

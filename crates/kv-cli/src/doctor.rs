@@ -8,7 +8,7 @@ use std::io;
 
 use meridian_client::proto::ClusterStatusResponse;
 use meridian_health::survivability::Survivability;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use crate::output::{Format, Printer};
 
@@ -34,17 +34,11 @@ pub fn print(
     // The findings say more about a cluster that has stopped.
     let survivability = Some(Survivability::of(&status.nodes)).filter(|found| found.now.survives());
     match printer.format() {
-        Format::Json => {
-            for finding in &found {
-                printer.object(finding_json(finding))?;
+        Format::Json | Format::Csv => {
+            printer.records(&COLUMNS, &Vec::from_iter(found.iter().map(row)))?;
+            if let (Format::Json, Some(survivability)) = (printer.format(), &survivability) {
+                printer.json(survivability_json(survivability))?;
             }
-            if let Some(survivability) = &survivability {
-                printer.object(survivability_json(survivability))?;
-            }
-        }
-        Format::Csv => {
-            let rows: Vec<_> = found.iter().map(row).collect();
-            printer.columns(None, &COLUMNS, &rows)?;
         }
         Format::Table | Format::Raw => {
             // Notes about the archive can last for ever on a healthy cluster.
@@ -71,16 +65,15 @@ pub fn print(
 }
 
 /// With the fields of a note, so that scripts can read every line in the same way.
-fn survivability_json(survivability: &Survivability) -> Map<String, Value> {
-    let mut fields = finding_json(&Finding {
-        severity: Severity::Note,
-        kind: "survivability",
-        what: survivability.summary(),
-        advice: survivability.example().unwrap_or_default(),
-    });
-    fields.insert("any_node".to_owned(), survivability.any_node().into());
-    fields.insert("any_region".to_owned(), survivability.any_region().into());
-    fields
+fn survivability_json(survivability: &Survivability) -> Value {
+    json!({
+        "severity": Severity::Note.to_string(),
+        "kind": "survivability",
+        "what": survivability.summary(),
+        "advice": survivability.example().unwrap_or_default(),
+        "any_node": survivability.any_node(),
+        "any_region": survivability.any_region(),
+    })
 }
 
 /// The fields of a finding, in the order of [`COLUMNS`].
@@ -91,9 +84,4 @@ fn row(finding: &Finding) -> Vec<String> {
         finding.what.clone(),
         finding.advice.clone(),
     ]
-}
-
-fn finding_json(finding: &Finding) -> Map<String, Value> {
-    let values = row(finding).into_iter().map(Value::from);
-    COLUMNS.map(str::to_owned).into_iter().zip(values).collect()
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use meridian_client::proto::FaultReport;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::output::{Format, Printer};
 
@@ -28,10 +28,10 @@ pub fn print(printer: &mut Printer, report: &FaultReport) -> io::Result<()> {
         .filter(|node| !node.running)
         .map(|node| vec![node.node.clone(), node.region.clone()])
         .collect();
-    if down.is_empty() || printer.format() == Format::Csv {
+    if printer.format() == Format::Csv {
         return Ok(());
     }
-    printer.columns(Some("\ndown"), &["node", "region"], &down)
+    printer.section("down", &["node", "region"], &down)
 }
 
 fn print_json(printer: &mut Printer, report: &FaultReport) -> io::Result<()> {
@@ -43,10 +43,5 @@ fn print_json(printer: &mut Printer, report: &FaultReport) -> io::Result<()> {
         .nodes
         .iter()
         .map(|node| json!({ "node": node.node, "region": node.region, "running": node.running }));
-    for value in links.chain(nodes) {
-        if let Value::Object(object) = value {
-            printer.object(object)?;
-        }
-    }
-    Ok(())
+    links.chain(nodes).try_for_each(|line| printer.json(line))
 }

@@ -19,14 +19,9 @@ pub(crate) fn print(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<(
         let streams: Vec<String> = group.streams.iter().map(u64::to_string).collect();
         vec![group.group.to_string(), group.nodes.join(" "), streams.join(" ")]
     };
-    let (groups, moves): (Vec<_>, _) = (groups(nodes).into_iter().map(row).collect(), move_rows(nodes));
-    if !groups.is_empty() {
-        printer.columns(Some("\njournal groups"), &GROUP_COLUMNS, &groups)?;
-    }
-    if !moves.is_empty() {
-        printer.columns(Some("\nmoving streams"), &MOVE_COLUMNS, &moves)?;
-    }
-    Ok(())
+    let groups: Vec<_> = groups(nodes).into_iter().map(row).collect();
+    printer.section("journal groups", &GROUP_COLUMNS, &groups)?;
+    printer.section("moving streams", &MOVE_COLUMNS, &move_rows(nodes))
 }
 
 fn move_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {

@@ -16,11 +16,10 @@ use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use meridian_client::{Committed, Outcome};
-use serde_json::{Map, Value, json};
+use meridian_client::Outcome;
+use serde_json::{Value, json};
 
 use crate::shell::remark;
-use crate::text::token_text;
 use pairs::Pairs;
 
 /// The format of results.
@@ -119,11 +118,6 @@ impl Printer {
         self.format
     }
 
-    /// Whether a commit is printed as a result (JSON) and not as a remark on standard error.
-    pub fn prints_acknowledgements(&self) -> bool {
-        self.format == Format::Json
-    }
-
     /// Starts to print rows.
     pub fn rows(&mut self, keys_only: bool) -> Rows<'_> {
         Rows {
@@ -138,10 +132,9 @@ impl Printer {
     pub fn no_value(&mut self, key: &[u8]) -> io::Result<()> {
         match self.format {
             Format::Json => {
-                let mut object = Map::new();
+                let mut object = json!({ "value": null });
                 put_bytes(&mut object, "key", key);
-                object.insert("value".to_owned(), Value::Null);
-                self.object(object)
+                self.json(object)
             }
             Format::Csv | Format::Table | Format::Raw => self.rows(false).finish(),
         }
@@ -150,11 +143,9 @@ impl Printer {
     /// Prints a number with its name.
     pub fn number(&mut self, name: &str, number: u64) -> io::Result<()> {
         match self.format {
-            Format::Table | Format::Raw => writeln!(self.out, "{number}")?,
-            Format::Json => writeln!(self.out, "{}", json!({ name: number }))?,
-            Format::Csv => writeln!(self.out, "{name}\n{number}")?,
+            Format::Json => self.json(json!({ name: number })),
+            _ => self.word(name, &number.to_string()),
         }
-        self.out.flush()
     }
 
     /// Prints an id or a timestamp with its name. It needs no quotes in CSV.
@@ -164,17 +155,6 @@ impl Printer {
             Format::Json => writeln!(self.out, "{}", json!({ name: word }))?,
             Format::Csv => writeln!(self.out, "{name}\n{word}")?,
         }
-        self.out.flush()
-    }
-
-    /// Prints a commit as JSON. See [`Self::prints_acknowledgements`].
-    pub fn committed(&mut self, committed: &Committed) -> io::Result<()> {
-        let line = json!({
-            "committed": true,
-            "timestamp": committed.timestamp.to_string(),
-            "token": token_text(&committed.token),
-        });
-        writeln!(self.out, "{line}")?;
         self.out.flush()
     }
 
@@ -216,14 +196,43 @@ impl Printer {
         if let Some(title) = title {
             writeln!(self.out, "{title}")?;
         }
-        write_table(&mut self.out, header, rows)?;
+        let mut table = Table::new();
+        table
+            .load_style(NOTHING)
+            .set_content_arrangement(ContentArrangement::Disabled);
+        table.set_header(header.iter().copied());
+        for row in rows {
+            table.add_row(row);
+        }
+        // The preset starts each line with a blank.
+        for line in table.lines() {
+            writeln!(self.out, "{}", line.strip_prefix(' ').unwrap_or(&line).trim_end())?;
+        }
         self.out.flush()
     }
 
-    /// Prints a JSON object.
-    pub fn object(&mut self, object: Map<String, Value>) -> io::Result<()> {
-        writeln!(self.out, "{}", Value::Object(object))?;
-        self.out.flush()
+    /// Like [`Self::columns`], but prints nothing if there are no rows.
+    pub fn section(&mut self, title: &str, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.columns(Some(&format!("\n{title}")), header, rows)
+    }
+
+    /// Like [`Self::columns`], but in JSON each row is an object whose fields the header names.
+    pub fn records(&mut self, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
+        if self.format != Format::Json {
+            return self.columns(None, header, rows);
+        }
+        for row in rows {
+            self.json(header.iter().copied().zip(row.iter().cloned()).collect())?;
+        }
+        Ok(())
+    }
+
+    /// Prints a line of JSON.
+    pub fn json(&mut self, value: Value) -> io::Result<()> {
+        self.text(&value.to_string())
     }
 }
 
@@ -233,22 +242,6 @@ fn terminal_columns() -> usize {
         Ok(size) if size.ws_col > 0 => size.ws_col.into(),
         _ => 80,
     }
-}
-
-fn write_table(out: &mut dyn Write, header: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
-    let mut table = Table::new();
-    table
-        .load_style(NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(header.iter().copied());
-    for row in rows {
-        table.add_row(row);
-    }
-    // The preset starts each line with a blank.
-    for line in table.lines() {
-        writeln!(out, "{}", line.strip_prefix(' ').unwrap_or(&line).trim_end())?;
-    }
-    Ok(())
 }
 
 /// Prints rows one by one.
@@ -335,18 +328,18 @@ pub fn write_csv(out: &mut dyn Write, key: &[u8], value: Option<&[u8]>) -> io::R
 
 /// Writes one row as a JSON object.
 pub fn write_json(out: &mut dyn Write, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
-    let mut object = Map::new();
+    let mut object = json!({});
     put_bytes(&mut object, "key", key);
     if let Some(value) = value {
         put_bytes(&mut object, "value", value);
     }
-    writeln!(out, "{}", Value::Object(object))
+    writeln!(out, "{object}")
 }
 
 /// Adds bytes to a JSON object: as text, or as base64 under the name `{name}_base64`.
-pub(crate) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+pub(crate) fn put_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.to_owned(), text.into()),
-        Err(_) => object.insert(format!("{name}_base64"), STANDARD.encode(bytes).into()),
-    };
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = STANDARD.encode(bytes).into(),
+    }
 }

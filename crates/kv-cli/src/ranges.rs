@@ -26,24 +26,24 @@ pub fn print(printer: &mut Printer, mut status: ClusterStatusResponse, names: &K
         let rows = views.iter().map(|view| view_row(&status.nodes, view, &show));
         let rows: Vec<_> = rows.collect();
         printer.columns(None, &VIEW_COLUMNS, &rows)?;
-        let drained = drained(&status.nodes);
-        if printer.format() == Format::Table && !drained.is_empty() {
-            let rows: Vec<_> = drained
-                .into_iter()
-                .map(|region| vec![region.to_owned()])
-                .collect();
-            printer.columns(Some("\ndrained regions"), &["region"], &rows)?;
+        if printer.format() != Format::Table {
+            return Ok(());
         }
+        let drained = drained(&status.nodes).into_iter();
+        let rows: Vec<_> = drained.map(|region| vec![region.to_owned()]).collect();
+        printer.section("drained regions", &["region"], &rows)?;
         return print_balancer_log(printer, &status.nodes, names);
     }
     for View { node, range } in views {
         let mut object = range_json(range);
-        object.insert("node".to_owned(), node.node.clone().into());
-        object.insert("region".to_owned(), node.region.clone().into());
+        object["node"] = node.node.clone().into();
+        object["region"] = node.region.clone().into();
         for (field, key) in [("start_name", &range.start), ("end_name", &range.end)] {
-            object.extend(names.name(key).map(|name| (field.to_owned(), name.into())));
+            if let Some(name) = names.name(key) {
+                object[field] = name.into();
+            }
         }
-        printer.object(object)?;
+        printer.json(object)?;
     }
     Ok(())
 }
@@ -56,10 +56,7 @@ fn print_balancer_log(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyNa
         .flatten()
         .map(|note| vec![utc(note.at), names.in_reason(&note.reason, nodes)])
         .collect();
-    if printer.format() != Format::Table || rows.is_empty() {
-        return Ok(());
-    }
-    printer.columns(Some("\nautomatic changes"), &["time", "change"], &rows)
+    printer.section("automatic changes", &["time", "change"], &rows)
 }
 
 const VIEW_COLUMNS: [&str; 13] = [

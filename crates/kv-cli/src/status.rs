@@ -10,7 +10,7 @@ use meridian_client::proto::{
 use meridian_health::doctor::{self, Severity};
 use meridian_health::journal_groups::is_voter;
 use meridian_health::status::{committed, services};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::journal_groups;
 use crate::key_names::KeyNames;
@@ -28,7 +28,7 @@ pub fn print_status(
         .sort_by(|a, b| (&a.region, &a.node).cmp(&(&b.region, &b.node)));
     let nodes = &status.nodes;
     match printer.format() {
-        Format::Json => nodes.iter().try_for_each(|node| printer.object(node_json(node))),
+        Format::Json => nodes.iter().try_for_each(|node| printer.json(node_json(node))),
         Format::Csv => printer.columns(None, &NODE_COLUMNS, &node_rows(nodes)),
         Format::Table | Format::Raw => {
             printer.columns(None, &NODE_COLUMNS, &node_rows(nodes))?;
@@ -40,10 +40,7 @@ pub fn print_status(
             printer.columns(Some("\njournal"), &STREAM_COLUMNS, &stream_rows(nodes))?;
             printer.columns(Some("\nstorage"), &APPLIED_COLUMNS, &applied_rows(nodes))?;
             shards::print(printer, nodes, names)?;
-            let pins = pin_rows(nodes);
-            if !pins.is_empty() {
-                printer.columns(Some("\noldest pinned snapshots"), &PIN_COLUMNS, &pins)?;
-            }
+            printer.section("oldest pinned snapshots", &PIN_COLUMNS, &pin_rows(nodes))?;
             if let Some(versions) = doctor::members::Versions::of(nodes) {
                 printer.text(&format!("\n{versions}"))?;
             }
@@ -61,14 +58,7 @@ fn alarms(printer: &mut Printer, nodes: &[NodeStatus]) -> io::Result<()> {
         .filter(|finding| finding.severity > Severity::Note)
         .map(|finding| vec![finding.severity.to_string(), finding.what.clone()])
         .collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    printer.columns(
-        Some("\nalarms (run doctor for advice)"),
-        &["severity", "what"],
-        &rows,
-    )
+    printer.section("alarms (run doctor for advice)", &["severity", "what"], &rows)
 }
 
 const NODE_COLUMNS: [&str; 7] = ["node", "region", "address", "role", "state", "clock", "version"];
@@ -245,9 +235,9 @@ fn pin_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     rows.collect()
 }
 
-fn node_json(node: &NodeStatus) -> Map<String, Value> {
+fn node_json(node: &NodeStatus) -> Value {
     let services: Vec<Value> = node.services.iter().map(service_json).collect();
-    let mut fields = object(json!({
+    let mut fields = json!({
         "node": node.node,
         "region": node.region,
         "address": node.address,
@@ -261,23 +251,20 @@ fn node_json(node: &NodeStatus) -> Map<String, Value> {
         "disk_free_bytes": node.disk_free_bytes,
         "uptime_s": node.uptime_s,
         "services": services,
-    }));
+    });
     // Programs of cluster version 1 report none of these.
     if node.supported_version > 0 {
-        fields.extend(object(json!({
-            "cluster_version": node.cluster_version,
-            "supported_version": node.supported_version,
-            "voters": node.voters,
-        })));
+        fields["cluster_version"] = json!(node.cluster_version);
+        fields["supported_version"] = json!(node.supported_version);
+        fields["voters"] = json!(node.voters);
     }
     if !node.journal_groups.is_empty() {
-        fields.insert("journal_groups".to_owned(), journal_groups::to_json(node));
+        fields["journal_groups"] = journal_groups::to_json(node);
     }
     // Routers before cluster version 7 do not report these.
     if !node.member_state.is_empty() {
-        fields.extend(object(
-            json!({"member_state": node.member_state, "roles": node.roles}),
-        ));
+        fields["member_state"] = json!(node.member_state);
+        fields["roles"] = json!(node.roles);
     }
     fields
 }
@@ -310,39 +297,31 @@ fn service_json(service: &ServiceStatus) -> Value {
             })
         })
         .collect();
-    let ranges: Vec<Value> = service
-        .ranges
-        .iter()
-        .map(|range| range_json(range).into())
-        .collect();
-    let mut fields = object(json!({
+    let ranges: Vec<Value> = service.ranges.iter().map(range_json).collect();
+    let mut fields = json!({
         "role": service.role,
         "state": service.state,
         "streams": streams,
         "ranges": ranges,
         "applied": applied,
         "figures": service.figures,
-    }));
+    });
     if !service.replicas.is_empty() {
-        fields.insert(
-            "replicas".to_owned(),
-            service.replicas.iter().map(shards::replica_json).collect(),
-        );
+        fields["replicas"] = service.replicas.iter().map(shards::replica_json).collect();
     }
     if let Some(pin) = &service.oldest_pin {
-        let pin = json!({
+        fields["oldest_pin"] = json!({
             "at": pin.at.to_string(),
             "holder": pin.holder,
             "user": pin.user,
             "estimated_held_bytes": pin.held_bytes,
         });
-        fields.insert("oldest_pin".to_owned(), pin);
     }
-    fields.into()
+    fields
 }
 
-pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {
-    let mut object = object(json!({
+pub(crate) fn range_json(range: &OwnedRangeStatus) -> Value {
+    let mut object = json!({
         "range": range.range,
         "stream": range.stream,
         "role": range.role,
@@ -359,16 +338,9 @@ pub(crate) fn range_json(range: &OwnedRangeStatus) -> Map<String, Value> {
         "retired": range.retired,
         "pinned": range.pinned,
         "load": range.load.iter().collect::<std::collections::BTreeMap<_, _>>(),
-    }));
+    });
     // Keys that are not UTF-8 become base64, as in all output.
     put_bytes(&mut object, "start", &range.start);
     put_bytes(&mut object, "end", &range.end);
     object
-}
-
-fn object(value: Value) -> Map<String, Value> {
-    match value {
-        Value::Object(object) => object,
-        _ => Map::new(),
-    }
 }

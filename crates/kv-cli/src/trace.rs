@@ -3,14 +3,14 @@
 use std::io;
 
 use meridian_client::{Hop, Trace};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::output::{Format, Printer};
 
 /// Prints the steps in the order of time. The parts of a step are indented below it.
 pub fn print(printer: &mut Printer, trace: &Trace) -> io::Result<()> {
     match printer.format() {
-        Format::Json => printer.object(object(trace)),
+        Format::Json => printer.json(object(trace)),
         Format::Csv => {
             let header = [
                 "hop",
@@ -65,7 +65,7 @@ fn record(hop: &Hop) -> Vec<String> {
     ]
 }
 
-fn object(trace: &Trace) -> Map<String, Value> {
+fn object(trace: &Trace) -> Value {
     let hops: Vec<Value> = trace
         .hops
         .iter()
@@ -83,8 +83,7 @@ fn object(trace: &Trace) -> Map<String, Value> {
             })
         })
         .collect();
-    let trace = json!({ "hops": hops, "left_out": trace.left_out });
-    Map::from_iter([("trace".to_owned(), trace)])
+    json!({ "trace": { "hops": hops, "left_out": trace.left_out } })
 }
 
 #[cfg(test)]

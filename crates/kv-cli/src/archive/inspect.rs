@@ -2,10 +2,9 @@
 
 use meridian::archive::{Archive, Kind, Span, time};
 use meridian_types::Timestamp;
-use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::output::{Format, Printer};
+use crate::output::Printer;
 use crate::shell::remark;
 use crate::text::grouped;
 
@@ -36,19 +35,7 @@ pub(super) async fn list(archive: &Archive, printer: &mut Printer) -> Result<(),
         .of(Kind::Pin)
         .map(|file| row("fork", file.span, file.tag.clone()));
     let rows: Vec<_> = windows.chain(logged).chain(checkpoints).chain(forks).collect();
-    if printer.format() == Format::Json {
-        for row in rows {
-            printer.object(
-                COLUMNS
-                    .map(str::to_owned)
-                    .into_iter()
-                    .zip(row.into_iter().map(Value::from))
-                    .collect(),
-            )?;
-        }
-    } else {
-        printer.columns(None, &COLUMNS, &rows)?;
-    }
+    printer.records(&COLUMNS, &rows)?;
     let (files, bytes) = archive.size().await?;
     remark(&format!(
         "{archive:?}: cluster {}, {} files, {:.1} MB",

@@ -6,7 +6,7 @@ use meridian_sql::catalog::Identity;
 use meridian_sql::functions::quote::literal;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_types::is_table_key;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Script;
 use super::decode::{Change, FIRST_DATABASE, Field, Row, What};
@@ -28,7 +28,7 @@ pub(super) fn json(commit: &Commit, changes: &[Change]) -> Value {
 }
 
 fn change_as_json(change: &Change) -> Value {
-    let mut object = Map::new();
+    let mut object = json!({});
     let kind = match &change.what {
         What::Key(write) => {
             put_bytes(&mut object, "key", &write.key);
@@ -47,19 +47,21 @@ fn change_as_json(change: &Change) -> Value {
                 .fields
                 .iter()
                 .map(|field| (field.column.name.clone(), json!(field.value)));
-            object.insert("database".to_owned(), json!(row.database));
-            object.insert("table".to_owned(), json!(table_name(row)));
-            object.insert("row".to_owned(), Value::Object(fields.collect()));
+            object["database"] = json!(row.database);
+            object["table"] = json!(table_name(row));
+            object["row"] = Value::Object(fields.collect());
             if row.is_deleted { "delete" } else { "upsert" }
         }
         What::Definition(what) => {
-            object.insert("what".to_owned(), json!(what));
+            object["what"] = json!(what);
             "schema"
         }
     };
-    object.insert("change".to_owned(), json!(kind));
-    object.extend(change.obstacle.map(|why| ("check".to_owned(), json!(why))));
-    Value::Object(object)
+    object["change"] = json!(kind);
+    if let Some(why) = change.obstacle {
+        object["check"] = json!(why);
+    }
+    object
 }
 
 /// Writes one transaction after the other.

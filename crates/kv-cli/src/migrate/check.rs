@@ -6,7 +6,6 @@ pub(super) mod surroundings;
 mod text_search;
 
 use meridian_sql_types::SqlError;
-use serde_json::{Map, Value};
 
 use super::dump::Statement;
 use super::relations::{self, Kind, Relation};
@@ -295,12 +294,8 @@ fn print(findings: &[Finding], printer: &mut Printer) -> std::io::Result<()> {
     sorted.sort_by_key(|finding| finding.level);
     let mut rows = sorted.into_iter().map(Finding::fields);
     match printer.format() {
-        Format::Json => rows.try_for_each(|row| {
-            let fields = HEADER.map(str::to_owned).into_iter().zip(row.map(Value::String));
-            printer.object(Map::from_iter(fields))
-        }),
         Format::Csv if findings.is_empty() => Ok(()),
-        Format::Csv => printer.columns(None, &HEADER, &rows.map(Vec::from).collect::<Vec<_>>()),
+        Format::Csv | Format::Json => printer.records(&HEADER, &rows.map(Vec::from).collect::<Vec<_>>()),
         Format::Table | Format::Raw => rows.try_for_each(|[level, what, advice]| {
             printer.text(format!("{level}: {what}\n  {advice}").trim_end())
         }),

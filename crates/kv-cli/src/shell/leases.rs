@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use meridian_client::{Error, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
-use serde_json::Map;
+use serde_json::json;
 
 use super::{Shell, remark};
 use crate::args::LeaseAction;
@@ -191,17 +191,16 @@ fn print(printer: &mut Printer, header: &[&str], rows: &[Vec<Cell>]) -> io::Resu
         return printer.columns(None, header, &rows);
     }
     for row in rows {
-        let mut object = Map::new();
+        let mut object = json!({});
         for (name, cell) in header.iter().zip(row) {
             match cell {
                 Cell::Bytes(bytes) => put_bytes(&mut object, name, bytes),
                 Cell::Time(time) => {
-                    let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-                    object.insert((*name).to_owned(), ms.into());
+                    object[*name] = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).into()
                 }
             }
         }
-        printer.object(object)?;
+        printer.json(object)?;
     }
     Ok(())
 }

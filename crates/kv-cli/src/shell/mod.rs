@@ -17,11 +17,13 @@ use meridian_client::{
     Client, Error, FencedLock, Key, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn,
     TxnOptions,
 };
+use serde_json::json;
 
 use crate::command::{Command, HELP, Past, Tracing};
 use crate::failure::{Code, Failure};
 use crate::key_names::KeyNames;
-use crate::output::Printer;
+use crate::output::{Format, Printer};
+use crate::text::token_text;
 use crate::{doctor, faults, range_change, ranges, region_bench, status, trace};
 use regions::Regions;
 
@@ -316,8 +318,12 @@ impl Shell {
     }
 
     fn acknowledge(&mut self, committed: &meridian_client::Committed) -> Result<(), Failure> {
-        if self.printer.prints_acknowledgements() {
-            return Ok(self.printer.committed(committed)?);
+        if self.printer.format() == Format::Json {
+            return Ok(self.printer.json(json!({
+                "committed": true,
+                "timestamp": committed.timestamp.to_string(),
+                "token": token_text(&committed.token),
+            }))?);
         }
         remark(&match committed.timestamp {
             Timestamp::ZERO => "ok, there was nothing to write".to_owned(),

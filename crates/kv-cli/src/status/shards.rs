@@ -5,7 +5,7 @@ use std::io;
 use meridian_client::proto::{NodeStatus, ReplicaStatus};
 use serde_json::{Value, json};
 
-use super::{object, services};
+use super::services;
 use crate::key_names::KeyNames;
 use crate::output::{Printer, put_bytes};
 use crate::text::grouped;
@@ -18,10 +18,7 @@ pub(super) fn print(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyName
     if services(nodes).any(|(_, service)| !service.replicas.is_empty()) {
         printer.columns(Some("\nshards"), &NODE_COLUMNS, &node_rows(nodes))?;
     }
-    match copy_rows(nodes, names).as_slice() {
-        [] => Ok(()),
-        rows => printer.columns(Some("\nshards being copied"), &COPY_COLUMNS, rows),
-    }
+    printer.section("shards being copied", &COPY_COLUMNS, &copy_rows(nodes, names))
 }
 
 fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
@@ -78,7 +75,7 @@ fn copy_rows(nodes: &[NodeStatus], names: &KeyNames) -> Vec<Vec<String>> {
 }
 
 pub(super) fn replica_json(replica: &ReplicaStatus) -> Value {
-    let mut fields = object(json!({
+    let mut fields = json!({
         "id": replica.id,
         "state": replica.state,
         "recoverable": replica.recoverable,
@@ -89,10 +86,10 @@ pub(super) fn replica_json(replica: &ReplicaStatus) -> Value {
         "writes_per_s": replica.writes_per_s,
         "copied_bytes": replica.copied_bytes,
         "copy_bytes": replica.copy_bytes,
-    }));
+    });
     put_bytes(&mut fields, "start", &replica.start);
     put_bytes(&mut fields, "end", &replica.end);
-    fields.into()
+    fields
 }
 
 #[cfg(test)]

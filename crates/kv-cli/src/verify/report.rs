@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian_client::proto::verify_finding::Kind;
 use meridian_client::proto::{VerifyFinding, VerifyResponse};
-use serde_json::{Map, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::Check;
@@ -66,7 +66,7 @@ impl<'a> Report<'a> {
                 Kind::Note => "note",
             };
             match self.printer.format() {
-                Format::Json => self.printer.object(object(check, kind, finding))?,
+                Format::Json => self.printer.json(object(check, kind, finding))?,
                 _ => self.printer.text(&text(check, kind, finding))?,
             }
         }
@@ -143,7 +143,7 @@ impl<'a> Report<'a> {
                     "kind": "total", "check": name, "checked": checked, "passes": passes,
                     "violations": violations, "unchecked": unchecked,
                 });
-                self.printer.text(&totals.to_string())?;
+                self.printer.json(totals)?;
                 continue;
             }
             let mut line = format!("{name}: {} {unit} checked", grouped(checked));
@@ -173,14 +173,7 @@ fn text(check: Check, kind: &str, finding: &VerifyFinding) -> String {
     let parts = [
         ("table", safe(&finding.table)),
         ("row", safe(&finding.row)),
-        (
-            "key",
-            if finding.key.is_empty() {
-                String::new()
-            } else {
-                escape(&finding.key)
-            },
-        ),
+        ("key", escape(&finding.key)),
         ("node", finding.nodes.join(", ")),
     ];
     for (name, part) in parts.iter().filter(|(_, part)| !part.is_empty()) {
@@ -193,8 +186,8 @@ fn safe(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 
-fn object(check: Check, kind: &str, finding: &VerifyFinding) -> Map<String, serde_json::Value> {
-    let mut object = Map::new();
+fn object(check: Check, kind: &str, finding: &VerifyFinding) -> serde_json::Value {
+    let mut object = json!({ "nodes": finding.nodes });
     let texts = [
         ("kind", kind),
         ("check", check.words().0),
@@ -204,11 +197,10 @@ fn object(check: Check, kind: &str, finding: &VerifyFinding) -> Map<String, serd
         ("row", finding.row.as_str()),
     ];
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-        object.insert(name.to_owned(), text.into());
+        object[name] = text.into();
     }
     if !finding.key.is_empty() {
         put_bytes(&mut object, "key", &finding.key);
     }
-    object.insert("nodes".to_owned(), json!(finding.nodes));
     object
 }

@@ -12,6 +12,7 @@ use crate::failure::{Code, Failure};
 use crate::text::escape;
 
 pub use find::TableRow;
+pub(crate) use find::find;
 
 /// The names of keys, as the terminal shows them.
 #[derive(Default)]

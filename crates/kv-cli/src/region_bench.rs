@@ -7,8 +7,8 @@ use std::time::Duration;
 use meridian_client::proto::{ClusterStatusResponse, OwnedRangeStatus};
 use meridian_client::{Client, Error, Execute, Key};
 use meridian_health::ranges;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::bench::{conclude, delete, millis, quantile};
 use crate::failure::Failure;
@@ -218,25 +218,11 @@ async fn reads_in_one_region(time: Duration) -> Option<Vec<Duration>> {
     remark("measuring: read in a cluster of one region");
     let data = std::env::temp_dir().join(format!("meridian-bench-{}", std::process::id()));
     let cluster = Cluster::start(Options::new(&data)).await.ok()?;
-    let measured = async {
-        let client = cluster.client().ok()?;
-        let measurement = Measurement {
-            from: String::new(),
-            owners: String::new(),
-            operation: Operation::Read,
-            targets: vec![Target {
-                region: String::new(),
-                prefix: vec![0],
-            }],
-        };
-        repeat(&client, &measurement, time).await.ok()
-    };
-    let measured = measured.await;
+    let targets = [Target::new("", &OwnedRangeStatus::default())];
+    let measured = async { repeat(&cluster.client()?, Operation::Read, &targets, time).await }.await;
     cluster.shutdown().await;
     let _ = std::fs::remove_dir_all(&data);
-    let mut latencies = measured?;
-    latencies.sort_unstable();
-    Some(latencies)
+    measured.ok()
 }
 
 fn local_row(sorted: &[Duration]) -> Vec<String> {
@@ -323,22 +309,21 @@ async fn run(
     let Some(client) = clients.get(&measurement.from) else {
         return Ok(Vec::new());
     };
-    let others = clients.values().cloned();
-    let background: Vec<_> = match measurement.operation {
-        Operation::ReadUnderWrites => others
-            .map(|client| tokio::spawn(keep_writing(client, measurement.targets.clone())))
-            .collect(),
-        Operation::CommitUnderReads => others
-            .map(|client| tokio::spawn(keep_reading(client, measurement.targets.clone())))
-            .collect(),
-        Operation::Read | Operation::Commit => Vec::new(),
-    };
-    let _until_the_end: Vec<_> = background.into_iter().map(AbortOnDropHandle::new).collect();
-    repeat(client, measurement, time).await
+    let targets = &measurement.targets;
+    let mut others = JoinSet::new();
+    for other in clients.values() {
+        others.spawn(background(other.clone(), measurement.operation, targets.clone()));
+    }
+    repeat(client, measurement.operation, targets, time).await
 }
 
-/// Repeats the operation, and returns the latencies after the warm-up.
-async fn repeat(client: &Client, measurement: &Measurement, time: Duration) -> Result<Vec<Duration>, Error> {
+/// Repeats the operation, and returns the sorted latencies after the warm-up.
+async fn repeat(
+    client: &Client,
+    operation: Operation,
+    targets: &[Target],
+    time: Duration,
+) -> Result<Vec<Duration>, Error> {
     let warm = Instant::now() + WARM_UP;
     let end = warm + time;
     let mut latencies = Vec::new();
@@ -346,8 +331,8 @@ async fn repeat(client: &Client, measurement: &Measurement, time: Duration) -> R
     while Instant::now() < end {
         number += 1;
         let began = Instant::now();
-        match measurement.targets.first() {
-            _ if measurement.operation.is_commit() => put(client, &measurement.targets, number).await?,
+        match targets.first() {
+            _ if operation.is_commit() => put(client, targets, number).await?,
             Some(target) => drop(client.get(target.key(number)).await?),
             None => break,
         }
@@ -356,6 +341,7 @@ async fn repeat(client: &Client, measurement: &Measurement, time: Duration) -> R
         }
         tokio::time::sleep(PAUSE).await;
     }
+    latencies.sort_unstable();
     Ok(latencies)
 }
 
@@ -367,19 +353,18 @@ async fn put(client: &Client, targets: &[Target], number: u64) -> Result<(), Err
     client.execute(&writes).await.map(drop)
 }
 
-/// Writes until it is aborted. Ignores errors, because these writes are not measured.
-async fn keep_writing(client: Client, targets: Vec<Target>) {
+/// Makes the load under which the operation is measured, until it is aborted. Ignores errors,
+/// because this load is not measured.
+async fn background(client: Client, operation: Operation, targets: Vec<Target>) {
     for number in 0.. {
-        let _ = put(&client, &targets, number).await;
-        tokio::time::sleep(BACKGROUND_INTERVAL).await;
-    }
-}
-
-/// Reads until it is aborted. Ignores errors, because these reads are not measured.
-async fn keep_reading(client: Client, targets: Vec<Target>) {
-    for number in 0.. {
-        for target in &targets {
-            let _ = client.get(target.key(number)).await;
+        match operation {
+            Operation::Read | Operation::Commit => return,
+            Operation::ReadUnderWrites => drop(put(&client, &targets, number).await),
+            Operation::CommitUnderReads => {
+                for target in &targets {
+                    let _ = client.get(target.key(number)).await;
+                }
+            }
         }
         tokio::time::sleep(BACKGROUND_INTERVAL).await;
     }
@@ -398,8 +383,7 @@ fn row(
     ];
     let mut p50 = None;
     match result {
-        Ok(mut latencies) => {
-            latencies.sort_unstable();
+        Ok(latencies) => {
             row.extend(figures(&latencies));
             p50 = Some(quantile(&latencies, 0.5));
         }

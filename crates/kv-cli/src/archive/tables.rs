@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian::archive::View;
 use meridian_client::{Key, KeyRange};
-use meridian_sql::catalog::{Catalog, Database, Object, Table, keys};
+use meridian_sql::catalog::{Catalog, Database, Object, Table, decode_descriptor, keys};
 use meridian_sql::transaction::listed_layers;
+use meridian_sql_gateway::key_names::full_name;
 
 use crate::failure::Failure;
 use crate::shell::remark;
@@ -39,7 +40,7 @@ pub(super) async fn keys(
         .await?
         .into_iter();
     let objects: Result<Vec<Object>, _> = descriptors
-        .map(|row| serde_json::from_slice(&row.value.unwrap_or_default()))
+        .map(|row| decode_descriptor(&row.value.unwrap_or_default()))
         .collect();
     let catalog = Catalog::new(
         0,
@@ -100,24 +101,16 @@ async fn database_number(view: &View, name: &str) -> Result<u32, Failure> {
         .number)
 }
 
-fn full_name(catalog: &Catalog, table: &Table) -> String {
-    format!("{}.{}", catalog.schema_name(table.schema), table.name)
-}
-
 fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Table, Failure> {
-    let meant = [name.to_owned(), format!("public.{name}")];
-    catalog
-        .tables()
-        .find(|table| meant.contains(&full_name(catalog, table)))
-        .ok_or_else(|| {
-            let some: Vec<String> = catalog
-                .tables()
-                .take(50)
-                .map(|table| full_name(catalog, table))
-                .collect();
-            Failure::failed(format!("there was no table {name:?} at that moment")).advise(format!(
-                "choose another moment or --database, or one of: {}",
-                some.join(", ")
-            ))
-        })
+    crate::key_names::find(catalog, name).ok_or_else(|| {
+        let some: Vec<String> = catalog
+            .tables()
+            .take(50)
+            .map(|table| full_name(catalog, table))
+            .collect();
+        Failure::failed(format!("there was no table {name:?} at that moment")).advise(format!(
+            "choose another moment or --database, or one of: {}",
+            some.join(", ")
+        ))
+    })
 }

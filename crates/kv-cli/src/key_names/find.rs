@@ -82,7 +82,8 @@ impl TableRow {
     }
 }
 
-fn find<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Table> {
+/// The table with this name, which needs no schema if it is in `public`.
+pub(crate) fn find<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Table> {
     let meant = [name.to_owned(), format!("public.{name}")];
     let mut tables = catalog.tables();
     tables.find(|table| meant.contains(&full_name(catalog, table)))

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::{Client, Execute, Versioned};
 use meridian_rpc::internal::{DeletedRange, WriteRecord};
-use meridian_sql::catalog::{Catalog, Column, Database, Object, Table, keys};
+use meridian_sql::catalog::{Catalog, Column, Database, Table, decode_descriptor, keys};
 use meridian_sql::encoding::key::{is_readable, take};
 use meridian_sql::encoding::row::large::{Builder, cells, has_references, split};
 use meridian_sql::execute::{add_labels, decode};
@@ -127,7 +127,7 @@ impl<'a> Decoder<'a> {
         for (key, value) in values() {
             let (number, inner) = keys::split_database(key);
             if let Some(objects) = databases.get_mut(&number).filter(|_| described(&inner).is_some())
-                && let Ok(object) = serde_json::from_slice::<Object>(value)
+                && let Ok(object) = decode_descriptor(value)
             {
                 objects
                     .tables

@@ -144,8 +144,15 @@ impl Cluster {
         let regions: Vec<String> = file.regions().into_iter().map(str::to_owned).collect();
         let links = Links::new(&regions, &options.delays)?;
         file.cluster.settings = options.settings_for(regions.len(), links.longest());
-        let sockets = bind_all(&mut file, options.listen).await?;
-        let postgres = postgres::bind_all(&active_regions(&file), options.postgres).await?;
+        // Binding comes first, because an address in use is the most likely reason for a failed
+        // start. Each active region has one router.
+        let active = active_regions(&file);
+        let sockets = bind_all(&active, options.listen).await?;
+        let routers = file.nodes.iter_mut().filter(|node| node.has(Role::Router));
+        for (router, bound) in routers.zip(&sockets) {
+            router.address = bound.address.to_string();
+        }
+        let postgres = bind_all(&active, options.postgres).await?;
         let console = console::bind_console(&options, console_address).await?;
         let of_nodes = file
             .nodes
@@ -179,22 +186,15 @@ impl Cluster {
             started.shutdown().await;
             return Err(error);
         }
-        if let Some((socket, address)) = console {
+        if let Some(BoundSocket { socket, address, .. }) = console {
             started.serve_console(socket, address);
         }
         Ok(started)
     }
 
     async fn start_all(&mut self, sockets: Vec<BoundSocket>) -> Result<(), Error> {
-        let names: Vec<String> = self
-            .inner
-            .file
-            .nodes
-            .iter()
-            .map(|node| node.name.clone())
-            .collect();
-        for name in &names {
-            self.inner.start_node(name).await?;
+        for name in self.nodes() {
+            self.inner.start_node(&name.0).await?;
         }
         for node in self.inner.running() {
             tokio::select! {
@@ -208,12 +208,12 @@ impl Cluster {
             security.wait_for_users(self.inner.start_timeout).await;
         }
         for BoundSocket {
-            router,
+            region,
             socket,
             address,
         } in sockets
         {
-            let region = self.inner.file.node(&router.0)?.region.clone();
+            let router = self.inner.with_role(&region, Role::Router).remove(0);
             let router = self.inner.hub.client_network(&region).transport(&router);
             let routes = client_routes::routes(router, Arc::downgrade(&self.inner), false);
             let stop = CancellationToken::new();
@@ -288,9 +288,7 @@ impl Cluster {
 
     /// The addresses at which other processes reach the routers, by region.
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
-        let each = self.listening.iter();
-        each.map(|listening| (listening.region.clone(), listening.address))
-            .collect()
+        self.listening.iter().map(Listening::region_and_address).collect()
     }
 
     /// The directory with the certificates that other processes need, if they need any: `ca.crt`,
@@ -355,9 +353,7 @@ impl Cluster {
         let listening = std::mem::take(&mut self.listening);
         let console = self.console.take().into_iter();
         for listening in console.chain(std::mem::take(&mut self.postgres)) {
-            listening.stop.cancel();
-            // Statements that did not end in time are dropped.
-            let _ = listening.task.await;
+            listening.close().await;
         }
         // Heal all links, because a clean shutdown needs the other regions.
         self.inner.hub.links.set(|_| true, false);
@@ -367,9 +363,7 @@ impl Cluster {
             stops.collect::<()>().await;
         }
         for listening in listening {
-            listening.stop.cancel();
-            // Connections that did not end in time are dropped.
-            let _ = listening.task.await;
+            listening.close().await;
         }
     }
 }

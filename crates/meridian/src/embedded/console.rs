@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::faults::FaultService;
-use super::listen::{Listening, bind};
+use super::listen::{BoundSocket, Listening, bind_all};
 use super::{Cluster, Inner, Options, active_regions};
 use crate::config::Role;
 use crate::error::Error;
@@ -68,10 +68,9 @@ impl Inner {
 pub(super) async fn bind_console(
     options: &Options,
     address: Option<SocketAddr>,
-) -> Result<Option<(TcpListener, SocketAddr)>, Error> {
+) -> Result<Option<BoundSocket>, Error> {
     match (address, options.postgres) {
-        (None, _) => Ok(None),
-        (Some(address), Some(_)) => Ok(Some(bind(address, 0).await?)),
+        (None, _) | (_, Some(_)) => Ok(bind_all(&[String::new()], address).await?.pop()),
         (Some(_), None) => Err(Error::Usage(
             "the web console needs SQL: set Options::postgres too, for example to 127.0.0.1:0".to_owned(),
         )),

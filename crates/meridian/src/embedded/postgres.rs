@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use meridian_console::SqlServer;
 use meridian_sql_gateway::{Entrance, Responder};
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::listen::{Listening, bind};
+use super::listen::{BoundSocket, Listening};
 use super::sql_peers::RegionPeers;
 use super::{Cluster, Security};
 use crate::config::Role;
@@ -18,31 +17,6 @@ use crate::error::Error;
 use crate::files::write_durably;
 
 const KEY_FILE: &str = "subscription.key";
-
-/// A bound address for a region.
-pub(super) struct RegionSocket {
-    region: String,
-    socket: TcpListener,
-    address: SocketAddr,
-}
-
-/// Binds `first` for the first region, and the following ports for the others.
-pub(super) async fn bind_all(
-    regions: &[String],
-    first: Option<SocketAddr>,
-) -> Result<Vec<RegionSocket>, Error> {
-    let mut sockets = Vec::new();
-    let Some(first) = first else { return Ok(sockets) };
-    for (region, number) in regions.iter().zip(0..) {
-        let (socket, address) = bind(first, number).await?;
-        sockets.push(RegionSocket {
-            region: region.clone(),
-            socket,
-            address,
-        });
-    }
-    Ok(sockets)
-}
 
 /// The file with the key for the passwords of subscriptions, which is created if it is missing.
 fn subscription_key(data_dir: &Path) -> Result<PathBuf, Error> {
@@ -56,11 +30,7 @@ fn subscription_key(data_dir: &Path) -> Result<PathBuf, Error> {
 
 impl Cluster {
     /// Starts to serve PostgreSQL clients. Their statements spill to the disk of `data_dir`.
-    pub(super) fn serve_postgres(
-        &mut self,
-        sockets: Vec<RegionSocket>,
-        data_dir: &Path,
-    ) -> Result<(), Error> {
+    pub(super) fn serve_postgres(&mut self, sockets: Vec<BoundSocket>, data_dir: &Path) -> Result<(), Error> {
         if sockets.is_empty() {
             return Ok(());
         }
@@ -72,7 +42,7 @@ impl Cluster {
             .iter()
             .map(|bound| (bound.region.clone(), Responder::default()));
         let servers = Arc::new(BTreeMap::from_iter(servers));
-        for RegionSocket {
+        for BoundSocket {
             region,
             socket,
             address,
@@ -118,8 +88,6 @@ impl Cluster {
 
     /// The addresses at which PostgreSQL clients connect, by region.
     pub fn postgres_addresses(&self) -> Vec<(String, SocketAddr)> {
-        let each = self.postgres.iter();
-        each.map(|listening| (listening.region.clone(), listening.address))
-            .collect()
+        self.postgres.iter().map(Listening::region_and_address).collect()
     }
 }

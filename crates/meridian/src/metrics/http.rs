@@ -19,6 +19,7 @@ use meridian_tls::{Peer, TLS_FIRST_BYTE};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_util::either::Either;
 
 use crate::error::Error;
 use crate::security::Security;
@@ -99,24 +100,25 @@ async fn accept(
     stream: TcpStream,
     text: &(impl Fn() -> Result<String, Error> + Sync),
     security: Option<Security>,
-    scraper: Scraper,
+    mut scraper: Scraper,
 ) {
     let mut first = [0];
     let is_tls =
         security.is_some() && matches!(stream.peek(&mut first).await, Ok(1)) && first == [TLS_FIRST_BYTE];
-    let Some(Security { tls, .. }) = security.filter(|_| is_tls) else {
-        return answer(stream, text, &scraper).await;
+    let stream = match security.filter(|_| is_tls) {
+        None => Either::Left(stream),
+        Some(Security { tls, .. }) => match tls.accept_http1(stream).await {
+            Ok((stream, peer)) => {
+                scraper.peer = Some(peer);
+                Either::Right(stream)
+            }
+            Err(error) => {
+                tracing::debug!(%error, "a TLS handshake for metrics failed");
+                return;
+            }
+        },
     };
-    match tls.accept_http1(stream).await {
-        Ok((stream, peer)) => {
-            let scraper = Scraper {
-                peer: Some(peer),
-                ..scraper
-            };
-            answer(stream, text, &scraper).await;
-        }
-        Err(error) => tracing::debug!(%error, "a TLS handshake for metrics failed"),
-    }
+    answer(stream, text, &scraper).await;
 }
 
 async fn answer(

@@ -382,8 +382,7 @@ fn journal_dir(node: &NodeSection) -> Option<PathBuf> {
 
 /// Creates the node's data directory if one of its roles keeps files.
 fn create_data_dir(node: &NodeSection, cluster: &ClusterSection) -> Result<(), Error> {
-    let keeps_files = node.roles.iter().any(|role| role.keeps_files());
-    if let Some(dir) = node.data_dir.as_ref().filter(|_| keeps_files) {
+    if let Some(dir) = node.data_dir.as_ref().filter(|_| node.keeps_files()) {
         create_dir(dir)?;
         new_identity::check_directory(node, cluster)?;
     }

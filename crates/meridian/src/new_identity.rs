@@ -88,10 +88,7 @@ pub fn assign(options: &CopyOptions, mut new_id: impl FnMut() -> Uuid) -> Result
 /// Splits the nodes that keep files into those whose directory is on this machine and the others.
 fn directories(nodes: &[NodeSection]) -> (Vec<(String, PathBuf)>, Vec<String>) {
     let (mut here, mut elsewhere) = (Vec::new(), Vec::new());
-    for node in nodes
-        .iter()
-        .filter(|node| node.roles.iter().any(|role| role.keeps_files()))
-    {
+    for node in nodes.iter().filter(|node| node.keeps_files()) {
         match &node.data_dir {
             Some(dir) if dir.is_dir() => here.push((node.name.clone(), dir.clone())),
             _ => elsewhere.push(node.name.clone()),

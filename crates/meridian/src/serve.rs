@@ -289,11 +289,7 @@ fn role_names(roles: &[Role]) -> Vec<&'static str> {
 /// Locks the node's data directory for this process. A journal node's directory must exist,
 /// unless it `joins`; a storage node's is created.
 fn lock_directory(node: &NodeSection, joins: bool) -> Result<Option<DirectoryLock>, Error> {
-    let Some(dir) = node
-        .data_dir
-        .as_ref()
-        .filter(|_| node.roles.iter().any(|role| role.keeps_files()))
-    else {
+    let Some(dir) = node.data_dir.as_ref().filter(|_| node.keeps_files()) else {
         return Ok(None);
     };
     if !dir.exists() && node.has(Role::Journal) && !joins {

@@ -222,6 +222,11 @@ impl NodeSection {
         }
     }
 
+    /// Whether one of the node's roles keeps files.
+    pub(crate) fn keeps_files(&self) -> bool {
+        self.roles.iter().any(|role| role.keeps_files())
+    }
+
     /// Whether the node has the role.
     pub fn has(&self, role: Role) -> bool {
         self.roles.contains(&role)

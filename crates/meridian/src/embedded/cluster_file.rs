@@ -33,25 +33,6 @@ const STATE_FILE: &str = "CLUSTER";
 const FORMAT: u32 = ClusterVersion::SUPPORTED.0;
 /// The region of all nodes in a cluster with a single region.
 const REGION: &str = "local";
-/// The nodes of a cluster with one region: role and count.
-const LAYOUT: [(Role, usize); 5] = [
-    (Role::Journal, 3),
-    (Role::Adjudicator, 2),
-    (Role::Storage, 1),
-    (Role::Query, 1),
-    (Role::Router, 1),
-];
-/// The nodes of an active region in a cluster with several. It has two adjudicators, so that a
-/// range can stay in its region when it loses its owner.
-const REGION_LAYOUT: [(Role, usize); 5] = [
-    (Role::Journal, 1),
-    (Role::Adjudicator, 2),
-    (Role::Storage, 1),
-    (Role::Query, 1),
-    (Role::Router, 1),
-];
-/// The nodes of a witness region.
-const WITNESS_LAYOUT: [(Role, usize); 1] = [(Role::Journal, 1)];
 /// Smaller than a server's segments: a cluster for a quick trial should not take 200 MB of disk.
 const SEGMENT_BYTES: u64 = 16 << 20;
 /// The cluster ends with its program, so open sessions are cut soon.
@@ -196,27 +177,29 @@ struct PlannedNode {
 /// All nodes, in the order in which they start. In a single region they are named `journal-1`, with
 /// several regions `journal-a1`.
 fn layout(regions: &[RegionSection]) -> Vec<PlannedNode> {
-    let nodes_of = |region: &str, infix: &str, counts: &[(Role, usize)]| -> Vec<PlannedNode> {
-        let roles = counts
-            .iter()
-            .flat_map(|&(role, count)| (1..=count).map(move |number| (role, number)));
-        roles
-            .map(|(role, number)| PlannedNode {
+    let mut nodes = Vec::new();
+    let mut add = |region: &str, infix: &str, kind: RegionKind| {
+        for role in Role::NEEDED {
+            let count = match (role, kind) {
+                (Role::Journal, _) if regions.is_empty() => 3,
+                (Role::Journal, _) => 1,
+                (_, RegionKind::Witness) => 0,
+                // With two, a range can stay in its region when it loses its owner.
+                (Role::Adjudicator, RegionKind::Active) => 2,
+                (_, RegionKind::Active) => 1,
+            };
+            nodes.extend((1..=count).map(|number| PlannedNode {
                 role,
                 region: region.to_owned(),
                 name: format!("{role}-{infix}{number}"),
-            })
-            .collect()
+            }));
+        }
     };
-    let mut nodes = Vec::new();
     for region in regions {
-        nodes.extend(match region.kind {
-            RegionKind::Active => nodes_of(&region.name, &region.name, &REGION_LAYOUT),
-            RegionKind::Witness => nodes_of(&region.name, &region.name, &WITNESS_LAYOUT),
-        });
+        add(&region.name, &region.name, region.kind);
     }
     if regions.is_empty() {
-        nodes = nodes_of(REGION, "", &LAYOUT);
+        add(REGION, "", RegionKind::Active);
     }
     nodes.sort_by_key(|node| node.role);
     nodes

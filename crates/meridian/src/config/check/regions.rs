@@ -35,17 +35,13 @@ fn names(checker: &mut Checker<'_>) {
     if regions.is_empty() {
         return;
     }
-    for (index, node) in file.nodes.iter().enumerate() {
-        if !seen.contains(&node.region) {
-            let listed: Vec<_> = regions.iter().map(|region| region.name.as_str()).collect();
-            let what = format!(
-                "{:?} is not a listed region ({}): add it to the list or correct it here",
-                node.region,
-                listed.join(", ")
-            );
-            checker.node_problem(true, index, &["region"], what);
-        }
-    }
+    let listed = Vec::from_iter(regions.iter().map(|region| region.name.as_str())).join(", ");
+    checker.each_node(&["region"], |node| {
+        let region = &node.region;
+        (!seen.contains(region)).then(|| {
+            format!("{region:?} is not a listed region ({listed}): add it to the list or correct it here")
+        })
+    });
     if regions.iter().all(|region| region.kind == RegionKind::Witness) {
         let what = "all regions are witnesses, so no client can read or write: make one active";
         checker.cluster_problem(true, &["region"], what);
@@ -103,13 +99,11 @@ fn replicas(checker: &mut Checker<'_>) {
         return;
     }
     let mut first = BTreeSet::new();
-    let mut surplus = Vec::new();
-    for (index, node) in file.nodes.iter().enumerate() {
-        if node.has(Role::Journal) && !first.insert(&node.region) {
-            surplus.push((index, node.region.clone()));
+    for (index, node) in checker.nodes() {
+        let region = &node.region;
+        if !node.has(Role::Journal) || first.insert(region) {
+            continue;
         }
-    }
-    for (index, region) in surplus {
         let what = format!(
             "region {region:?} already has a journal node: with several regions each has exactly one, so that the loss of \
              a region leaves a majority. Further ones can join once the cluster runs"

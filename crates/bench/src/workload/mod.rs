@@ -130,12 +130,3 @@ pub struct DataSize {
     /// The length of each value.
     pub value_bytes: usize,
 }
-
-impl Default for DataSize {
-    fn default() -> Self {
-        Self {
-            keys: 100_000,
-            value_bytes: 100,
-        }
-    }
-}

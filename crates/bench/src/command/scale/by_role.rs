@@ -3,6 +3,8 @@
 use meridian::config::Role;
 use serde::Serialize;
 
+use crate::report::rounded;
+
 /// A figure for each role, summed over its nodes, and for all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct ByRole {
@@ -58,10 +60,9 @@ impl ByRole {
 
     /// All figures rounded to a multiple of `1 / parts`.
     pub fn rounded(&self, parts: f64) -> Self {
-        let rounded = |figure: f64| (figure * parts).round() / parts;
         Self {
-            total: rounded(self.total),
-            ..Self::new(|role| rounded(self.of(role)))
+            total: rounded(self.total, parts),
+            ..Self::new(|role| rounded(self.of(role), parts))
         }
     }
 }

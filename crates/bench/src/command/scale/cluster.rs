@@ -11,9 +11,11 @@ use meridian::config::{File, Role};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::args::ScaleArgs;
 use super::by_role::ByRole;
 use super::layout::Layout;
 use crate::error::{Error, Result};
+use crate::output::note;
 use crate::procfs;
 use crate::system::{
     self, ClientOptions, Process, System, SystemKind, free_addresses, meridian_client, output_of,
@@ -36,11 +38,16 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster in an empty directory and starts it.
+    /// Creates a cluster in a new directory below `parent`, and starts it.
     ///
     /// # Errors
     /// It does not start.
-    pub async fn start(program: PathBuf, dir: TempDir, layout: Layout) -> Result<Self> {
+    pub async fn start(parent: &Path, args: &ScaleArgs, layout: Layout) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("cluster-").tempdir_in(parent);
+        let mut dir = dir.map_err(Error::io("create a directory", parent))?;
+        dir.disable_cleanup(args.files.keep);
+        note(&format!("starting {layout}"));
+        let program = args.files.programs.programs().meridian()?;
         let addresses = free_addresses(layout.nodes().len())?;
         let config = dir.path().join(CONFIG);
         let written = fs::write(&config, layout.configuration(&addresses));

@@ -1,5 +1,6 @@
 //! Measures the cost of operations in each layout, and the cost of idle ranges.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
@@ -7,7 +8,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::args::{Part, ScaleArgs};
 use super::by_role::{ByRole, slopes};
 use super::cluster::Cluster;
-use super::launcher::Launcher;
 use super::layout::Layout;
 use super::result::{IdleCost, IdleRangeCost, Measurement, OperationCost};
 use crate::data::load_all;
@@ -29,7 +29,7 @@ const UNTIL_IDLE: Duration = Duration::from_secs(4);
 /// Measures the layouts that the chosen parts need. Returns the costs of operations, and those of
 /// idle clusters.
 pub(super) async fn measure_layouts(
-    launcher: &Launcher,
+    dir: &Path,
     args: &ScaleArgs,
 ) -> Result<(Vec<Measurement>, Vec<Measurement>)> {
     let is_needed = |layout: &Layout| args.has(Part::Growth) || is_for_idle(layout, args);
@@ -38,7 +38,7 @@ pub(super) async fn measure_layouts(
         .into_iter()
         .filter(is_needed)
     {
-        let cluster = launcher.start(layout).await?;
+        let cluster = Cluster::start(dir, args, layout).await?;
         load_all(&cluster, &Regions::default(), args.data_size(), args.seed).await?;
         if args.has(Part::Growth) {
             for (number, workload) in (1..).zip(WORKLOADS) {

@@ -1,5 +1,6 @@
 //! Measures memory with more and more keys, and with more and more open transactions.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -8,7 +9,7 @@ use tokio::time::sleep;
 
 use super::args::{Part, ScaleArgs, ascending};
 use super::by_role::slopes;
-use super::launcher::Launcher;
+use super::cluster::Cluster;
 use super::layout::Layout;
 use super::result::{Measurement, MemoryGrowth, MemoryUse};
 use crate::data::load_users;
@@ -25,10 +26,10 @@ const PER_SESSION: u64 = 500;
 
 /// Measures both in one cluster. Returns the results for keys, and those for open transactions.
 pub(super) async fn measure_memory(
-    launcher: &Launcher,
+    dir: &Path,
     args: &ScaleArgs,
 ) -> Result<(Vec<Measurement>, Vec<Measurement>)> {
-    let cluster = launcher.start(Layout::default()).await?;
+    let cluster = Cluster::start(dir, args, Layout::default()).await?;
     let (mut by_keys, mut loaded) = (Vec::new(), 0);
     // Without the memory part, load only the keys that open transactions read and write.
     let key_counts = if args.has(Part::Memory) {

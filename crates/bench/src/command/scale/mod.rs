@@ -19,7 +19,6 @@ mod by_role;
 mod cluster;
 mod growth;
 mod large;
-mod launcher;
 mod layout;
 mod memory;
 mod page_cache;
@@ -33,7 +32,7 @@ use std::path::Path;
 
 pub use args::{Part, ScaleArgs};
 
-use self::launcher::Launcher;
+use self::cluster::Cluster;
 use self::layout::Layout;
 use self::result::Measurement;
 use crate::error::Result;
@@ -49,22 +48,22 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
     // Opened first, so that a wrong one is reported before the long loading.
     let cgroup = large::open_cgroup(args)?;
     note_load_average();
-    let launcher = Launcher::new(args)?;
+    let files = args.files.create_dir()?;
     if args.has(Part::Growth) || args.has(Part::Idle) {
-        let (growth, idle) = growth::measure_layouts(&launcher, args).await?;
+        let (growth, idle) = growth::measure_layouts(files.path(), args).await?;
         show(&growth, args)?;
         show(&idle, args)?;
     }
     if args.has(Part::Memory) || args.has(Part::Transactions) {
-        let (keys, transactions) = memory::measure_memory(&launcher, args).await?;
+        let (keys, transactions) = memory::measure_memory(files.path(), args).await?;
         show(&keys, args)?;
         show(&transactions, args)?;
     }
     if args.has(Part::Recovery) {
-        show(&recovery::measure_recovery(&launcher, args).await?, args)?;
+        show(&recovery::measure_recovery(files.path(), args).await?, args)?;
     }
     if args.has(Part::Takeover) {
-        show(&takeover::measure_takeover(&launcher, args).await?, args)?;
+        show(&takeover::measure_takeover(files.path(), args).await?, args)?;
     }
     if args.has(Part::Large) {
         let mut cluster = if let Some(dir) = &args.reuse {
@@ -74,7 +73,7 @@ pub async fn run(args: &ScaleArgs) -> Result<()> {
                 is_colocated: args.colocated,
                 ..Layout::default()
             };
-            let cluster = launcher.start(layout).await?;
+            let cluster = Cluster::start(files.path(), args, layout).await?;
             show(&large::measure_loading(&cluster, args).await?, args)?;
             cluster
         };

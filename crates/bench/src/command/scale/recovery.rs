@@ -1,6 +1,7 @@
 //! Measures how long recovery takes as the log grows: after all processes were killed, and after
 //! the storage node lost its files.
 
+use std::path::Path;
 use std::time::Duration;
 
 use meridian::config::Role;
@@ -9,7 +10,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::args::{ScaleArgs, ascending};
 use super::cluster::Cluster;
-use super::launcher::Launcher;
 use super::layout::Layout;
 use super::result::{Measurement, RecoveryTimes};
 use crate::data::load_users;
@@ -27,8 +27,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Measures one cluster with a longer and longer log.
-pub(super) async fn measure_recovery(launcher: &Launcher, args: &ScaleArgs) -> Result<Vec<Measurement>> {
-    let mut cluster = launcher.start(Layout::default()).await?;
+pub(super) async fn measure_recovery(dir: &Path, args: &ScaleArgs) -> Result<Vec<Measurement>> {
+    let mut cluster = Cluster::start(dir, args, Layout::default()).await?;
     let (mut loaded, mut results) = (0, Vec::new());
     for log_mb in ascending(&args.log_mb) {
         let count = (log_mb * 1_000_000).div_ceil(VALUE_BYTES as u64).max(1);

@@ -2,6 +2,7 @@
 //! and gets the range again. The new owner must know the outcomes of recent transactions, so their
 //! number grows from one measurement to the next.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -9,7 +10,7 @@ use meridian_client::Client;
 use tokio::time::{Instant, sleep};
 
 use super::args::{ScaleArgs, ascending};
-use super::launcher::Launcher;
+use super::cluster::Cluster;
 use super::layout::Layout;
 use super::recovery::{seconds, time_to_write};
 use super::result::{Measurement, TakeoverTimes};
@@ -34,13 +35,13 @@ const KEY: &str = "taken over";
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Measures one cluster with more and more recent transactions.
-pub(super) async fn measure_takeover(launcher: &Launcher, args: &ScaleArgs) -> Result<Vec<Measurement>> {
+pub(super) async fn measure_takeover(dir: &Path, args: &ScaleArgs) -> Result<Vec<Measurement>> {
     let layout = Layout {
         ranges: 1,
         adjudicators: 2,
         ..Layout::default()
     };
-    let mut cluster = launcher.start(layout).await?;
+    let mut cluster = Cluster::start(dir, args, layout).await?;
     let client = cluster.client(SESSIONS)?;
     let (mut committed, mut results) = (0, Vec::new());
     for recent in ascending(&args.recent) {

@@ -113,7 +113,7 @@ fn absent(found: &mut Findings, nodes: &[NodeStatus]) {
             Severity::Problem,
             "archive-not-running",
             format!("the configuration of {} names an archive, but no node that answers writes it", node.node),
-            "start or restart the archivers with that configuration, and without leaving their role out of --roles",
+            "start or restart the archivers with that configuration, and without leaving their role out of --role",
         ),
         None => found.add(
             Severity::Note,

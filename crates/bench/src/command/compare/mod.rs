@@ -24,7 +24,9 @@ pub async fn run(kinds: &[SystemKind], load: &LoadArgs, common: &CommonArgs) -> 
     let running = RunningSystems::start(kinds, common, load.rounds.most_clients()).await?;
     let mut printed = Ok(());
     let results = measure_all(&running, load, common, |result| {
-        printed = show_result(result, common.json);
+        if printed.is_ok() {
+            printed = show_result(result, common.json);
+        }
     });
     let results = results.await;
     running.stop().await;

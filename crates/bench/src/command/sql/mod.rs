@@ -40,7 +40,9 @@ async fn measure_and_print(running: &RunningSystems, args: &SqlArgs) -> Result<(
     suites::print_suites(running, args, &queries)?;
     let mut printed = Ok(());
     let results = measure_all(running, args, |result| {
-        printed = show_result(result, args.common.json);
+        if printed.is_ok() {
+            printed = show_result(result, args.common.json);
+        }
     });
     let results = results.await?;
     printed?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
 use meridian_sql_executor::{Acting, PendingCheck, Rows, constraint_names, encode_value};
-use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, keys};
+use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, decode_descriptor, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_ir::store::Begin;
@@ -122,7 +122,7 @@ impl Ddl<'_> {
         let object = found
             .into_iter()
             .flatten()
-            .find_map(|bytes| serde_json::from_slice::<Object>(&bytes).ok());
+            .find_map(|bytes| decode_descriptor(&bytes).ok());
         Ok(object.as_ref().and_then(Object::as_table).is_some_and(has_it))
     }
 

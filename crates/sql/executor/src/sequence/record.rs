@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::position::{Position, damaged};
 use super::transaction_ids;
-use meridian_sql_ir::catalog::{Object, Sequence, keys};
+use meridian_sql_ir::catalog::{Object, Sequence, decode_descriptor, keys};
 use meridian_sql_ir::store::{Begin, CommitOptions, Locker, Store, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Oid, SqlError, SqlResult, random};
@@ -48,8 +48,8 @@ impl Record {
         let [descriptor, position, epoch, restart] = values else {
             return Ok(None);
         };
-        let object = descriptor.as_deref().map(serde_json::from_slice::<Object>);
-        let sequence = match object.transpose().map_err(damaged)? {
+        let object = descriptor.as_deref().map(decode_descriptor);
+        let sequence = match object.transpose()? {
             Some(Object::Sequence(sequence)) => sequence,
             None if oid == transaction_ids::COUNTER => transaction_ids::counter(),
             _ => return Ok(None),

@@ -42,12 +42,15 @@ impl<'a> Lines<'a> {
 
     /// Whether the n-th `[[node]]` has the field.
     pub(super) fn node_has(&self, index: usize, path: &[&str]) -> bool {
-        let field = self.node_table(index).and_then(|node| {
-            let (first, rest) = path.split_first()?;
-            rest.iter()
-                .try_fold(node.get(first)?, |item, name| item.get(name))
-        });
-        field.is_some()
+        let has = || {
+            let node = self.node_table(index)?;
+            let mut item = node.get(path.first()?)?;
+            for name in path.get(1..)? {
+                item = item.get(name)?;
+            }
+            Some(())
+        };
+        has().is_some()
     }
 
     fn node_table(&self, index: usize) -> Option<&Table> {

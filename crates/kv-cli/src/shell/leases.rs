@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use meridian_client::{Error, Expiry, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
-use serde_json::Map;
+use meridian_client::{Error, Key, KeyRange, KvError, Lease, LeaseId, Timestamp};
+use serde_json::json;
 
 use super::{Shell, remark};
 use crate::args::LeaseAction;
@@ -17,15 +17,6 @@ use crate::text::escape;
 impl Shell {
     pub(super) async fn lease_command(&mut self, command: LeaseCommand) -> Result<(), Failure> {
         match command {
-            LeaseCommand::Put {
-                key,
-                value,
-                source,
-                expiry,
-            } => match source {
-                Some(source) => self.put_expiring(key, source.read().await?, expiry).await,
-                None => self.put_expiring(key, value, expiry).await,
-            },
             LeaseCommand::Guard { key, token } => self.guard(key, token).await,
             _ if self.in_transaction() => Err(Failure::failed(
                 "this command cannot be part of the open transaction",
@@ -52,20 +43,6 @@ impl Shell {
                 ));
             }
         }
-    }
-
-    async fn put_expiring(&mut self, key: Key, value: Vec<u8>, expiry: Expiry) -> Result<(), Failure> {
-        let Some(open) = &mut self.open else {
-            let put = self.execute().put(key.clone(), value).expire(key, expiry);
-            return self.autocommit(&put).await;
-        };
-        open.txn.put(key.clone(), value).await?;
-        open.writes += 1;
-        // Set first, because ^C may end this command.
-        let before = open.refusal.replace("a value has not got its expiry");
-        open.txn.expire(key, expiry).await?;
-        open.refusal = before;
-        Ok(())
     }
 
     async fn guard(&mut self, key: Key, token: Option<Timestamp>) -> Result<(), Failure> {
@@ -214,17 +191,16 @@ fn print(printer: &mut Printer, header: &[&str], rows: &[Vec<Cell>]) -> io::Resu
         return printer.columns(None, header, &rows);
     }
     for row in rows {
-        let mut object = Map::new();
+        let mut object = json!({});
         for (name, cell) in header.iter().zip(row) {
             match cell {
                 Cell::Bytes(bytes) => put_bytes(&mut object, name, bytes),
                 Cell::Time(time) => {
-                    let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-                    object.insert((*name).to_owned(), ms.into());
+                    object[*name] = u64::try_from(time.as_millis()).unwrap_or(u64::MAX).into()
                 }
             }
         }
-        printer.object(object)?;
+        printer.json(object)?;
     }
     Ok(())
 }

@@ -17,12 +17,13 @@ use meridian_client::{
     Client, Error, FencedLock, Key, KvError, Outcome, RangeChange, Timestamp, Trace, Transaction, Txn,
     TxnOptions,
 };
+use serde_json::json;
 
 use crate::command::{Command, HELP, Past, Tracing};
 use crate::failure::{Code, Failure};
 use crate::key_names::KeyNames;
-use crate::output::Printer;
-use crate::text::escape;
+use crate::output::{Format, Printer};
+use crate::text::token_text;
 use crate::{doctor, faults, range_change, ranges, region_bench, status, trace};
 use regions::Regions;
 
@@ -52,8 +53,8 @@ struct OpenTxn {
 }
 
 impl Shell {
-    /// A shell without an open transaction.
-    pub fn new(client: Client, regions: Regions, printer: Printer) -> Self {
+    /// A shell without an open transaction. `split`, `merge` and `move` wait for up to `timeout`.
+    pub fn new(client: Client, regions: Regions, printer: Printer, timeout: Duration) -> Self {
         Self {
             client,
             regions,
@@ -61,14 +62,9 @@ impl Shell {
             open: None,
             locks: BTreeMap::new(),
             traces: false,
-            timeout: Duration::from_secs(10),
+            timeout,
             reads_standard_input: false,
         }
-    }
-
-    /// Sets how long `split`, `merge` and `move` wait for their change.
-    pub fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
     }
 
     /// The prompt: the region and the state of the transaction. `a via b` means that region b
@@ -108,15 +104,11 @@ impl Shell {
                 past,
             } => self.begin(serializable, read_only, past).await,
             Command::Commit => return self.commit().await,
-            Command::Rollback => return self.rollback().await,
-            Command::Savepoint(name) => match self.txn() {
-                Ok(txn) => txn.savepoint(name).await.map_err(Failure::from),
-                Err(failure) => Err(failure),
-            },
-            Command::RollbackTo(name) => self.rollback_to(name).await,
+            Command::Rollback => return Ok(self.open.take().ok_or_else(not_open)?.txn.rollback().await?),
+            Command::Savepoint(name) => self.txn()?.savepoint(name).await.map_err(Failure::from),
+            Command::RollbackTo(name) => self.txn()?.rollback_to(name).await.map_err(Failure::from),
             Command::Get { key, for_update } => self.get(key, for_update).await,
-            Command::Put { key, value } => self.put(key, value).await,
-            Command::PutFrom { key, source } => self.put(key, source.read().await?).await,
+            Command::Put { key, value, expiry } => self.put(key, value.read().await?, expiry).await,
             Command::Atomic {
                 key,
                 operation,
@@ -231,10 +223,7 @@ impl Shell {
     }
 
     fn txn(&self) -> Result<&Txn, Failure> {
-        self.open
-            .as_ref()
-            .map(|open| &*open.txn)
-            .ok_or_else(|| Failure::failed("no transaction is open").advise("open one with begin"))
+        self.open.as_ref().map(|open| &*open.txn).ok_or_else(not_open)
     }
 
     async fn begin(
@@ -270,10 +259,7 @@ impl Shell {
     }
 
     async fn commit(&mut self) -> Result<(), Failure> {
-        self.txn()?;
-        let Some(open) = self.open.take() else {
-            return Ok(());
-        };
+        let open = self.open.take().ok_or_else(not_open)?;
         if let Some(why) = open.refusal {
             return Err(Failure::failed(format!("the transaction cannot commit: {why}"))
                 .advise("the transaction has ended and nothing of it was applied"));
@@ -285,18 +271,14 @@ impl Shell {
                 self.acknowledge(&committed)?;
                 self.print_trace(traced.trace().as_ref())
             }
-            Err(Error::Kv(KvError::Conflict { key, with })) if with != Timestamp::ZERO => Err(Failure::new(
-                Code::Conflict,
-                format!(
-                    "conflict on key {}: another transaction wrote it at {with}, after this one's snapshot",
-                    escape(key.as_ref())
-                ),
-            )
-            .advise("the transaction has ended and nothing of it was applied")
-            .advise(format!(
-                "begin again and repeat its {statements} command{}, which will then see that write",
-                if statements == 1 { "" } else { "s" }
-            ))),
+            Err(Error::Kv(KvError::Conflict { key, with })) if with != Timestamp::ZERO => {
+                Err(Failure::overwritten(key.as_ref(), with)
+                    .advise("the transaction has ended and nothing of it was applied")
+                    .advise(format!(
+                        "begin again and repeat its {statements} command{}, which will then see that write",
+                        if statements == 1 { "" } else { "s" }
+                    )))
+            }
             Err(error) => {
                 let is_definite = error.is_definite();
                 let failure = Failure::from(error);
@@ -306,18 +288,6 @@ impl Shell {
                 Err(failure)
             }
         }
-    }
-
-    async fn rollback(&mut self) -> Result<(), Failure> {
-        self.txn()?;
-        match self.open.take() {
-            Some(open) => Ok(open.txn.rollback().await?),
-            None => Ok(()),
-        }
-    }
-
-    async fn rollback_to(&mut self, name: String) -> Result<(), Failure> {
-        Ok(self.txn()?.rollback_to(name).await?)
     }
 
     async fn region(&mut self, region: Option<String>) -> Result<(), Failure> {
@@ -348,8 +318,12 @@ impl Shell {
     }
 
     fn acknowledge(&mut self, committed: &meridian_client::Committed) -> Result<(), Failure> {
-        if self.printer.prints_acknowledgements() {
-            return Ok(self.printer.committed(committed)?);
+        if self.printer.format() == Format::Json {
+            return Ok(self.printer.json(json!({
+                "committed": true,
+                "timestamp": committed.timestamp.to_string(),
+                "token": token_text(&committed.token),
+            }))?);
         }
         remark(&match committed.timestamp {
             Timestamp::ZERO => "ok, there was nothing to write".to_owned(),
@@ -357,6 +331,10 @@ impl Shell {
         });
         Ok(())
     }
+}
+
+fn not_open() -> Failure {
+    Failure::failed("no transaction is open").advise("open one with begin")
 }
 
 /// Prints a line on standard error.

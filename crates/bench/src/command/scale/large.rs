@@ -14,16 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::args::ScaleArgs;
 use super::cluster::Cluster;
 use super::page_cache::{self, Disk};
-use super::recovery::{time_to_read, time_to_write};
+use super::recovery::{restart, time_to_read};
 use super::result::{LoadingRate, Measurement, ReadTimes, RestartTimes};
 use crate::data::load_users;
 use crate::error::{Error, Result};
-use crate::load::ArrivalTimer;
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
-use crate::system::Regions;
-use crate::timer;
-use crate::workload::{DataSize, Generators, Workload, keys};
+use crate::workload::{DataSize, Workload, keys};
 
 /// The loading rate is reported for this many parts.
 const PARTS: u64 = 6;
@@ -45,14 +42,7 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
             let batch = loaded..keys.min(loaded + BATCH);
             loaded = batch.end;
             let value_bytes = args.value_bytes as usize;
-            load_users(
-                cluster,
-                &Regions::default(),
-                batch,
-                value_bytes,
-                args.seed ^ loaded,
-            )
-            .await?;
+            load_users(cluster, None, batch, value_bytes, args.seed ^ loaded).await?;
             let readable = time_to_read(cluster, Instant::now(), loaded).await?;
             readable.ok_or_else(|| Error::System {
                 system: "meridian",
@@ -111,7 +101,7 @@ pub(super) async fn measure_reads(
     for (clients, number) in CLIENTS.into_iter().zip(0..) {
         // Some systems drop pages that were not used for a while.
         page_cache::fill(&dirs).map_err(unreadable())?;
-        results.extend(read_keys(cluster, args, "get, with page cache", clients, number).await?);
+        results.push(read_keys(cluster, args, "get, with page cache", clients, number).await?);
     }
     let names = [
         "in turns, with page cache: any key",
@@ -122,7 +112,7 @@ pub(super) async fn measure_reads(
     for (clients, number) in CLIENTS.into_iter().zip(100..) {
         tokio::select! {
             failed = keep_evicting(&dirs) => failed?,
-            read = read_keys(cluster, args, "get, from the disk", clients, number) => results.extend(read?),
+            read = read_keys(cluster, args, "get, from the disk", clients, number) => results.push(read?),
         }
     }
     if let Some(mut cgroup) = cgroup {
@@ -136,7 +126,7 @@ pub(super) async fn measure_reads(
         // Pages that are cached already would not count towards the limit.
         evict(&dirs)?;
         for (clients, number) in CLIENTS.into_iter().zip(200..) {
-            results.extend(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
+            results.push(read_keys(cluster, args, "get, with limited memory", clients, number).await?);
         }
         let names = [
             "in turns, with limited memory: any key",
@@ -211,24 +201,25 @@ async fn read_keys(
     what: &'static str,
     clients: usize,
     number: u32,
-) -> Result<Option<ReadTimes>> {
+) -> Result<ReadTimes> {
     let size = DataSize {
         keys: args.large_keys,
         ..args.data_size()
     };
     let load = LoadOptions {
-        generators: Generators::new(Workload::Get, size, args.seed, number),
+        seed: args.seed,
+        number,
         clients,
         warm_up: args.seconds,
         length: args.seconds,
         rate: None,
     };
-    let timer = ArrivalTimer::Exact(timer::exact()?);
-    let (summaries, usage) = measure(cluster, &[None], load, &timer).await?;
+    let (summaries, usage) = measure(cluster, &[None], Workload::Get, size, load).await?;
     let disk_bytes = usage
         .disk_read_bytes
         .and_then(|bytes| bytes.checked_div(usage.operations));
-    Ok(summaries.into_values().next().map(|summary| ReadTimes {
+    let summary = &summaries[0];
+    Ok(ReadTimes {
         what,
         clients,
         ops_per_s: summary.rate(),
@@ -236,7 +227,7 @@ async fn read_keys(
         p99_ms: summary.quantile_ms(0.99),
         disk_kib: disk_bytes.map(|bytes| bytes as f64 / 1024.0),
         errors: summary.errors,
-    }))
+    })
 }
 
 fn unreadable() -> impl FnOnce(io::Error) -> Error {
@@ -264,12 +255,7 @@ pub(super) async fn measure_restarts(cluster: &mut Cluster, args: &ScaleArgs) ->
     for (killed, roles) in [("storage", &[Role::Storage][..]), ("all", &Role::ALL)] {
         cluster.kill(roles);
         evict(&cluster.dirs(roles))?;
-        let began = Instant::now();
-        cluster.start_stopped()?;
-        let (read_s, written_s) = tokio::try_join!(
-            time_to_read(cluster, began, args.large_keys),
-            time_to_write(cluster, began)
-        )?;
+        let (read_s, written_s) = restart(cluster, args.large_keys).await?;
         results.push(Measurement::Restart(RestartTimes {
             killed,
             read_s,

@@ -83,6 +83,8 @@ pub struct Definition<'a> {
     mentions: Mentions,
     names: Names<'a>,
     is_legacy: bool,
+    /// The text of its tree, if that may have a change in WITH.
+    original: String,
     /// The routine whose body it belongs to.
     routine: Option<&'a Routine>,
 }
@@ -164,6 +166,7 @@ impl Definition<'_> {
 
     fn deparser<'d>(&'d self, names: Names<'d>) -> Deparser<'d> {
         let mut deparser = Deparser::new(&self.mentions, names, self.is_legacy);
+        deparser.original = &self.original;
         deparser.routine = self.routine;
         deparser
     }
@@ -316,6 +319,7 @@ impl<'a> Binder<'a> {
                 mentions,
                 names,
                 is_legacy: self.is_lenient(),
+                original: String::new(),
                 routine: None,
             },
             bound,
@@ -413,7 +417,11 @@ impl<'a> Binder<'a> {
 
     /// Binds the stored query of a view.
     pub fn view_definition(&mut self, view: &View) -> SqlResult<(Definition<'a>, Query)> {
-        self.with_view_query(view, Self::define_query)
+        let (mut definition, query) = self.with_view_query(view, Self::define_query)?;
+        if definition.is_legacy {
+            definition.original = legacy::translate(&view.query)?;
+        }
+        Ok((definition, query))
     }
 
     /// Binds a stored expression, as [`Self::define_expression`] does.

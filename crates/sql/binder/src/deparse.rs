@@ -52,6 +52,8 @@ pub(crate) struct Deparser<'a> {
     mentions: &'a Mentions,
     names: Names<'a>,
     is_legacy: bool,
+    /// The text of the definition. Changes in WITH are copied from it.
+    pub(crate) original: &'a str,
     /// The routine whose body is printed.
     pub(crate) routine: Option<&'a meridian_sql_ir::catalog::Routine>,
     /// Whether the columns of relations get the names that they have in the catalog.
@@ -84,6 +86,7 @@ impl<'a> Deparser<'a> {
             mentions,
             names,
             is_legacy,
+            original: "",
             routine: None,
             renames_columns: false,
             renamed_fields: &[],

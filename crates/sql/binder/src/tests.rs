@@ -24,7 +24,7 @@ fn bind(text: &str) -> SqlResult<(Query, Vec<Oid>)> {
     bind_with(text, Vec::new())
 }
 
-fn bind_with(text: &str, mut objects: Vec<Object>) -> SqlResult<(Query, Vec<Oid>)> {
+fn catalog_with(mut objects: Vec<Object>) -> Catalog {
     let mut table = Table::new(Oid(20_000), PUBLIC, "item".to_owned(), "meridian".to_owned());
     table.columns = vec![
         Column::new(1, "id".to_owned(), Oid::INT8.into()),
@@ -37,7 +37,11 @@ fn bind_with(text: &str, mut objects: Vec<Object>) -> SqlResult<(Query, Vec<Oid>
         ..key
     }];
     objects.push(Object::Table(table));
-    let (catalog, context) = (Catalog::new(1, objects), Arc::default());
+    Catalog::new(1, objects)
+}
+
+fn bind_with(text: &str, objects: Vec<Object>) -> SqlResult<(Query, Vec<Oid>)> {
+    let (catalog, context) = (catalog_with(objects), Arc::default());
     let Statement::Dml(statement) = meridian_sql_parser::parse(text)?.remove(0).statement else {
         panic!("{text} has no plan")
     };
@@ -199,6 +203,19 @@ fn stored_views_are_exempt_from_newer_checks() {
         let (stored, _) = bind_with("TABLE v0", vec![view(0, &["n"], query)]).unwrap();
         assert_eq!(stored.columns[0].ty.oid, Oid::INT8, "{query}");
     }
+}
+
+#[test]
+fn a_change_in_a_stored_view_keeps_its_text() {
+    let change = "DELETE FROM item RETURNING (id)";
+    let query = format!("WITH one AS (SELECT TOP 1 2), gone AS ({change} -- all\n) SELECT id FROM gone");
+    let Object::View(view) = view(0, &["id"], &query) else {
+        panic!("no view")
+    };
+    let (catalog, context) = (catalog_with(Vec::new()), Arc::default());
+    let mut binder = Binder::new(&BUILTINS, &catalog, &context, &[PUBLIC], "", Vec::new());
+    let stored = binder.view_definition(&view).unwrap().0.stored();
+    assert!(stored.contains(&format!("gone AS ( {change} )")), "{stored}");
 }
 
 #[test]

@@ -102,6 +102,7 @@ impl Binder<'_> {
             columns,
             materialized,
             body,
+            source: _,
             search,
             cycle,
         } = cte;

@@ -33,7 +33,7 @@ pub fn expression(text: &str) -> SqlResult<Expr> {
     read(&translate(text)?, Parser::expr)
 }
 
-/// Parses the stored query of a view. Its locations are distinct, but point into no text.
+/// Parses the stored query of a view. Its locations point into the result of [`translate`].
 pub fn query(text: &str) -> SqlResult<Query> {
     read(&translate(text)?, Parser::query)
 }
@@ -67,7 +67,7 @@ fn is_name(token: &Token<'_>, next: &str, text: &str) -> bool {
 }
 
 /// Replaces the disguises, and removes the clauses that had no effect.
-fn translate(text: &str) -> SqlResult<String> {
+pub fn translate(text: &str) -> SqlResult<String> {
     let tokens = Lexer::legacy(text).tokenize()?.list;
     let words: Vec<&str> = tokens.iter().map(|token| token.source(text)).collect();
     let mut translated = String::with_capacity(text.len());

@@ -45,6 +45,7 @@ impl<'a> Binder<'a> {
                     .hint("Call its function, or give the body as a string."),
             );
         }
+        definition.original = text.to_owned();
         definition.routine = Some(routine);
         Ok((definition, query))
     }

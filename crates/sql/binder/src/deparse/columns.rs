@@ -2,6 +2,7 @@
 
 use meridian_sql_ir::catalog::Domain;
 use meridian_sql_parser::ast::{self, ExprKind, Indirection, JoinKind};
+use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::stack::with_stack;
 
 use super::Deparser;
@@ -39,7 +40,13 @@ impl Deparser<'_> {
                 self.qualified(range, parts.last().map_or("", String::as_str))
             }
             // The output columns of a query belong to no range of FROM, and keep their names.
-            Some(Reference::Column(_)) | None => expr.to_string(),
+            Some(Reference::Column(_)) | None => {
+                let mut names: Vec<_> = parts.iter().map(|part| quote_identifier(part)).collect();
+                if matches!(expr.kind, ExprKind::Star(_)) {
+                    names.push("*".to_owned());
+                }
+                names.join(".")
+            }
         };
         Fragment::new(text, Class::Column)
     }

@@ -124,7 +124,7 @@ impl Deparser<'_> {
             }
             ExprKind::Cast { operand, type_name } => match self.mentions.data_type(&type_name.name) {
                 Some(ty) => self.cast(operand, ty),
-                None => style.cast(self.expr(operand), &type_name.to_string()),
+                None => style.cast(self.expr(operand), &self.type_name(type_name)),
             },
             // In version 1 the clause has no effect, and its name may be unknown.
             ExprKind::Collate {
@@ -154,11 +154,10 @@ impl Deparser<'_> {
                 Fragment::atom(function.name().to_uppercase() + &precision)
             }
             ExprKind::Parameter(number) => self.input((*number as usize).saturating_sub(1)),
-            ExprKind::CurrentOf(_) => Fragment::atom(expr.to_string()),
+            ExprKind::CurrentOf(cursor) => Fragment::atom(format!("CURRENT OF {cursor}")),
             // No definition that binds has one of these.
-            ExprKind::Default | ExprKind::Unsupported { feature: _, text: _ } => {
-                Fragment::atom(expr.to_string())
-            }
+            ExprKind::Default => Fragment::atom("DEFAULT"),
+            ExprKind::Unsupported { feature: _, text } => Fragment::atom(text.clone()),
         }
     }
 

@@ -4,8 +4,8 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_parser::ast::{self, ExprKind, Literal};
 use meridian_sql_types::{Datum, Oid, Type};
 
-use super::Deparser;
 use super::precedence::{Class, Fragment};
+use super::{Deparser, list, when};
 use crate::definitions::styles::has_style;
 
 /// Finding implicit casts takes quadratic time, so those of longer lists are not shown.
@@ -129,10 +129,24 @@ impl Deparser<'_> {
 
     pub(super) fn type_name(&mut self, written: &ast::TypeName) -> String {
         let Some(ty) = self.mentions.data_type(&written.name) else {
-            return written.to_string();
+            return self.unresolved_type(written);
         };
         self.depend_on_type(ty.oid);
         self.names.type_name(ty)
+    }
+
+    /// The name of a type that the binder has not looked at.
+    fn unresolved_type(&mut self, written: &ast::TypeName) -> String {
+        let mut text = match written.interval_fields {
+            Some((first, last)) if first == last => format!("INTERVAL {first}"),
+            Some((first, last)) => format!("INTERVAL {first} TO {last}"),
+            None => written.name.to_string(),
+        };
+        if !written.modifiers.is_empty() {
+            let modifiers = written.modifiers.iter().map(|modifier| self.text(modifier));
+            text += &format!("({})", list(modifiers));
+        }
+        text + when(!written.array_bounds.is_empty(), "[]")
     }
 
     /// An explicit cast. Those that change nothing are stored, but not shown.

@@ -199,6 +199,7 @@ impl Deparser<'_> {
             columns,
             materialized,
             body,
+            source,
             search,
             cycle,
         } = cte;
@@ -210,8 +211,11 @@ impl Deparser<'_> {
             materialized.map_or("", |is| if is { "MATERIALIZED " } else { "NOT MATERIALIZED " });
         let body = match body {
             Dml::Query(query) => self.query(query, Outputs::VISIBLE).0,
-            // Only a view of version 1 can have these.
-            Dml::Insert(_) | Dml::Update(_) | Dml::Delete(_) | Dml::Merge(_) => body.to_string(),
+            // Only the body of a routine and a view of version 1 can have these.
+            Dml::Insert(_) | Dml::Update(_) | Dml::Delete(_) | Dml::Merge(_) => {
+                let written = self.original.get(source.start.0 as usize..source.end.0 as usize);
+                written.unwrap_or_default().to_owned()
+            }
         };
         let line = self.line(self.indent);
         text += &format!(" AS {materialized}({line}{body}{line})");

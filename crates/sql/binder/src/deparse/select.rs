@@ -141,7 +141,10 @@ impl Deparser<'_> {
     /// A key of ORDER BY or DISTINCT ON, where the name of an output column hides others.
     pub(super) fn sort_key(&mut self, key: &ast::Expr, outputs: &[Output]) -> String {
         match output_of(key, outputs) {
-            Some(_) if self.is_stored() => key.to_string(),
+            Some((number, output)) if self.is_stored() => match key.kind {
+                ExprKind::Column(_) => self.quoted(&output.name),
+                _ => number.to_string(),
+            },
             None if self.is_whole_row(key) => self.unexpanded(key).text + ".*",
             Some((number, output)) => self.output_key(number, output, outputs),
             None => self.input_key(key),

@@ -1,5 +1,7 @@
 //! Queries.
 
+use std::ops::Range;
+
 use super::{
     Alias, Delete, Expr, Ident, Insert, Location, LockWait, OrderBy, Persistence, QualifiedName, Relation,
     SetOperation, TypeName, Update, Window,
@@ -215,6 +217,8 @@ pub struct Cte {
     pub columns: Vec<Ident>,
     pub materialized: Option<bool>,
     pub body: Dml,
+    /// From the first token of the body to the end of its last one.
+    pub source: Range<Location>,
     pub search: Option<Search>,
     pub cycle: Option<Box<Cycle>>,
 }

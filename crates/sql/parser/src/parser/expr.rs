@@ -297,7 +297,8 @@ impl Parser<'_> {
             });
         }
         if self.eat("document") {
-            let text = format!("({operand} IS {}DOCUMENT)", if negated { "NOT " } else { "" });
+            // The binder refuses the test, so its operand does not matter.
+            let text = format!("(NULL IS {}DOCUMENT)", if negated { "NOT " } else { "" });
             return Ok(ExprKind::Unsupported { feature: "XML", text });
         }
         self.require(operators == Operators::All)?;

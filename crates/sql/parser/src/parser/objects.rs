@@ -442,6 +442,7 @@ fn recursive_view(
         columns: columns.to_vec(),
         materialized: None,
         body: Dml::Query(query),
+        source: Location::NONE..Location::NONE,
         search: None,
         cycle: None,
     };

@@ -1,5 +1,7 @@
 //! Queries: `SELECT`, `VALUES`, set operations, and the clauses around them.
 
+use std::ops::Range;
+
 use meridian_sql_types::SqlResult;
 
 use super::Parser;
@@ -356,14 +358,24 @@ impl Parser<'_> {
         let name = self.name()?;
         let columns = self.optional_tuple(Self::alias_column)?;
         self.expect("as")?;
+        let materialized = self.choice(&[("materialized", true), ("not materialized", false)]);
+        let (body, source) = self.enclosed(Self::cte_body)?;
         Ok(Cte {
             name,
             columns,
-            materialized: self.choice(&[("materialized", true), ("not materialized", false)]),
-            body: self.enclosed(Self::dml)?,
+            materialized,
+            body,
+            source,
             search: self.after("search", Self::search)?,
             cycle: self.after("cycle", Self::cycle)?,
         })
+    }
+
+    fn cte_body(&mut self) -> SqlResult<(Dml, Range<Location>)> {
+        let start = self.location();
+        let body = self.dml()?;
+        let end = Location(self.previous_end() as u32);
+        Ok((body, start..end))
     }
 
     fn search(&mut self) -> SqlResult<Search> {

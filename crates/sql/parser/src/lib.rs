@@ -1,5 +1,4 @@
-//! A lexer, parser and printer for the grammar of PostgreSQL 15, with the `ASYNC` forms of Aurora
-//! DSQL.
+//! A lexer and parser for the grammar of PostgreSQL 15, with the `ASYNC` forms of Aurora DSQL.
 //!
 //! The recursive-descent parser never backtracks, so it takes linear time. It knows no catalog:
 //! whether names exist and types agree is for the binder.
@@ -13,7 +12,6 @@ mod limits;
 mod parser;
 mod passwords;
 pub mod plpgsql;
-mod print;
 mod redact;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ mod fuzz;
 mod grammar;
 mod legacy;
 mod limits;
+mod print;
 mod statements;
 
 use crate::ast::Statement;

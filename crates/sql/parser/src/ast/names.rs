@@ -1,5 +1,8 @@
 //! Locations, names and type names.
 
+use std::fmt::{self, Display, Formatter};
+
+use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Expr;
@@ -48,6 +51,12 @@ impl Ident {
     }
 }
 
+impl Display for Ident {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&quote_identifier(&self.value))
+    }
+}
+
 /// `[[database.]schema.]name`. `Display` quotes the parts where necessary.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QualifiedName {
@@ -88,6 +97,15 @@ impl QualifiedName {
     pub fn dotted(&self) -> String {
         let parts = [self.database.as_deref(), self.schema.as_deref(), Some(&self.name)];
         parts.into_iter().flatten().collect::<Vec<_>>().join(".")
+    }
+}
+
+impl Display for QualifiedName {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for part in self.database.iter().chain(&self.schema) {
+            write!(f, "{}.", quote_identifier(part))?;
+        }
+        f.write_str(&quote_identifier(&self.name))
     }
 }
 
@@ -139,4 +157,17 @@ pub enum IntervalField {
     Hour,
     Minute,
     Second,
+}
+
+impl Display for IntervalField {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Year => "YEAR",
+            Self::Month => "MONTH",
+            Self::Day => "DAY",
+            Self::Hour => "HOUR",
+            Self::Minute => "MINUTE",
+            Self::Second => "SECOND",
+        })
+    }
 }

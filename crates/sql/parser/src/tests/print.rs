@@ -10,7 +10,7 @@ use crate::ast::*;
 /// Writes its arguments one after the other.
 macro_rules! put {
     ($f:expr, $($part:expr),+ $(,)?) => {
-        $crate::print::write_all($f, &[$(&$part),+])
+        $crate::tests::print::write_all($f, &[$(&$part),+])
     };
 }
 
@@ -89,13 +89,6 @@ fn qualifiers(names: &[String]) -> String {
     names.iter().map(|name| quote_identifier(name) + ".").collect()
 }
 
-display!(Ident, |name, f| f.write_str(&quote_identifier(&name.value)));
-
-display!(QualifiedName, |name, f| {
-    let prefix = qualifiers(name.database.as_slice()) + &qualifiers(name.schema.as_slice());
-    put!(f, prefix, quote_identifier(&name.name))
-});
-
 display!(Relation, |Relation { name, only }, f| put!(
     f,
     flag(*only, "ONLY "),
@@ -107,15 +100,6 @@ display!(Alias, |Alias { name, columns }, f| put!(
     name,
     list(" (", columns, ")")
 ));
-
-display!(IntervalField, |field, f| f.write_str(match field {
-    IntervalField::Year => "YEAR",
-    IntervalField::Month => "MONTH",
-    IntervalField::Day => "DAY",
-    IntervalField::Hour => "HOUR",
-    IntervalField::Minute => "MINUTE",
-    IntervalField::Second => "SECOND",
-}));
 
 display!(TypeName, |type_name, f| {
     f.write_str(flag(type_name.setof, "SETOF "))?;

@@ -22,6 +22,7 @@
 //! | `conflict` | names the row of a conflict |
 //! | `contention_stats` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
+//! | `before_layers` | large INSERTs below cluster version 5 |
 //! | `notifications` | LISTEN and NOTIFY |
 //! | `replication` | replication connections: sends the changes of published tables |
 //! | `outbox` | deletes the row events that no replication slot needs |
@@ -43,6 +44,7 @@
 
 mod admission;
 mod audit;
+mod before_layers;
 mod block;
 mod build;
 mod catalog_merge;

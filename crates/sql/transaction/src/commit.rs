@@ -36,6 +36,7 @@ pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
 use crate::Workspace;
+use crate::before_layers::send_plain_checks;
 use crate::checks::Checked;
 use crate::layer::{Layer, encode_list, fence_value, folded_by};
 use crate::lease::check_mark;
@@ -377,7 +378,8 @@ impl Commit {
         let checks = match self.snapshot.timestamp {
             Some(now) => self.checks_since(now),
             None => {
-                Box::pin(self.send_plain_checks(&*txn)).await?;
+                let fences = self.footprint.fences().collect();
+                Box::pin(send_plain_checks(&*txn, fences, &self.checks)).await?;
                 ChecksSince::new()
             }
         };
@@ -486,20 +488,5 @@ impl Commit {
         // Also if its snapshot has no layers yet: the cluster version may rise before it commits.
         self.footprint.fences().for_each(|fence| add((fence, None), now));
         groups
-    }
-
-    /// Sends the checks for a cluster version whose transactions have one snapshot.
-    async fn send_plain_checks(&self, txn: &dyn Transaction) -> SqlResult<()> {
-        let (mut keys, mut spans) = (self.footprint.fences().collect::<Vec<_>>(), Vec::new());
-        for ((start, end), _) in self.checks.iter().cloned() {
-            match end {
-                Some(end) => spans.push((start, end)),
-                None => keys.push(start),
-            }
-        }
-        if !keys.is_empty() {
-            txn.get(keys, true).await?;
-        }
-        txn.check_ranges(spans).await
     }
 }

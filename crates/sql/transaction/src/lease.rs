@@ -19,13 +19,9 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
+use crate::before_layers::FIXED_MICROS;
 use crate::pipeline::persist;
 use crate::{Resources, Transactions};
-
-/// A lease that is not renewed: a day.
-const FIXED_MICROS: i64 = 86_400_000_000;
-/// Such a lease counts as expired an hour early, because of clock skew between processes.
-const MARGIN_MICROS: i64 = 3_600_000_000;
 
 /// The keys under its number become garbage when it is dropped, unless they may be published.
 pub(crate) struct Lease {
@@ -33,7 +29,7 @@ pub(crate) struct Lease {
     pub(crate) is_renewed: bool,
     term_micros: i64,
     /// The end of the first term.
-    until: i64,
+    pub(crate) until: i64,
     claim: Option<Claim>,
     may_be_published: AtomicBool,
     leases: Arc<Leases>,
@@ -54,7 +50,7 @@ pub(crate) fn check_mark(mark: Option<&Bytes>) -> SqlResult<()> {
     }
 }
 
-fn expired() -> SqlError {
+pub(crate) fn expired() -> SqlError {
     SqlError::new(
         state::OBJECT_NOT_IN_PREREQUISITE_STATE,
         "the rows of this transaction were deleted as abandoned",
@@ -115,14 +111,6 @@ impl Lease {
         match txn.get(vec![mark.clone()], false).await?.pop().flatten() {
             Some(_) => Ok(()),
             None => txn.put(mark, Bytes::new()).await,
-        }
-    }
-
-    /// For a lease that is not renewed.
-    pub(crate) fn check_time(&self, now: i64) -> SqlResult<()> {
-        match now < self.until - MARGIN_MICROS {
-            true => Ok(()),
-            false => Err(expired()),
         }
     }
 }

@@ -22,8 +22,10 @@
 //! | `load` | bulk loads, whose rows no other transaction sees |
 //! | `lease` | numbers for keys that are garbage unless a commit keeps them |
 //! | `pipeline` | the small transactions that carry the parts of a large one |
+//! | `before_layers` | the limits, leases and checks below cluster version 5 |
 #![forbid(unsafe_code)]
 
+mod before_layers;
 mod block;
 mod buffer;
 mod checks;

@@ -22,7 +22,7 @@ use meridian_types::Addition;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::reads::{Sight, View};
-pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key};
+pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{self, Object, Table, keys};
 use meridian_sql_ir::store::Scan;
-use meridian_sql_parser::ast::QualifiedName;
-use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_sql_types::SqlResult;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::transaction::TransactionState;
@@ -84,22 +83,6 @@ impl TransactionState {
             Some(storage) => self.move_to_storage(table, storage).await.map(Some),
             None => Ok(None),
         }
-    }
-
-    /// Makes the next INSERT into a table a bulk load. Returns whether the table allows that.
-    pub(super) async fn begin_bulk_insert(
-        &mut self,
-        name: &QualifiedName,
-        context: &Arc<Context>,
-        search_path: &[Oid],
-    ) -> SqlResult<bool> {
-        // It may be a view.
-        let Ok(table) =
-            meridian_sql_pg_catalog::binder(&self.catalog, context, search_path, "", Vec::new()).table(name)
-        else {
-            return Ok(false);
-        };
-        Ok(self.begin_bulk_load(&table, true).await?.is_some())
     }
 
     /// Whether other transactions can write the table under its current storage id.

@@ -6,19 +6,19 @@ use std::sync::atomic::Ordering;
 use meridian_sql_executor::{Effects, ExecutionContext, Rows};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
-use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Prepared, Statement};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::block::BlockState;
-use super::client::{EngineSession, search_path_of};
+use super::client::EngineSession;
 use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::Frame;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
-use super::replay::{NoReplay, Step, checksum_of};
+use super::replay::{Step, checksum_of};
 use super::routines::Progress;
 use super::transaction::{TransactionState, no_transaction};
 use super::utility::Issuer;
@@ -365,28 +365,6 @@ impl EngineSession {
                     ..OpenPortal::new(rows, command)
                 }))
             }
-        }
-    }
-
-    /// Replays the transaction up to an INSERT that has too many rows for a cluster without layers,
-    /// and lets its next run be a bulk load. Returns whether that is possible.
-    async fn prepare_bulk_insert(&mut self, body: Plannable<'_>) -> SqlResult<bool> {
-        let may_load = self.open.as_ref().is_some_and(|open| {
-            open.log.is_complete() && open.savepoints.is_empty() && !open.workspace.is_unlimited()
-        });
-        let Some(table) = body.inserted_table().filter(|_| may_load) else {
-            return Ok(false);
-        };
-        self.context.take_requests();
-        match (self.replay().await, &mut self.open) {
-            (Ok(()), Some(open)) => {
-                let path = search_path_of(&self.context, &open.catalog);
-                open.begin_bulk_insert(table, &self.context, &path).await
-            }
-            (Err(NoReplay::Failed(error)), _) if error.code == state::OBJECT_IN_USE => {
-                Err(Refusal::Outdated.with_message(error.message))
-            }
-            _ => Ok(false),
         }
     }
 

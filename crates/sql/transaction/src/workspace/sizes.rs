@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::features::Feature;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
@@ -127,20 +126,8 @@ impl Sizes {
     }
 }
 
-fn store_limits() -> String {
+pub(crate) fn store_limits() -> String {
     format!("{MAX_TXN_KEYS} keys and {} MiB", MAX_TXN_BYTES >> 20)
-}
-
-/// For a cluster version without layers.
-pub(super) fn too_many_writes() -> SqlError {
-    let version = Feature::LargeTransactions.version();
-    let what = format!(
-        "a transaction can write {} before cluster version {version}",
-        store_limits()
-    );
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
-        .detail("Each changed row is one key, and so is each of its index entries.")
-        .hint("Upgrade all nodes and run kv-cli raise-version, or write fewer rows in one transaction.")
 }
 
 /// Refuses a write that the store would.

@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::sizes::{check_lengths, too_many_writes};
+use super::sizes::check_lengths;
 use super::{Size, State, Workspace, is_row_key};
 use crate::buffer::ALL;
 use crate::commit::OUTBOX;
@@ -186,12 +186,6 @@ impl Workspace {
             }
         }
         Ok(Some(size))
-    }
-
-    async fn check_size(&self) -> SqlResult<()> {
-        let size = self.size_within(Size::MAX).await?.ok_or_else(too_many_writes)?;
-        self.state().sizes.distinct = size;
-        self.buffer.settle().await
     }
 
     pub(crate) async fn write_chunk(

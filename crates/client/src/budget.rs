@@ -4,10 +4,11 @@
 //! about 1% more calls in the long run, and not a multiple. Conflicts cost nothing: they mean that
 //! the cluster works and that another transaction has committed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Backoff;
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
@@ -64,7 +65,7 @@ impl Tokens {
     }
 
     fn change<T>(&self, apply: impl FnOnce(&mut f64) -> T) -> T {
-        let mut state = self.level.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.level.lock();
         let now = Instant::now();
         let (level, since) = &mut *state;
         let refill = now.duration_since(*since).as_secs_f64() * self.budget.per_second;
@@ -87,7 +88,7 @@ impl Random {
     }
 
     pub(crate) fn with<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
-        draw(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        draw(&mut self.0.lock())
     }
 
     /// The next delay of a backoff, added to the one that the server asked for. The server asks all

@@ -4,10 +4,10 @@
 //! nor read the present. So the client fails over to another region when calls fail one after
 //! another, or when one gets no answer for long, although the session itself works.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_rpc::KvError;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -50,7 +50,7 @@ impl Health {
     pub(crate) fn reset(&self) {
         self.failures_in_a_row
             .send_if_modified(|count| std::mem::take(count) > 0);
-        *self.last_success.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.last_success.lock() = Instant::now();
     }
 
     /// Returns when an operation of the session has had no answer for long and no other call has
@@ -58,7 +58,7 @@ impl Health {
     pub(crate) async fn silent(&self, session: &Session) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let last_success = *self.last_success.lock().unwrap_or_else(PoisonError::into_inner);
+            let last_success = *self.last_success.lock();
             if session.silent_for() >= MAX_SILENCE && last_success.elapsed() >= MAX_SILENCE {
                 return;
             }

@@ -15,7 +15,7 @@ mod cork;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
@@ -32,6 +32,7 @@ use meridian_rpc::v1::{
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::{Timestamp, TxnId, Write, limits};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -433,7 +434,7 @@ impl Session {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Passes a reply to the call that waits for it. A reply without a waiting call is dropped.

@@ -1,10 +1,11 @@
 //! An endpoint to call: its name and a boxed transport (TCP, or a service of this process).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use meridian_rpc::{Encryption, KvError, network};
+use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::transport::Endpoint as TonicEndpoint;
 use tower::util::BoxCloneService;
@@ -89,9 +90,6 @@ impl Target {
     }
 
     pub(crate) fn transport(&self) -> BoxTransport {
-        self.transport
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.transport.lock().clone()
     }
 }

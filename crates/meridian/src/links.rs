@@ -16,7 +16,7 @@ mod readiness;
 mod server;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -24,6 +24,7 @@ use futures::stream::FuturesUnordered;
 use meridian_rpc::Env;
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::{Member, Members, NodeName, RangeMap, Role, StreamId};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use tokio::time::{Instant, sleep_until};
 
@@ -72,11 +73,11 @@ impl Detector {
     }
 
     fn peers(&self) -> MutexGuard<'_, Peers> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock()
     }
 
     fn outliers(&self) -> MutexGuard<'_, Outliers> {
-        self.outliers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outliers.lock()
     }
 
     fn map(&self) -> Arc<RangeMap> {

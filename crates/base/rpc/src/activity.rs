@@ -6,11 +6,12 @@
 //! ```
 //! Safety never depends on these tasks.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_types::mutation::PATHS;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -65,7 +66,7 @@ impl Activity {
 
     /// `None` while the process is active. All tasks get the same ticks, and share a wake-up.
     fn next_tick(&self) -> Option<Instant> {
-        let mut active_at = self.0.active_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut active_at = self.0.active_at.lock();
         let now = Instant::now();
         if self.0.is_noted.swap(false, Ordering::SeqCst) {
             *active_at = Some(now);

@@ -8,7 +8,7 @@ mod connector;
 pub mod links;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use futures::{FutureExt, TryFutureExt};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use meridian_types::{NodeName, RangeMap, Role};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -306,7 +307,7 @@ impl Inner {
     }
 
     fn channel(&self, node: &NodeName) -> Option<Channel> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(node) {
             return Some(channel.clone());
         }

@@ -6,13 +6,14 @@
 //! under way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{KeyRange, Lock, LockerId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -103,7 +104,7 @@ impl Holder {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn holds(&self, lock: &Lock) -> bool {

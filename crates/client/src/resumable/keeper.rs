@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{PinRequest, PinResponse};
 use meridian_types::{KeyRange, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -65,7 +66,7 @@ impl Keeper {
     }
 
     fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Returns the number with which the transaction is removed.

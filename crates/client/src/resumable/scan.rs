@@ -1,7 +1,6 @@
 //! Scans that continue in another transaction, after the last key that they have returned.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_rpc::v1;
@@ -196,19 +195,15 @@ impl ResumableScan {
     }
 
     fn park(&mut self, source: &Arc<Source>, open: OpenScan) {
-        scans(source).insert(self.id, open);
+        source.scans.lock().insert(self.id, open);
         self.source = Arc::downgrade(source);
     }
 
     fn unpark(&mut self) -> Option<(Arc<Source>, OpenScan)> {
         let source = std::mem::take(&mut self.source).upgrade()?;
-        let open = scans(&source).remove(&self.id)?;
+        let open = source.scans.lock().remove(&self.id)?;
         Some((source, open))
     }
-}
-
-fn scans(source: &Source) -> MutexGuard<'_, BTreeMap<u64, OpenScan>> {
-    source.scans.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Drop for ResumableScan {

@@ -1,11 +1,12 @@
 //! Chooses the transaction in which a resumable one reads, and replaces those that have ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meridian_rpc::{KvError, v1};
 use meridian_types::{KeyRange, Timestamp, limits};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::scan::OpenScan;
@@ -190,7 +191,7 @@ impl Shared {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub fn view(&self) -> Arc<View> {

@@ -1,6 +1,6 @@
 //! The state of an open transaction: how it begins, what it learns, and what ends it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_rpc::KvError;
@@ -8,6 +8,7 @@ use meridian_rpc::v1;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_types::{CommitToken, Key, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -137,7 +138,7 @@ impl OpenTxn {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, TxnState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn deadline(&self) -> Instant {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use futures::FutureExt;
 use http::{HeaderValue, Request, Response};
 use http_body::{Body as HttpBody, Frame};
 use meridian_types::NodeName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -103,7 +103,7 @@ impl Links {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeName, Link>> {
-        self.called.lock().unwrap_or_else(PoisonError::into_inner)
+        self.called.lock()
     }
 
     /// The route of a call, and the token that ends it.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Compares Meridian with PostgreSQL 15 on random statements: run.sh KV-CLI DIR [FIRST-SEED LAST-SEED]
 #
-# KV-CLI is the built program; DIR keeps the Python packages for the next run. PG_BIN may name the
+# KV-CLI is the built program; DIR keeps what is installed for the next run. PG_BIN may name the
 # directory of PostgreSQL's programs. Otherwise they are installed with apt-get or micromamba.
 set -euo pipefail
 kv_cli=$(realpath "$1")
@@ -11,22 +11,12 @@ seeds=("${3:-1}" "${4:-25}")
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 source "$here/../sql-clients/server.sh"
 source "$here/../sql-clients/postgresql.sh"
-python=$kept/fuzz-python/bin/python
-export PYTHONDONTWRITEBYTECODE=1
-
-install_python() {
-    cmp --silent requirements.txt "$kept/fuzz-python/requirements.txt" && return
-    python3 -c 'import ensurepip' 2>/dev/null || install python3-venv || fail "Python with venv is missing"
-    python3 -m venv "$kept/fuzz-python"
-    "$python" -m pip install --quiet --disable-pip-version-check --requirement requirements.txt
-    cp requirements.txt "$kept/fuzz-python/"
-}
+source "$here/../python.sh"
 
 cd "$here"
-install_python
-"$python" -m ruff check --no-cache --quiet
-"$python" -m ruff format --no-cache --quiet --diff
-"$python" -m mypy --cache-dir "$kept/mypy"
+python3 -c 'import ensurepip' 2>/dev/null || install python3-venv || fail "Python with venv is missing"
+install_python_packages
+lint_python
 
 scratch=$(mktemp -d)
 trap 'stop_postgres; rm -rf "$scratch"' EXIT

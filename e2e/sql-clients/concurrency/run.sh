@@ -1,27 +1,18 @@
 #!/usr/bin/env bash
-# Runs concurrent clients over two SQL nodes, with READ COMMITTED and without: run.sh MERIDIAN DIR
+# Runs concurrent clients over two SQL nodes, with READ COMMITTED and without: run.sh MERIDIAN
 #
-# MERIDIAN is the built server; DIR keeps the Python packages. Further arguments go to the patterns,
-# such as `--clients 8 --rounds 20`. With POSTGRES_URL they also run there, which checks the
-# patterns themselves; they replace the schemas that have their names.
+# MERIDIAN is the built server. Further arguments go to the patterns, such as `--clients 8 --rounds
+# 20`. With POSTGRES_URL they also run there, which checks the patterns themselves; they replace the
+# schemas that have their names.
 set -euo pipefail
 meridian=$(realpath "$1")
-mkdir -p "$2"
-kept=$(realpath "$2")
-shift 2
+shift
+source "$(dirname "${BASH_SOURCE[0]}")/../../python.sh"
 cd "$(dirname "${BASH_SOURCE[0]}")"
 source ../server.sh
-python=$kept/patterns-python/bin/python
-export PYTHONDONTWRITEBYTECODE=1
 
-if ! cmp --silent requirements.txt "$kept/patterns-python/requirements.txt"; then
-    python3 -m venv "$kept/patterns-python"
-    "$python" -m pip install --quiet --disable-pip-version-check --requirement requirements.txt
-    cp requirements.txt "$kept/patterns-python/"
-fi
-"$python" -m ruff check --no-cache --quiet
-"$python" -m ruff format --no-cache --quiet --diff
-"$python" -m mypy --cache-dir "$kept/patterns-mypy"
+install_python_packages
+lint_python
 [[ -z ${POSTGRES_URL:-} ]] || "$python" -m patterns "$POSTGRES_URL" "$@"
 
 dir=$(mktemp -d)

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use meridian_client::proto::NodeStatus;
 use meridian_client::{Client, KeyRange, KvError, ScanOptions};
 use meridian_sql::Context;
-use meridian_sql::catalog::{Catalog, Database, Index, Object, Table, keys};
+use meridian_sql::catalog::{Catalog, Database, Index, Object, Table, decode_descriptor, keys};
 use meridian_sql::encoding::key::{is_readable, take};
 use meridian_sql::execute::add_labels;
 use meridian_sql::types::text;
@@ -193,7 +193,7 @@ pub async fn read_catalog(client: &Client, database: u32) -> Result<Catalog, Cat
     };
     let range = KeyRange::new(start.into(), end.into());
     let descriptors = client.scan(range, ScanOptions::default()).await?;
-    let objects = descriptors.iter().map(|row| serde_json::from_slice(&row.value));
+    let objects = descriptors.iter().map(|row| decode_descriptor(&row.value));
     let objects: Vec<Object> = objects.collect::<Result<_, _>>().map_err(damaged)?;
     Ok(Catalog::new(0, objects))
 }

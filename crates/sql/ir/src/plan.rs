@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub use bounds::{ItemSearch, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
-pub use modify::{ConflictUpdate, Modify, OnConflict, Operation, WriteMode};
+pub use modify::{Modify, Operation, WriteMode};
 pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 pub use system::{KeyTest, SystemLookup, SystemScan};
@@ -23,8 +23,9 @@ use crate::catalog::Table;
 use crate::expr::Expr;
 pub use crate::function::WindowFunction;
 pub use crate::logical::{
-    AggregateCall, Bound, CheckOption, CteId, Exclude, Frame, FrameUnit, FunctionCall, JoinKind, Limit,
-    LockWait, QueryColumn, RowLock, SetOperation, SortKey, TableRules, WindowCall,
+    AggregateCall, Bound, CheckOption, ConflictUpdate, CteId, Exclude, Frame, FrameUnit, FunctionCall,
+    JoinKind, Limit, LockWait, OnConflict, QueryColumn, RowLock, SetOperation, SortKey, TableRules,
+    WindowCall,
 };
 
 /// Whether equal values of a type differ in trailing spaces: `character` without a length.

@@ -128,6 +128,7 @@ impl Binder<'_> {
             filter,
             shared: values.shared,
             set: values.set,
+            unread: Vec::new(),
         })
     }
 

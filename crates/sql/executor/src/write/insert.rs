@@ -363,8 +363,10 @@ impl Writer<'_> {
         {
             return Ok(None);
         }
-        let shared = self.run.eval_all(&update.shared, &both, &self.env).await?;
-        both.extend(shared);
+        for (_, shared) in &update.shared {
+            let value = self.run.eval(shared, &both, &self.env).await?;
+            both.push(value);
+        }
         self.assigned(&both, &update.set, results).await
     }
 }

@@ -119,7 +119,7 @@ pub struct OnConflict {
     pub update: Option<Box<ConflictUpdate>>,
 }
 
-/// ON CONFLICT DO UPDATE
+/// ON CONFLICT DO UPDATE. Lowered expressions see `existing`, `excluded` and `shared` as one row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConflictUpdate {
     /// New ids for all columns of the existing row.
@@ -133,6 +133,8 @@ pub struct ConflictUpdate {
     pub shared: Vec<(ColumnId, Expr)>,
     /// The positions of the changed columns, with their values.
     pub set: Vec<(usize, Expr)>,
+    /// After lowering: the positions of the existing row's large values that are not needed.
+    pub unread: Vec<usize>,
 }
 
 /// The row for which a policy is checked.

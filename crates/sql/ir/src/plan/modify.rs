@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{CheckOption, Plan, TableRules};
 use crate::catalog::Table;
 use crate::expr::Expr;
-use crate::logical::MergeClause;
+use crate::logical::{MergeClause, OnConflict};
 
 /// INSERT, UPDATE or DELETE. It returns the rows as they were written or deleted.
 #[derive(Clone, Debug)]
@@ -53,26 +53,4 @@ pub enum Operation {
     Delete,
     /// MERGE. The old row is all NULL where none matches.
     Merge(Vec<MergeClause>),
-}
-
-/// ON CONFLICT
-#[derive(Clone, Debug)]
-pub struct OnConflict {
-    /// The positions of the arbiter indexes; `None`: all unique ones.
-    pub indexes: Option<Vec<usize>>,
-    /// `None`: DO NOTHING.
-    pub update: Option<ConflictUpdate>,
-}
-
-/// DO UPDATE. Its expressions are over the existing row, followed by the proposed one.
-#[derive(Clone, Debug)]
-pub struct ConflictUpdate {
-    /// WHERE
-    pub filter: Option<Expr>,
-    /// Values that are appended to the two rows before `set` is evaluated.
-    pub shared: Vec<Expr>,
-    /// The positions of the changed columns, with their values.
-    pub set: Vec<(usize, Expr)>,
-    /// The positions of the existing row's columns whose large values are not needed.
-    pub unread: Vec<usize>,
 }

@@ -68,7 +68,8 @@ impl Plan {
                 match &modify.operation {
                     Operation::Insert(conflict) => {
                         for update in conflict.iter().flat_map(|conflict| &conflict.update) {
-                            update.filter.iter().chain(&update.shared).for_each(&mut add);
+                            update.filter.iter().for_each(&mut add);
+                            update.shared.iter().for_each(|(_, value)| add(value));
                             update.set.iter().for_each(|(_, value)| add(value));
                         }
                     }

@@ -2,7 +2,7 @@
 
 use meridian_sql_ir::expr::Kind;
 use meridian_sql_ir::logical::{self, ColumnId, Plan as Logical};
-use meridian_sql_ir::plan::{ConflictUpdate, Modify, OnConflict, Operation, Plan};
+use meridian_sql_ir::plan::{Modify, Operation, Plan};
 use meridian_sql_types::SqlResult;
 
 use super::layout::projection;
@@ -26,12 +26,20 @@ impl Lowering<'_> {
             &columns,
         )?;
         let (input, operation) = match operation {
-            logical::Operation::Insert { mut values, conflict } => {
+            logical::Operation::Insert {
+                mut values,
+                mut conflict,
+            } => {
                 let input = self.plan(input)?;
                 self.exprs(&mut values, &input.columns)?;
-                let conflict = conflict
-                    .map(|conflict| self.on_conflict(conflict, unread))
-                    .transpose()?;
+                if let Some(update) = conflict.as_mut().and_then(|it| it.update.as_deref_mut()) {
+                    let mut row = [update.existing.as_slice(), &update.excluded].concat();
+                    row.extend(update.shared.iter().map(|(id, _)| *id));
+                    let shared = update.shared.iter_mut().map(|(_, value)| value);
+                    let set = update.set.iter_mut().map(|(_, value)| value);
+                    self.exprs(update.filter.iter_mut().chain(shared).chain(set), &row)?;
+                    update.unread = unread;
+                }
                 (
                     projection(input.plan, input.columns.len(), values),
                     Operation::Insert(conflict),
@@ -139,38 +147,6 @@ impl Lowering<'_> {
             }
         }
         Ok(Lowered::new(input.arrange(&columns)?, columns))
-    }
-
-    fn on_conflict(&mut self, conflict: logical::OnConflict, unread: Vec<usize>) -> SqlResult<OnConflict> {
-        let logical::OnConflict { indexes, update } = conflict;
-        let Some(update) = update else {
-            return Ok(OnConflict {
-                indexes,
-                update: None,
-            });
-        };
-        let logical::ConflictUpdate {
-            existing,
-            excluded,
-            mut filter,
-            shared,
-            mut set,
-        } = *update;
-        let (ids, mut shared): (Vec<_>, Vec<_>) = shared.into_iter().unzip();
-        let values = set.iter_mut().map(|(_, value)| value);
-        self.exprs(
-            filter.iter_mut().chain(&mut shared).chain(values),
-            &[existing, excluded, ids].concat(),
-        )?;
-        Ok(OnConflict {
-            indexes,
-            update: Some(ConflictUpdate {
-                filter,
-                shared,
-                set,
-                unread,
-            }),
-        })
     }
 }
 

@@ -11,9 +11,10 @@ use meridian_sql_types::{Datum, Oid};
 
 use super::Rewriter;
 use super::conditions::{equalities, not, parts};
-use super::indexes::{IndexShape, is_among};
+use super::indexes::continues_with;
 use super::nulls::{is_never_null, not_null_columns};
-use crate::properties::{has_effects, has_subquery};
+use crate::estimate::IndexInfo;
+use crate::properties::{conjuncts_of, has_effects, has_subquery};
 
 pub(super) fn use_indexes(plan: &mut Plan, rewriter: &Rewriter<'_>) {
     plan.transform(&mut |plan| {
@@ -54,7 +55,7 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         Plan::Filter(input, condition) => (&**input, parts(condition)),
         input => (input, &[][..]),
     };
-    let Plan::Scan(table, ids) = scan else { return None };
+    let Plan::Scan(_, ids) = scan else { return None };
     if calls.is_empty()
         || !aggregate.keys.is_empty()
         || aggregate.sets.len() != 1
@@ -67,17 +68,12 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
     let pairs = conditions.iter().flat_map(equalities);
     let fixed = pairs.filter(|(_, value)| !free_columns(value).iter().any(|id| ids.contains(id)));
     let fixed: Vec<&Expr> = fixed.map(|(operand, _)| operand).collect();
-    let indexes = rewriter.indexes(table, ids);
-    let orders = |index: &IndexShape, arg: &Expr| {
-        let mut free = index
-            .keys
-            .iter()
-            .skip_while(|key| is_among(key, &fixed) && !is_among(key, &[arg]));
-        free.next().is_some_and(|key| is_among(key, &[arg]))
-            && index
-                .predicate
-                .iter()
-                .all(|part| conditions.contains(part) || *part == is_not_null(arg))
+    let estimator = rewriter.estimator(scan);
+    let indexes = estimator.indexes(estimator.scan(ids)?);
+    let orders = |index: &IndexInfo, arg: &Expr| {
+        let mut predicate = conjuncts_of(index.predicate.as_ref()).into_iter();
+        continues_with(index, &fixed, &[arg])
+            && predicate.all(|part| conditions.contains(part) || *part == is_not_null(arg))
     };
     calls
         .iter()

@@ -227,6 +227,24 @@ impl Expr {
         }
     }
 
+    /// The value, if it is a constant.
+    pub fn as_constant(&self) -> Option<&Datum> {
+        match &self.kind {
+            Kind::Const(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// The function and the arguments, if it is a call with two of them.
+    #[inline]
+    pub fn as_binary(&self) -> Option<(&'static Descriptor, &Self, &Self)> {
+        let Kind::Call { function, args } = &self.kind else {
+            return None;
+        };
+        let [a, b] = args.as_slice() else { return None };
+        Some((*function, a, b))
+    }
+
     /// Whether it is the call of a set-returning function.
     pub fn returns_set(&self) -> bool {
         match &self.kind {

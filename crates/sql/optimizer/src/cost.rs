@@ -1,6 +1,5 @@
 //! The cost model. The unit is about a microsecond, with storage in the same region.
 
-use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::{Estimate, Plan};
 
 use crate::estimate::{DEFAULT_ROWS, DEFAULT_SELECTIVITY};
@@ -54,8 +53,11 @@ pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
         (Plan::Sort(..) | Plan::Window(..), _) => (rows, cost + sort(rows, None)),
         (Plan::Distinct(..), _) => (rows, cost + rows * BUILD),
         (Plan::Limit(_, limit), _) => {
-            let wanted = limit.count.as_ref().and_then(constant_count);
-            (wanted.map_or(rows, |wanted| wanted.min(rows)), cost)
+            let wanted = limit
+                .count
+                .as_ref()
+                .and_then(|count| count.as_constant()?.as_int());
+            (wanted.map_or(rows, |wanted| rows.min(wanted.max(0) as f64)), cost)
         }
         (Plan::With { .. }, [_, body]) => (body.rows, cost),
         _ => (rows, cost),
@@ -70,11 +72,4 @@ pub(crate) fn estimate(plan: &Plan) -> Estimate {
         plan.for_each_input(&mut |input| inputs.push(estimate(input)));
     }
     estimate_operator(plan, &inputs)
-}
-
-fn constant_count(count: &Expr) -> Option<f64> {
-    match &count.kind {
-        Kind::Const(value) => value.as_int().map(|count| count.max(0) as f64),
-        _ => None,
-    }
 }

@@ -77,7 +77,7 @@ impl Folder<'_> {
             }
             Kind::Let { value, body } => {
                 self.fold(value)?;
-                let operand = constant(value);
+                let operand = value.as_constant();
                 Folder {
                     env: self.env,
                     operand,
@@ -107,7 +107,7 @@ impl Folder<'_> {
             if result.is_ok() {
                 result = self.fold(child);
             }
-            let value = constant(child);
+            let value = child.as_constant();
             is_constant &= value.is_some();
             has_null |= value.is_some_and(Datum::is_null);
             bytes += size_of::<Expr>() + value.map_or(0, size::heap);
@@ -133,7 +133,7 @@ impl Folder<'_> {
 
     /// AND or OR. An operand with the value `deciding` short-circuits it.
     fn connective(&self, operands: &mut Vec<Expr>, deciding: bool) -> SqlResult<Option<Expr>> {
-        let is = |expr: &Expr, wanted: bool| constant(expr).and_then(Datum::as_bool) == Some(wanted);
+        let is = |expr: &Expr, wanted: bool| expr.as_constant().and_then(Datum::as_bool) == Some(wanted);
         for operand in operands.iter_mut() {
             self.fold(operand)?;
             if is(operand, deciding) {
@@ -141,14 +141,15 @@ impl Folder<'_> {
             }
         }
         operands.retain(|operand| !is(operand, !deciding));
-        let is_trivial = operands.len() <= 1 || operands.iter().all(|operand| constant(operand).is_some());
+        let is_trivial =
+            operands.len() <= 1 || operands.iter().all(|operand| operand.as_constant().is_some());
         Ok(is_trivial.then(|| operands.pop().unwrap_or_else(|| Expr::boolean(!deciding))))
     }
 
     fn case(&self, branches: &mut Vec<(Expr, Expr)>, otherwise: &mut Expr) -> SqlResult<Option<Expr>> {
         for (mut condition, mut result) in std::mem::take(branches) {
             self.fold(&mut condition)?;
-            match constant(&condition) {
+            match condition.as_constant() {
                 Some(Datum::Bool(true)) => {
                     *otherwise = result;
                     break;
@@ -167,7 +168,7 @@ impl Folder<'_> {
     fn coalesce(&self, args: &mut Vec<Expr>) -> SqlResult<()> {
         for mut arg in std::mem::take(args) {
             self.fold(&mut arg)?;
-            match constant(&arg) {
+            match arg.as_constant() {
                 Some(Datum::Null) => {}
                 Some(_) => {
                     args.push(arg);
@@ -177,12 +178,5 @@ impl Folder<'_> {
             }
         }
         Ok(())
-    }
-}
-
-fn constant(expr: &Expr) -> Option<&Datum> {
-    match &expr.kind {
-        Kind::Const(value) => Some(value),
-        _ => None,
     }
 }

@@ -50,13 +50,8 @@ pub(crate) fn is_row_independent(expr: &Expr) -> bool {
 
 /// The operator and the operands of a comparison.
 pub(crate) fn comparison(expr: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
-    let Kind::Call { function, args } = &expr.kind else {
-        return None;
-    };
-    match args.as_slice() {
-        [a, b] => Some((function.comparison?, a, b)),
-        _ => None,
-    }
+    let (function, a, b) = expr.as_binary()?;
+    Some((function.comparison?, a, b))
 }
 
 /// The operands of `=` as hash keys: first the one for whose columns `is_first` holds,

@@ -11,13 +11,6 @@ use crate::definitions::styles::has_style;
 /// Finding implicit casts takes quadratic time, so those of longer lists are not shown.
 pub(super) const MAX_OPERANDS: usize = 300;
 
-fn value_of(expr: &Expr) -> Option<&Datum> {
-    match &expr.kind {
-        Kind::Const(value) => Some(value),
-        _ => None,
-    }
-}
-
 impl Deparser<'_> {
     /// The type of a node before implicit casts; for a string, the one that it was read as.
     pub(super) fn type_of(&self, expr: &ast::Expr) -> Option<Type> {
@@ -43,12 +36,7 @@ impl Deparser<'_> {
             }
             Literal::Boolean(value) => return Fragment::new(value.to_string(), Class::Constant),
             Literal::BitString(bits) => {
-                let value = self
-                    .mentions
-                    .bound(expr)
-                    .and_then(value_of)
-                    .filter(|_| !self.is_stored());
-                if let Some(text) = value.and_then(|value| self.names.value_text(value, ty.oid)) {
+                if let Some(text) = self.shown_value(expr, ty.oid) {
                     return self.names.constant(Some(&text), ty);
                 }
                 let (base, digits) = bits.split_at_checked(1).unwrap_or_default();
@@ -57,16 +45,17 @@ impl Deparser<'_> {
             Literal::Integer(value) => value.to_string(),
             Literal::Numeric(digits) => digits.clone(),
         };
-        let value = self
-            .mentions
-            .bound(expr)
-            .and_then(value_of)
-            .filter(|_| !self.is_stored());
-        match value.and_then(|value| self.names.value_text(value, ty.oid)) {
+        match self.shown_value(expr, ty.oid) {
             Some(text) => self.names.constant(Some(&text), ty),
             None if number.starts_with('-') => Fragment::new(format!("({number})"), Class::Constant),
             None => Fragment::new(number, Class::Constant),
         }
+    }
+
+    /// The text of the value of a literal. The stored form has it as it was written instead.
+    fn shown_value(&self, expr: &ast::Expr, ty: Oid) -> Option<String> {
+        let bound = self.mentions.bound(expr).filter(|_| !self.is_stored())?;
+        self.names.value_text(bound.as_constant()?, ty)
     }
 
     /// The text of a string literal in the form that every session reads alike.
@@ -76,7 +65,7 @@ impl Deparser<'_> {
         };
         let oid = typed.ty.oid;
         self.depend_on_type(oid);
-        let Some(value) = value_of(typed) else {
+        let Some(value) = typed.as_constant() else {
             return written.to_owned();
         };
         let reshaped = self.reshaped_value(value, oid);

@@ -56,13 +56,9 @@ pub(super) fn compare(operator: &Descriptor, a: &Datum, b: &Datum) -> Option<boo
 /// The symbol and the operands of a binary operator that is written with one character.
 #[inline]
 fn binary(expr: &Expr) -> Option<(u8, &Expr, &Expr)> {
-    match &expr.kind {
-        Kind::Call { function, args } if function.is_operator => {
-            match (function.name.as_bytes(), &args[..]) {
-                ([symbol], [a, b]) => Some((*symbol, a, b)),
-                _ => None,
-            }
-        }
+    let (function, a, b) = expr.as_binary()?;
+    match function.name.as_bytes() {
+        [symbol] if function.is_operator => Some((*symbol, a, b)),
         _ => None,
     }
 }
@@ -71,13 +67,10 @@ impl Evaluator<'_> {
     /// The result of a comparison of [arithmetic](Self::number) with a value that is at hand.
     #[inline]
     pub(super) fn compare_computed(&self, condition: &Expr) -> Option<bool> {
-        match &condition.kind {
-            Kind::Call { function, args } if function.comparison.is_some() => {
-                let value = self.borrowed(args.get(1)?)?;
-                compare(function, &self.number(args.first()?)?, value)
-            }
-            _ => None,
-        }
+        let (function, a, b) = condition.as_binary()?;
+        function.comparison?;
+        let value = self.borrowed(b)?;
+        compare(function, &self.number(a)?, value)
     }
 
     /// The value of arithmetic and casts on integers and small numerics.

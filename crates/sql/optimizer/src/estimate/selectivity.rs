@@ -176,15 +176,10 @@ impl Estimator<'_> {
     }
 
     fn sampled_containment(&self, condition: &Expr) -> Option<f64> {
-        let Kind::Call { function, args } = &condition.kind else {
-            return None;
-        };
-        let (key, value, is_key_first) = match args.as_slice() {
-            [left, right] => match self.value(right) {
-                Some(value) => (left, value, true),
-                None => (right, self.value(left)?, false),
-            },
-            _ => return None,
+        let (function, left, right) = condition.as_binary()?;
+        let (key, value, is_key_first) = match self.value(right) {
+            Some(value) => (left, value, true),
+            None => (right, self.value(left)?, false),
         };
         let column = self.distribution(key).filter(Distribution::has_examples)?;
         (size::heap(&value) <= MAX_OPERAND_BYTES).then_some(())?;
@@ -197,12 +192,7 @@ impl Estimator<'_> {
 
     /// LIKE and the other pattern-matching operators.
     fn sampled_pattern(&self, condition: &Expr) -> Option<f64> {
-        let Kind::Call { function, args } = &condition.kind else {
-            return None;
-        };
-        let [key, pattern] = args.as_slice() else {
-            return None;
-        };
+        let (function, key, pattern) = condition.as_binary()?;
         let pattern = self.value(pattern)?;
         pattern.as_text().filter(|text| text.len() <= MAX_PATTERN_BYTES)?;
         self.distribution(key)?.passing(&mut |value| {

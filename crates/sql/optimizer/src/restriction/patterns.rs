@@ -18,12 +18,7 @@ fn of_text(args: &[Datum], prefix: fn(&str) -> String) -> Datum {
 
 /// If a condition matches a text with a pattern: the text, and what it must begin with.
 pub(super) fn prefix(condition: &Expr) -> Option<(&Expr, Expr)> {
-    let Kind::Call { function, args } = &condition.kind else {
-        return None;
-    };
-    let [key, pattern] = args.as_slice() else {
-        return None;
-    };
+    let (function, key, pattern) = condition.as_binary()?;
     if key.ty.oid != Oid::TEXT || pattern.ty.oid != Oid::TEXT {
         return None;
     }
@@ -42,14 +37,9 @@ pub(super) fn prefix(condition: &Expr) -> Option<(&Expr, Expr)> {
 
 /// The operators of `text_pattern_ops`, which compare as the index does.
 pub(super) fn bytewise(condition: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
-    let Kind::Call { function, args } = &condition.kind else {
-        return None;
-    };
+    let (function, a, b) = condition.as_binary()?;
     let symbol = function.name.strip_prefix('~')?.strip_suffix('~')?;
-    match args.as_slice() {
-        [a, b] => Some((Comparison::of_symbol(symbol)?, a, b)),
-        _ => None,
-    }
+    Some((Comparison::of_symbol(symbol)?, a, b))
 }
 
 fn like_prefix(pattern: &str) -> String {

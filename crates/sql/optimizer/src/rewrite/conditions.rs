@@ -11,14 +11,6 @@ use meridian_sql_types::stack::with_stack;
 use crate::properties::{comparison, widened};
 use crate::restriction::unwidened;
 
-/// The conjuncts of a normalized predicate.
-pub(super) fn parts(condition: &Expr) -> &[Expr] {
-    match &condition.kind {
-        Kind::And(operands) => operands,
-        _ => std::slice::from_ref(condition),
-    }
-}
-
 /// Takes the conjuncts out of ON.
 pub(super) fn take_conjuncts(condition: &mut Option<Expr>) -> Vec<Expr> {
     condition.take().map(Expr::conjuncts).unwrap_or_default()
@@ -26,7 +18,8 @@ pub(super) fn take_conjuncts(condition: &mut Option<Expr>) -> Vec<Expr> {
 
 /// The operands of each `=` in a conjunction, in both orders.
 pub(super) fn equalities(condition: &Expr) -> impl Iterator<Item = (&Expr, &Expr)> {
-    let operands = parts(condition)
+    let operands = condition
+        .tests()
         .iter()
         .filter_map(|part| match comparison(part)? {
             (Comparison::Equal, a, b) => Some([(a, b), (b, a)]),

@@ -10,7 +10,7 @@ use meridian_sql_ir::logical::{
 use meridian_sql_types::{Datum, Oid};
 
 use super::Rewriter;
-use super::conditions::{equalities, not, parts};
+use super::conditions::{equalities, not};
 use super::indexes::continues_with;
 use super::nulls::{is_never_null, not_null_columns};
 use crate::estimate::IndexInfo;
@@ -52,7 +52,7 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         .map(|(_, call)| extreme(call))
         .collect::<Option<_>>()?;
     let (scan, conditions) = match &aggregate.input {
-        Plan::Filter(input, condition) => (&**input, parts(condition)),
+        Plan::Filter(input, condition) => (&**input, condition.tests()),
         input => (input, &[][..]),
     };
     let Plan::Scan(_, ids) = scan else { return None };

@@ -11,7 +11,7 @@ use meridian_sql_ir::logical::{ColumnSet, Join, JoinKind, Plan, free_columns};
 use meridian_sql_types::stack::with_stack;
 
 use self::classes::Classes;
-use super::conditions::{can_fail, parts, take_conjuncts};
+use super::conditions::{can_fail, take_conjuncts};
 use super::unique::is_plain_grouping;
 use super::{Rewriter, normalize};
 
@@ -97,14 +97,14 @@ impl Inference<'_> {
     fn infer(&self, condition: &Expr, inputs: &[&Plan], known: &mut Classes) -> Vec<Expr> {
         let mut found = Vec::new();
         let is_disjunction = |part: &&Expr| self.splits_disjunctions && matches!(part.kind, Kind::Or(_));
-        for disjunction in parts(condition).iter().filter(is_disjunction) {
+        for disjunction in condition.tests().iter().filter(is_disjunction) {
             let used = &free_columns(disjunction) - &self.outer;
             for input in inputs {
                 self.split(disjunction, &used, input, &mut found);
             }
         }
         let mut spread = Vec::new();
-        for part in parts(condition).iter().chain(&found) {
+        for part in condition.tests().iter().chain(&found) {
             known.learn(part, &self.outer, &mut spread);
         }
         found.extend(

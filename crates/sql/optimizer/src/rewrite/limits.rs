@@ -58,10 +58,7 @@ fn is_sorted(mut plan: &Plan) -> bool {
 
 /// The sum of OFFSET and LIMIT, if it can be told without a computation that might fail.
 fn rows_needed(limit: &Limit) -> Option<Expr> {
-    let number = |expr: &Expr| match &expr.kind {
-        Kind::Const(value) => value.as_int().filter(|number| *number >= 0),
-        _ => None,
-    };
+    let number = |expr: &Expr| expr.as_constant()?.as_int().filter(|number| *number >= 0);
     let count = limit.count.as_ref()?;
     match limit.offset.as_ref().map_or(Some(0), number)? {
         0 => is_repeatable(count).then(|| count.clone()),

@@ -15,7 +15,7 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
 use super::Rewriter;
-use super::conditions::{is_repeatable, not, parts};
+use super::conditions::{is_repeatable, not};
 use crate::properties::is_volatile;
 use crate::restriction::unwidened;
 use crate::{Metadata, fold};
@@ -202,8 +202,8 @@ fn compared_with_boolean(expr: &mut Expr) -> Option<(Expr, bool)> {
 }
 
 fn common_conjuncts(arms: &[Expr]) -> Vec<Expr> {
-    let shortest = arms.iter().map(parts).min_by_key(|parts| parts.len());
-    let is_common = |part: &&Expr| arms.iter().all(|arm| parts(arm).contains(part)) && !is_volatile(part);
+    let shortest = arms.iter().map(Expr::tests).min_by_key(|parts| parts.len());
+    let is_common = |part: &&Expr| arms.iter().all(|arm| arm.tests().contains(part)) && !is_volatile(part);
     shortest
         .into_iter()
         .flatten()

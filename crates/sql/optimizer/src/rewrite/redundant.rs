@@ -9,7 +9,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Join, JoinKind, Plan};
 use meridian_sql_types::Oid;
 
-use super::conditions::{is_repeatable, parts};
+use super::conditions::is_repeatable;
 use super::nulls::{add_rejected, not_null_columns};
 use super::outer_joins::turn_left;
 use super::unique::{is_plain_grouping, is_unique_on, matches_once};
@@ -20,7 +20,7 @@ const MAX_COMPARED: usize = 32;
 
 pub(super) fn remove(plan: &mut Plan) {
     plan.transform(&mut |plan| match plan {
-        Plan::Filter(input, condition) if parts(condition).len() > 1 || null_test(condition).is_some() => {
+        Plan::Filter(input, condition) if condition.tests().len() > 1 || null_test(condition).is_some() => {
             let mut conditions = without_repetitions(condition.take().conjuncts());
             match &mut **input {
                 Plan::Scan(..) => decide_null_tests(input, &mut conditions),

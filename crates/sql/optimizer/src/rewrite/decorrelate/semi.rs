@@ -6,7 +6,7 @@ use meridian_sql_ir::logical::{ColumnSet, JoinKind, Plan, Relation, Subquery, Su
 use super::Uncorrelated;
 use crate::properties::{comparison, has_effects, has_subquery, is_volatile};
 use crate::rewrite::Rewriter;
-use crate::rewrite::conditions::{can_fail, can_plan_fail, column_of, parts};
+use crate::rewrite::conditions::{can_fail, can_plan_fail, column_of};
 use crate::rewrite::nulls::{add_rejected, is_never_null, not_null_columns};
 
 /// Further subqueries of one filter stay. Each join makes the plan deeper.
@@ -87,7 +87,9 @@ fn right_input(subquery: &Subquery, kind: JoinKind, outer: &Outer) -> Option<Unc
     if is_correlated && test.is_some_and(|test| can_fail_for_other_rows(&right, test)) {
         return None;
     }
-    right.conditions.extend(test.into_iter().flat_map(parts).cloned());
+    right
+        .conditions
+        .extend(test.into_iter().flat_map(Expr::tests).cloned());
     (!right.keys(&outer.columns).is_empty()).then_some(right)
 }
 
@@ -98,7 +100,7 @@ fn can_fail_for_other_rows(right: &Uncorrelated, test: &Expr) -> bool {
 /// Whether the test of IN is never NULL. Only then does NOT IN mean that no row matches.
 fn is_two_valued(test: &Expr, plan: &Plan, outer: &Outer) -> bool {
     let not_null = &not_null_columns(plan) | &outer.not_null;
-    parts(test).iter().all(|part| {
+    test.tests().iter().all(|part| {
         comparison(part).is_some_and(|(_, a, b)| is_never_null(a, &not_null) && is_never_null(b, &not_null))
     })
 }

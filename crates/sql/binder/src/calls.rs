@@ -23,9 +23,6 @@ pub(crate) use lookup::{Resolved, is_relocatable};
 
 const MAX_ARGUMENTS: usize = 100;
 
-/// The name, if it has one, and the type of each column that a function returns.
-pub(crate) type ResultColumns = Vec<(Option<String>, Type)>;
-
 /// The parts of a call that only aggregates and window functions can have.
 #[derive(Default)]
 pub(crate) struct Clauses<'e> {
@@ -85,8 +82,8 @@ impl Binder<'_> {
         self.collect_set_function(bound, location)
     }
 
-    /// A function in FROM, and its columns.
-    pub(crate) fn table_call(&mut self, expr: &ast::Expr) -> SqlResult<(Expr, ResultColumns)> {
+    /// A function in FROM, and the name that it gives to its last column.
+    pub(crate) fn table_call(&mut self, expr: &ast::Expr) -> SqlResult<(Expr, Option<String>)> {
         let bound = match &expr.kind {
             ExprKind::Call(call) => {
                 self.node(expr, &mut |binder| binder.written_call(call, expr.location))?
@@ -94,21 +91,15 @@ impl Binder<'_> {
             _ => self.expr(expr)?,
         };
         let bound = self.settled(bound)?;
-        let columns = match (&bound.kind, self.fields_of(&bound)) {
-            (_, Some(fields)) => fields
-                .iter()
-                .map(|field| (Some(field.name.clone()), field.ty))
-                .collect(),
-            (Kind::Call { function, args }, None) if !function.columns.is_empty() => {
-                self.result_columns(function, args)?
+        let name = match (&bound.kind, self.fields_of(&bound)) {
+            (_, Some(fields)) => fields.last().map(|field| field.name.clone()),
+            (Kind::Call { function, .. }, None) => {
+                function.columns.last().map(|(name, _)| (*name).to_owned())
             }
-            (Kind::Routine { callee, args: _ }, None) => {
-                let name = callee.routine.outputs().next().map(|output| output.name.clone());
-                vec![(name.filter(|name| !name.is_empty()), bound.ty)]
-            }
-            _ => vec![(None, bound.ty)],
+            (Kind::Routine { callee, .. }, None) => callee.routine.outputs().next().map(|it| it.name.clone()),
+            _ => None,
         };
-        Ok((bound, columns))
+        Ok((bound, name.filter(|name| !name.is_empty())))
     }
 
     /// Calls a scalar or set-returning function by its name, which may be an internal one.
@@ -162,39 +153,45 @@ impl Binder<'_> {
     }
 
     fn written_call(&mut self, call: &ast::Call, location: Location) -> SqlResult<Expr> {
+        let (mut args, mut clauses) = self.call_parts(call)?;
+        if clauses.within_group {
+            for key in clauses.order_by {
+                args.values.push(self.expr(&key.expr)?);
+            }
+        }
+        let filter = call.filter.as_ref().map(|filter| {
+            self.in_clause(Clause::Plain("FILTER"), |binder| {
+                binder.condition_of(filter, "FILTER")
+            })
+        });
+        clauses.filter = filter.transpose()?;
+        self.apply(&call.name, args, clauses, location)
+    }
+
+    /// The arguments and the clauses of a call. Its name and FILTER are left to the caller.
+    fn call_parts<'e>(&mut self, call: &'e ast::Call) -> SqlResult<(Arguments<'e>, Clauses<'e>)> {
         // Whether it was written with keywords matters only for printing.
         let ast::Call {
-            name,
+            name: _,
             arguments,
             star,
             distinct,
             variadic,
             order_by,
             within_group,
-            filter,
+            filter: _,
             over,
             sql_syntax: _,
         } = call;
-        let mut args = self.arguments(arguments, *variadic)?;
-        if *within_group {
-            for key in order_by {
-                args.values.push(self.expr(&key.expr)?);
-            }
-        }
-        let filter = filter.as_ref().map(|filter| {
-            self.in_clause(Clause::Plain("FILTER"), |binder| {
-                binder.condition_of(filter, "FILTER")
-            })
-        });
         let clauses = Clauses {
             star: *star,
             distinct: *distinct,
             order_by,
             within_group: *within_group,
-            filter: filter.transpose()?,
+            filter: None,
             over: over.as_ref(),
         };
-        self.apply(name, args, clauses, location)
+        Ok((self.arguments(arguments, *variadic)?, clauses))
     }
 
     fn arguments<'e>(&mut self, written: &'e [ast::Argument], is_variadic: bool) -> SqlResult<Arguments<'e>> {

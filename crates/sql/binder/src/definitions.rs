@@ -286,7 +286,7 @@ impl<'a> Binder<'a> {
                 .collect();
         }
         let owner = table.map(|table| table.owner.clone());
-        self.isolated(None, owner, |binder| {
+        self.isolated(owner, |binder| {
             binder.in_stored(text, search_path, |binder| work(binder, &parse_stored(text)?))
         })
     }

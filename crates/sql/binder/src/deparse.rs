@@ -28,6 +28,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
 pub use bound::bound_text;
+pub(crate) use literals::have_common_operators;
 pub(crate) use names::Names;
 pub use names::format_type;
 

@@ -328,7 +328,7 @@ impl Binder<'_> {
             return Err(circular_view(view));
         }
         self.open_views.push(view.oid);
-        let result = self.isolated(None, Some(self.user_within(view)), |binder| {
+        let result = self.isolated(Some(self.user_within(view)), |binder| {
             binder.with_view_query(view, work)
         });
         self.open_views.pop();

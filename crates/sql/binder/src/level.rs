@@ -3,7 +3,6 @@
 //! Aggregates, window functions and set-returning functions are computed by operators of their
 //! own. So a call is collected in its query level, and the expression refers to its result.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Table;
@@ -96,10 +95,6 @@ pub(crate) struct ColumnInfo {
 }
 
 impl Binder<'_> {
-    pub(crate) fn level(&self) -> &Level {
-        &self.level
-    }
-
     fn level_at(&mut self, index: usize) -> &mut Level {
         self.outer.get_mut(index).unwrap_or(&mut self.level)
     }
@@ -133,22 +128,17 @@ impl Binder<'_> {
         result
     }
 
-    /// Runs `work`, whose query levels see nothing of the statement. It can have a search path of
-    /// its own, and use the privileges of another user.
+    /// Runs `work`, whose query levels see nothing of the statement. It can use the privileges of
+    /// another user.
     pub(crate) fn isolated<T>(
         &mut self,
-        search_path: Option<Vec<Oid>>,
         owner: Option<String>,
         work: impl FnOnce(&mut Self) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let path = search_path.map(|path| std::mem::replace(&mut self.search_path, Cow::Owned(path)));
         let owner = owner.map(|owner| self.view_owner.replace(owner));
         let was_isolated = std::mem::replace(&mut self.level.is_isolated, true);
         let result = work(self);
         self.level.is_isolated = was_isolated;
-        if let Some(path) = path {
-            self.search_path = path;
-        }
         if let Some(owner) = owner {
             self.view_owner = owner;
         }
@@ -163,7 +153,7 @@ impl Binder<'_> {
         clause: Clause,
         work: impl FnOnce(&mut Self) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        self.isolated(None, None, |binder| {
+        self.isolated(None, |binder| {
             binder.in_level(|binder| {
                 if let Some(table) = table {
                     binder.describe_table_row(table);
@@ -391,10 +381,6 @@ impl Binder<'_> {
                     inner,
                 ));
             }
-        }
-        if !self.level.clause.allows_windows() {
-            let what = format!("window functions are not allowed in {}", self.level.clause.name());
-            return Err(self.at(SqlError::new(state::WINDOWING_ERROR, what), location));
         }
         let is_shared = self.shares_call(&call.args.iter().collect::<Vec<_>>());
         if let Some((id, _)) = self

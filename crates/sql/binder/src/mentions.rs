@@ -333,7 +333,7 @@ impl Binder<'_> {
     /// The call of an aggregate, window or set-returning function whose result this is.
     fn collected_call(&self, result: &Expr) -> Option<Expr> {
         let Kind::Var(id) = result.kind else { return None };
-        let level = self.level();
+        let level = &self.level;
         if let Some((_, call)) = level.aggregates.iter().find(|(known, _)| *known == id) {
             return Some(Expr::call(call.function, call.args.clone(), result.ty));
         }
@@ -391,13 +391,8 @@ impl Binder<'_> {
     }
 
     /// Records the value of a string literal, now that its type is known.
-    pub(crate) fn mention_literal(&self, text: &Arc<str>, mut value: &Expr) {
+    pub(crate) fn mention_literal(&self, text: &Arc<str>, value: &Expr) {
         self.note(|mentions| {
-            while let Kind::Cast { input, .. } = &value.kind
-                && input.ty.oid == value.ty.oid
-            {
-                value = input;
-            }
             let Some(literal) = mentions.untyped.get_mut(&Arc::as_ptr(text).addr()) else {
                 return;
             };
@@ -474,7 +469,7 @@ impl Binder<'_> {
     /// Records the table whose row an expression outside of a query sees.
     pub(crate) fn mention_table_row(&self) {
         self.note(|mentions| {
-            self.level()
+            self.level
                 .scope
                 .ranges()
                 .for_each(|range| mentions.add_range(range, None))

@@ -18,6 +18,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 pub(crate) use rows::Operand;
 
 use crate::collation::{sort_key, unpadded};
+use crate::deparse::have_common_operators;
 use crate::expr::{is_null, not};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{BOOL, Binder};
@@ -187,12 +188,6 @@ impl Binder<'_> {
     /// Converts a value as PostgreSQL does for the left side of a comparison. Within a family of
     /// types it has operators for each pair, where Meridian widens an operand.
     pub(crate) fn left_operand(&mut self, symbol: &str, left: Expr, right: Oid) -> SqlResult<Expr> {
-        const FAMILIES: [&[Oid]; 4] = [
-            &[Oid::INT2, Oid::INT4, Oid::INT8],
-            &[Oid::FLOAT4, Oid::FLOAT8],
-            &[Oid::DATE, Oid::TIMESTAMP, Oid::TIMESTAMPTZ],
-            &[Oid::NAME, Oid::TEXT],
-        ];
         if self
             .implied_operator(symbol, &[&left, &Expr::null(right)])?
             .is_some()
@@ -200,10 +195,7 @@ impl Binder<'_> {
             return Ok(left);
         }
         let ty = self.find_operator(symbol, &[left.ty.oid, right])?.left;
-        match FAMILIES
-            .iter()
-            .any(|family| family.contains(&ty) && family.contains(&left.ty.oid))
-        {
+        match have_common_operators(left.ty.oid, ty) {
             true => Ok(left),
             false => self.implicitly(left, ty),
         }

@@ -149,7 +149,7 @@ impl Binder<'_> {
         let views = std::mem::take(&mut self.open_views);
         self.open_policies.push(policy.oid);
         let bound = self.with_stored_expression(text, Some(table), |binder, condition| {
-            binder.isolated(None, Some(user.to_owned()), |binder| {
+            binder.isolated(Some(user.to_owned()), |binder| {
                 binder.in_level(|binder| binder.policy_over(range, condition))
             })
         });

@@ -6,11 +6,12 @@ use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::visit_deep;
-use meridian_sql_parser::ast::{self, ExprKind, Indirection};
+use meridian_sql_parser::ast::{self, Indirection};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::expr::{Field, row};
+use crate::scope::ScopeColumn;
 use crate::{BOOL, Binder};
 
 const MAX_FIELDS: usize = 1_664;
@@ -37,8 +38,8 @@ impl Binder<'_> {
     pub(crate) fn row_constructor(&mut self, fields: &[ast::Expr]) -> SqlResult<Expr> {
         let mut values = Vec::with_capacity(fields.len());
         for field in fields {
-            match self.expanded(field)? {
-                Some(columns) => values.extend(columns.into_iter().map(|(_, value)| value)),
+            match self.expand_star(field)? {
+                Some(columns) => values.extend(columns.into_iter().map(|column| column.value)),
                 None => values.push(self.unsettled(field)?),
             }
             if values.len() > MAX_FIELDS {
@@ -51,29 +52,12 @@ impl Binder<'_> {
         Ok(row(values))
     }
 
-    /// The names and values for which an item of a list stands, if it ends in `.*`.
-    pub(crate) fn expanded(&mut self, item: &ast::Expr) -> SqlResult<Option<Vec<(String, Expr)>>> {
-        let columns = match &item.kind {
-            ExprKind::Star(parts) if self.named_variable(parts, true, item.location)?.is_some() => {
-                self.all_fields(item, &[])?
-            }
-            ExprKind::Star(parts) => {
-                let range = self
-                    .resolve_range(parts)
-                    .map_err(|error| self.at(error, item.location))?;
-                self.star_columns(&range, item.location)
-            }
-            ExprKind::Indirection { base, path } => match path.split_last() {
-                Some((Indirection::Star, path)) => self.all_fields(base, path)?,
-                _ => return Ok(None),
-            },
-            _ => return Ok(None),
-        };
-        self.mention_star(item, || columns.iter().map(|(name, _)| name.clone()).collect());
-        Ok(Some(columns))
-    }
-
-    fn all_fields(&mut self, base: &ast::Expr, path: &[Indirection]) -> SqlResult<Vec<(String, Expr)>> {
+    /// The columns for which `(base).path.*` stands.
+    pub(crate) fn all_fields(
+        &mut self,
+        base: &ast::Expr,
+        path: &[Indirection],
+    ) -> SqlResult<Vec<ScopeColumn>> {
         let record = self.indirection(base, path)?;
         let Some(fields) = self.fields_of(&record) else {
             let message = match record.ty.oid {
@@ -94,8 +78,9 @@ impl Binder<'_> {
             )
             .hint("Compute it in a subquery in FROM."));
         }
-        let select =
-            |(index, found): (usize, &Field)| (found.name.clone(), field(record.clone(), index, found.ty));
+        let select = |(index, found): (usize, &Field)| {
+            ScopeColumn::new(found.name.clone(), field(record.clone(), index, found.ty))
+        };
         Ok(fields.iter().enumerate().map(select).collect())
     }
 

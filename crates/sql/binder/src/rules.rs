@@ -166,7 +166,7 @@ impl Binder<'_> {
         let Some(text) = column.default.as_ref().or(of_domain) else {
             return Ok(Expr::null(column.ty));
         };
-        self.isolated(None, Some(owner.to_owned()), |binder| {
+        self.isolated(Some(owner.to_owned()), |binder| {
             binder.with_stored_expression(text, None, |binder, expr| {
                 let clause = Clause::Standalone("DEFAULT expressions");
                 let value = binder.with_table_row(None, clause, |binder| binder.unsettled(expr))?;

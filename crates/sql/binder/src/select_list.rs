@@ -83,15 +83,25 @@ impl Binder<'_> {
 
     /// The columns for which `*`, `t.*` or `(row).*` stands; `None` for other expressions.
     pub(crate) fn expand_star(&mut self, expr: &ast::Expr) -> SqlResult<Option<Vec<ScopeColumn>>> {
-        let qualifier = match &expr.kind {
-            ast::ExprKind::Star(parts) if self.named_variable(parts, true, expr.location)?.is_none() => parts,
-            _ => {
-                let column = |(name, value)| ScopeColumn::new(name, value);
-                return Ok(self
-                    .expanded(expr)?
-                    .map(|fields| fields.into_iter().map(column).collect()));
-            }
+        let columns = match &expr.kind {
+            ast::ExprKind::Star(parts) => match self.named_variable(parts, true, expr.location)? {
+                Some(_) => self.all_fields(expr, &[])?,
+                None => self.range_columns(parts, expr)?,
+            },
+            ast::ExprKind::Indirection { base, path } => match path.split_last() {
+                Some((ast::Indirection::Star, path)) => self.all_fields(base, path)?,
+                _ => return Ok(None),
+            },
+            _ => return Ok(None),
         };
+        self.mention_star(expr, || {
+            columns.iter().map(|column| column.name.clone()).collect()
+        });
+        Ok(Some(columns))
+    }
+
+    /// The columns of the range that qualifies a star, or of all ranges.
+    fn range_columns(&mut self, qualifier: &[String], expr: &ast::Expr) -> SqlResult<Vec<ScopeColumn>> {
         let columns: Vec<ScopeColumn> = if qualifier.is_empty() {
             if self.level.scope.entries.is_empty() {
                 return Err(self.error_at(
@@ -115,10 +125,7 @@ impl Binder<'_> {
         for column in &columns {
             self.note_reference(&column.value, expr.location);
         }
-        self.mention_star(expr, || {
-            columns.iter().map(|column| column.name.clone()).collect()
-        });
-        Ok(Some(columns))
+        Ok(columns)
     }
 
     /// The position of the item that ORDER BY, GROUP BY or DISTINCT ON means: by its name, by its

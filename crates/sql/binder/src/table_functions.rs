@@ -168,12 +168,9 @@ impl Binder<'_> {
         if self.add_json_records(written, definitions, all)? {
             return Ok(());
         }
-        let (call, mut results) = self.table_call(written)?;
+        let (call, own) = self.table_call(written)?;
         let Some(first) = definitions.first() else {
-            let own = results
-                .pop()
-                .and_then(|(name, _)| name)
-                .filter(|_| call.ty.oid != Oid::RECORD);
+            let own = own.filter(|_| call.ty.oid != Oid::RECORD);
             let name = own.or(alias.map(str::to_owned)).or_else(|| output_name(written));
             return self.add_function(call, name.unwrap_or_default(), all);
         };

@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::BUILT_IN;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type, missing};
 
-use super::{ResultColumns, intrinsics};
+use super::intrinsics;
 use crate::Binder;
 use crate::overloads::{Candidate, NoMatch};
 
@@ -211,19 +211,6 @@ impl Binder<'_> {
         })
     }
 
-    /// The columns that a function returns for arguments that are already converted.
-    pub(crate) fn result_columns(&self, function: &Descriptor, args: &[Expr]) -> SqlResult<ResultColumns> {
-        let given: Vec<Oid> = args.iter().map(|arg| arg.ty.oid).collect();
-        let instance = self.instance(function.args, &given).unwrap_or_default();
-        let columns = function.columns.iter().map(|&(name, ty)| {
-            Ok((
-                (!name.is_empty()).then(|| name.to_owned()),
-                self.instantiate(ty, instance)?.into(),
-            ))
-        });
-        columns.collect()
-    }
-
     pub(super) fn no_function(&self, name: &str, args: &Arguments<'_>, why: NoMatch) -> SqlError {
         let unqualified = name.rsplit('.').next().unwrap_or(name);
         if let Some(extension) = missing::extension_of(unqualified)
@@ -249,15 +236,7 @@ impl Binder<'_> {
         {
             return SqlError::unsupported(format!("the function {bare}"));
         }
-        let mut shown: Vec<String> = args
-            .values
-            .iter()
-            .map(|value| self.type_name(value.ty.oid))
-            .collect();
-        for (ty, name) in shown.iter_mut().rev().zip(args.names.iter().rev()) {
-            *ty = format!("{name} => {ty}");
-        }
-        let call = format!("{name}({})", shown.join(", "));
+        let call = self.shown_call(name, args);
         match why {
             NoMatch::Undefined => SqlError::new(state::UNDEFINED_FUNCTION, format!("function {call} does not exist"))
                 .hint("No function matches the given name and argument types. You might need to add explicit type casts."),

@@ -14,8 +14,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::cast::CastContext;
 use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 
+use super::built_in_routines;
 use super::lookup::{Arguments, is_relocatable};
-use super::{Clauses, built_in_routines};
 use crate::overloads::{Candidate, NoMatch};
 use crate::{Binder, Clause, is_polymorphic};
 
@@ -97,7 +97,7 @@ impl Binder<'_> {
             Err(why) => return Err(self.no_function(&name.dotted(), args, why)),
         };
         if found.routine.is_procedure {
-            let what = format!("{} is a procedure", self.shown_call(name, args));
+            let what = format!("{} is a procedure", self.shown_call(&name.dotted(), args));
             return Err(SqlError::wrong_object(what).hint("To call a procedure, use CALL."));
         }
         self.mention_object(name.location, found.routine.oid);
@@ -146,34 +146,18 @@ impl Binder<'_> {
     }
 
     fn procedure(&mut self, call: &ast::Call) -> SqlResult<(Match, Vec<Expr>)> {
-        // Whether it was written with keywords matters only for printing.
-        let ast::Call {
-            name,
-            arguments,
-            star,
-            distinct,
-            variadic,
-            order_by,
-            within_group,
-            filter,
-            over,
-            sql_syntax: _,
-        } = call;
-        let args = self.arguments(arguments, *variadic)?;
+        let name = &call.name;
+        let (args, mut clauses) = self.call_parts(call)?;
         let error = match self.choose_routine(name, &self.overloads(name)?, &args, true)? {
             Ok(Some(found)) if found.routine.is_procedure => {
-                let clauses = Clauses {
-                    star: *star,
-                    distinct: *distinct,
-                    order_by,
-                    within_group: *within_group,
-                    filter: filter.as_ref().map(|_| Expr::boolean(true)),
-                    over: over.as_ref(),
-                };
+                clauses.filter = call.filter.as_ref().map(|_| Expr::boolean(true));
                 return clauses.require_none(&name.name).map(|()| (found, args.values));
             }
-            Ok(_) => SqlError::wrong_object(format!("{} is not a procedure", self.shown_call(name, &args)))
-                .hint("To call a function, use SELECT."),
+            Ok(_) => SqlError::wrong_object(format!(
+                "{} is not a procedure",
+                self.shown_call(&name.dotted(), &args)
+            ))
+            .hint("To call a function, use SELECT."),
             Err(why) => {
                 let (code, fault) = match why {
                     NoMatch::Undefined => (state::UNDEFINED_FUNCTION, "does not exist"),
@@ -181,7 +165,7 @@ impl Binder<'_> {
                 };
                 SqlError::new(
                     code,
-                    format!("procedure {} {fault}", self.shown_call(name, &args)),
+                    format!("procedure {} {fault}", self.shown_call(&name.dotted(), &args)),
                 )
                 .hint("Check its name, and cast the arguments to the types of its parameters.")
             }
@@ -216,7 +200,7 @@ impl Binder<'_> {
         }
     }
 
-    fn shown_call(&self, name: &QualifiedName, args: &Arguments<'_>) -> String {
+    pub(super) fn shown_call(&self, name: &str, args: &Arguments<'_>) -> String {
         let mut shown: Vec<String> = args
             .values
             .iter()
@@ -225,7 +209,7 @@ impl Binder<'_> {
         for (ty, name) in shown.iter_mut().rev().zip(args.names.iter().rev()) {
             *ty = format!("{name} => {ty}");
         }
-        format!("{}({})", name.dotted(), shown.join(", "))
+        format!("{name}({})", shown.join(", "))
     }
 
     /// Overload resolution among all that a name can mean. `None`: a built-in function.
@@ -383,7 +367,7 @@ impl Binder<'_> {
     }
 
     fn parameter_default(&mut self, routine: &Routine, text: &str) -> SqlResult<Expr> {
-        self.isolated(None, Some(routine.owner.clone()), |binder| {
+        self.isolated(Some(routine.owner.clone()), |binder| {
             binder.with_stored_expression(text, None, |binder, expr| {
                 let clause = Clause::Standalone("DEFAULT expressions");
                 binder.with_table_row(None, clause, |binder| binder.expr(expr))

@@ -288,7 +288,7 @@ impl Deparser<'_> {
 }
 
 /// Whether PostgreSQL has operators between two types, where Meridian casts to the wider one.
-pub(super) fn have_common_operators(from: Oid, to: Oid) -> bool {
+pub(crate) fn have_common_operators(from: Oid, to: Oid) -> bool {
     const FAMILIES: [&[Oid]; 4] = [
         &[Oid::INT2, Oid::INT4, Oid::INT8],
         &[Oid::FLOAT4, Oid::FLOAT8],

@@ -158,16 +158,13 @@ impl Binder<'_> {
                 with_fields(self.catalog, callee.columns.as_ref())
             }
             Kind::Call { function, args } if function.columns.len() > 1 => {
-                let field = |(name, ty): (Option<String>, Type)| Field {
-                    name: name.unwrap_or_default(),
-                    ty,
-                    properties: Properties::default(),
-                };
-                let columns = self.result_columns(function, args).ok();
-                Properties {
-                    fields: columns.map(|columns| columns.into_iter().map(field).collect()),
-                    ..Properties::default()
-                }
+                let given: Vec<Oid> = args.iter().map(|arg| arg.ty.oid).collect();
+                let instance = self.instance(function.args, &given).unwrap_or_default();
+                let columns = function.columns.iter().map(|&(name, ty)| {
+                    let ty = self.instantiate(ty, instance).ok()?;
+                    Some((name.to_owned(), Type::from(ty)))
+                });
+                with_fields(self.catalog, columns.collect::<Option<Fields>>().as_ref())
             }
             _ => self.combine(&mut expr.children().into_iter(), operand),
         }

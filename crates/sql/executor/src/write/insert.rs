@@ -363,10 +363,13 @@ impl Writer<'_> {
         {
             return Ok(None);
         }
+        let mut scratch = self.env.context.memory.scratch();
         for (_, shared) in &update.shared {
             let value = self.run.eval(shared, &both, &self.env).await?;
+            scratch.add(size::owned(&value))?;
             both.push(value);
         }
+        drop(scratch);
         self.assigned(&both, &update.set, results).await
     }
 }

@@ -6,7 +6,7 @@
 
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
-use meridian_sql_ir::logical::{ColumnId, Plan};
+use meridian_sql_ir::logical::Plan;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
@@ -31,15 +31,6 @@ pub(crate) fn constants(plan: &mut Plan, env: &Env) -> SqlResult<()> {
 
 pub(crate) fn expression(expr: &mut Expr, env: &Env) -> SqlResult<()> {
     Folder { env, operand: None }.fold(expr)
-}
-
-/// A stored expression of a table, folded and over these columns of its scan. `None`: it fails.
-pub(crate) fn over_columns(mut expr: Expr, columns: &[ColumnId], env: &Env) -> Option<Expr> {
-    expr.replace(&mut |node| match node.kind {
-        Kind::Column(position) => Some(Expr::var(*columns.get(position)?, node.ty)),
-        _ => None,
-    });
-    expression(&mut expr, env).ok().map(|()| expr)
 }
 
 struct Folder<'a> {

@@ -13,8 +13,8 @@ use meridian_sql_ir::logical::{
 };
 use meridian_sql_ir::plan::KeyTest;
 use meridian_sql_ir::system::{self, Needs};
+use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::{Datum, Oid};
 
 use crate::properties::{calls_volatile, comparison, conjuncts_of, contains, is_volatile};
 
@@ -109,18 +109,10 @@ fn tests(condition: &Expr) -> Vec<(KeyTest, &Expr, &Expr)> {
             vec![(KeyTest::Any, &**left, &**array)]
         }
         (Kind::Call { function, args }, _) => match (function.name, args.as_slice()) {
-            ("~~", [a, b])
-                if b.as_constant()
-                    .and_then(Datum::as_text)
-                    .is_none_or(|it| !it.starts_with(['%', '_'])) =>
-            {
+            ("~~", [a, b]) if constant(b).is_none_or(|it| !it.starts_with(['%', '_'])) => {
                 vec![(KeyTest::Like, a, b)]
             }
-            ("~", [a, b])
-                if b.as_constant()
-                    .and_then(Datum::as_text)
-                    .is_none_or(|it| it.starts_with('^')) =>
-            {
+            ("~", [a, b]) if constant(b).is_none_or(|it| it.starts_with('^')) => {
                 vec![(KeyTest::Regex, a, b)]
             }
             _ => Vec::new(),
@@ -136,6 +128,10 @@ fn tests(condition: &Expr) -> Vec<(KeyTest, &Expr, &Expr)> {
         ty.is_some_and(|ty| are_alike(operand.ty.oid, ty))
     });
     found
+}
+
+fn constant(expr: &Expr) -> Option<&str> {
+    expr.as_constant()?.as_text()
 }
 
 /// Whether both types are identifiers, or both are strings.

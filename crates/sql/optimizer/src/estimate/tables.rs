@@ -231,7 +231,12 @@ impl Estimator<'_> {
 
     /// An expression of an index in the form that it would have in the statement.
     fn over_scan(&self, scan: &ScanInfo, stored: &Expr) -> Option<Expr> {
-        let expr = fold::over_columns(stored.clone(), &scan.columns, self.env)?;
+        let mut expr = stored.clone();
+        expr.replace(&mut |node| match node.kind {
+            Kind::Column(position) => Some(Expr::var(*scan.columns.get(position)?, node.ty)),
+            _ => None,
+        });
+        fold::expression(&mut expr, self.env).ok()?;
         (expr.volatility() == Volatility::Immutable).then_some(expr)
     }
 

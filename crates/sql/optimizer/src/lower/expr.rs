@@ -13,6 +13,7 @@ use super::Lowering;
 use super::layout::{projection, undefined};
 use crate::ordering::{Wanted, limit_scan};
 use crate::properties::{calls_volatile, hash_key, hash_keys, is_volatile};
+use crate::rewrite::conditions::is_repeatable;
 
 /// A list of IN with so many values is searched through a hash table.
 const MIN_HASHED_LIST: usize = 64;
@@ -136,8 +137,7 @@ pub(super) fn hash_long_lists(condition: &mut Expr) {
         }
         let is_fixed = |value: &Expr| {
             value.ty.oid == left.ty.oid
-                && !value.can_wait()
-                && !is_volatile(value)
+                && is_repeatable(value)
                 && !value
                     .any(&mut |node| matches!(node.kind, Kind::Column(_) | Kind::Outer(..) | Kind::Operand))
         };

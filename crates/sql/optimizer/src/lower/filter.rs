@@ -13,6 +13,7 @@ use crate::cost;
 use crate::leakproof::is_leakproof;
 use crate::ordering::Wanted;
 use crate::properties::{comparison, has_effects, hash_key, is_row_independent, is_volatile};
+use crate::rewrite::conditions::is_repeatable;
 use crate::rewrite::lateral::is_anchor;
 
 impl Lowering<'_> {
@@ -152,7 +153,7 @@ fn filtered(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
     {
         let plain = conditions
             .iter()
-            .take_while(|condition| !condition.can_wait() && !is_volatile(condition))
+            .take_while(|condition| is_repeatable(condition))
             .count();
         scan.filter = Expr::all(conditions.drain(..plain).collect());
     }
@@ -168,15 +169,14 @@ fn is_correlated(expr: &Expr) -> bool {
 
 /// Takes the conditions that equate an uncorrelated input with enclosing rows, if there are any.
 fn hash_lookup(input: Plan, conditions: &mut Vec<Expr>) -> Plan {
-    let is_plain = |expr: &Expr| !expr.can_wait() && !is_volatile(expr);
-    let is_local = |expr: &Expr| is_plain(expr) && !is_correlated(expr);
+    let is_local = |expr: &Expr| is_repeatable(expr) && !is_correlated(expr);
     let (mut below, mut above, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
     for condition in conditions.iter() {
         // The table is built from rows that the earlier conditions might have kept from failing.
         let is_first = above.is_empty() && pairs.is_empty();
         let is_safe = |expr: &Expr| is_local(expr) && (is_first || is_leakproof(expr));
         let is_pair = |(key, value): &(&Expr, &Expr)| {
-            is_safe(key) && is_plain(value) && is_correlated(value) && is_row_independent(value)
+            is_safe(key) && is_repeatable(value) && is_correlated(value) && is_row_independent(value)
         };
         let pair = match comparison(condition) {
             Some((Comparison::Equal, a, b)) => [(a, b), (b, a)].into_iter().find(is_pair),

@@ -8,8 +8,8 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Lowered, Lowering};
 use crate::ordering::{Wanted, limit_scan, skipping_scan};
-use crate::properties::is_volatile;
 use crate::prune::substitute;
+use crate::rewrite::conditions::is_repeatable;
 
 /// The rows that LIMIT and OFFSET take together. NULL: all.
 static TAKEN: Descriptor = Descriptor::pure("limit_and_offset", &[Oid::INT8], Oid::INT8, |_, counts| {
@@ -37,7 +37,7 @@ impl Lowering<'_> {
         } else {
             &unlimited
         };
-        let is_plain = |key: &&SortKey| !key.expr.can_wait() && !is_volatile(&key.expr);
+        let is_plain = |key: &&SortKey| is_repeatable(&key.expr);
         let below = Wanted {
             order: keys.iter().take_while(is_plain).cloned().collect(),
             accepts_prefix: !wanted.limit.is_empty(),
@@ -88,7 +88,7 @@ impl Lowering<'_> {
                 .keys
                 .iter()
                 .find(|(id, _)| matches!(key.expr.kind, Kind::Var(known) if known == *id))?;
-            let is_plain = !expr.can_wait() && !is_volatile(expr) && expr.ty.oid != Oid::BPCHAR;
+            let is_plain = is_repeatable(expr) && expr.ty.oid != Oid::BPCHAR;
             is_plain.then(|| SortKey {
                 expr: expr.clone(),
                 ..key.clone()
@@ -128,10 +128,7 @@ impl Lowering<'_> {
         let counts =
             |limit: &Limit| -> Vec<Expr> { limit.count.iter().chain(&limit.offset).cloned().collect() };
         // The operators below evaluate them once more.
-        let is_plain = limit.count.is_some()
-            && counts(&limit)
-                .iter()
-                .all(|count| !count.can_wait() && !is_volatile(count));
+        let is_plain = limit.count.is_some() && counts(&limit).iter().all(is_repeatable);
         let wanted = Wanted {
             rows: self.estimator.limit(&limit),
             limit: if is_plain && is_exact {
@@ -169,7 +166,7 @@ pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) ->
             .find(|(known, _)| known == id)
             .map(|(_, expr)| expr)
     };
-    let is_plain = |id: &ColumnId| definition(id).is_none_or(|expr| !expr.can_wait() && !is_volatile(expr));
+    let is_plain = |id: &ColumnId| definition(id).is_none_or(is_repeatable);
     let mut below = wanted.clone();
     let plain = below
         .order

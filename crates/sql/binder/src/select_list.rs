@@ -231,12 +231,8 @@ impl Binder<'_> {
         let plan = self.compute_items(plan, items.iter_mut().collect())?;
         let column = |item: Item| match item.expr.kind {
             Kind::Var(id) => Some(QueryColumn {
-                id,
-                name: item.name?,
-                ty: item.expr.ty,
                 source: item.source,
-                domain: None,
-                collation: None,
+                ..QueryColumn::new(id, item.name?, item.expr.ty)
             }),
             _ => None,
         };

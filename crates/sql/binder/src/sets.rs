@@ -10,7 +10,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 use crate::Binder;
 use crate::collation::{Derivation, implicit_mismatch};
 use crate::query::{Ordered, column_location, value_of};
-use crate::scope::{COMPUTED, Range, Scope, ScopeColumn};
+use crate::scope::{Range, Scope, ScopeColumn};
 use crate::select_list::Item;
 
 impl Binder<'_> {
@@ -136,14 +136,9 @@ impl Binder<'_> {
                 .map(|input| value_of(&input.columns[position]))
                 .collect();
             let types: Vec<Type> = values.iter().map(|value| value.ty).collect();
-            columns.push(QueryColumn {
-                id: self.merged_column(&values, operator != SetOperation::Union || !all)?,
-                name: first.name.clone(),
-                ty: self.column_type(&types, operator.name())?,
-                source: COMPUTED,
-                domain: None,
-                collation: None,
-            });
+            let id = self.merged_column(&values, operator != SetOperation::Union || !all)?;
+            let ty = self.column_type(&types, operator.name())?;
+            columns.push(QueryColumn::new(id, first.name.clone(), ty));
         }
         let inputs = inputs.into_iter().map(Relation::from).collect();
         let set = Set {

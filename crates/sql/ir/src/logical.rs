@@ -61,6 +61,20 @@ pub struct QueryColumn {
     pub collation: Option<Collation>,
 }
 
+impl QueryColumn {
+    /// A column that comes from no table, without a domain or a collation.
+    pub fn new(id: ColumnId, name: String, ty: Type) -> Self {
+        Self {
+            id,
+            name,
+            ty,
+            source: (Oid(0), 0),
+            domain: None,
+            collation: None,
+        }
+    }
+}
+
 /// A plan whose consumer takes its columns by position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Relation {

@@ -177,14 +177,7 @@ impl Binder<'_> {
         let outputs = self.fields_of(&call).unwrap_or_default();
         let columns: Vec<QueryColumn> = outputs
             .iter()
-            .map(|output| QueryColumn {
-                id: self.new_column(),
-                name: output.name.clone(),
-                ty: output.ty,
-                source: (Oid(0), 0),
-                collation: None,
-                domain: None,
-            })
+            .map(|output| QueryColumn::new(self.new_column(), output.name.clone(), output.ty))
             .collect();
         let is_expanded = !columns.is_empty();
         let mut ids: Vec<_> = columns.iter().map(|column| column.id).collect();

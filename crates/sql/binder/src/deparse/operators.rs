@@ -70,8 +70,10 @@ impl Deparser<'_> {
         })
     }
 
-    /// It is cast even in the stored form, so that no later operator fits it better.
-    fn typed_operand(&mut self, operand: &ast::Expr, ty: Option<Oid>) -> Fragment {
+    /// An operand of a user's operator or routine. It is cast even in the stored form, so that no
+    /// later overload fits it better.
+    pub(super) fn typed_operand(&mut self, operand: &ast::Expr, ty: Option<Oid>) -> Fragment {
+        // Literals are stored without their types.
         let is_untyped = self.is_stored()
             && matches!(
                 operand.kind,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::catalog::{FIRST_OID, Routine};
 use meridian_sql_ir::expr::Kind;
-use meridian_sql_parser::ast::{self, ExprKind, Literal};
+use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
 use super::precedence::{Class, Fragment};
@@ -58,14 +58,7 @@ impl Deparser<'_> {
                 }
                 _ => (bound.ty.oid, &mut texts),
             };
-            // Literals are stored without their types.
-            let is_untyped = self.is_stored()
-                && matches!(value.kind, ExprKind::Literal(Literal::String(_) | Literal::Null));
-            let differs = is_untyped || self.type_of(value).is_some_and(|from| from.oid != ty);
-            let value = match differs && ty != Oid::RECORD {
-                true => self.cast(value, ty.into()),
-                false => self.expr(value),
-            };
+            let value = self.typed_operand(value, Some(ty));
             let variadic = when(call.variadic && index + 1 == call.arguments.len(), "VARIADIC ");
             let name = name
                 .as_ref()

@@ -9,7 +9,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::query::value_of;
 use crate::records::field;
-use crate::scope::COMPUTED;
 use crate::{Binder, Clause};
 
 /// A column that SEARCH or CYCLE adds.
@@ -241,14 +240,7 @@ impl Binder<'_> {
     }
 
     fn add_column(&mut self, plan: &mut Plan, name: &str, value: Expr) -> QueryColumn {
-        let column = QueryColumn {
-            id: self.new_column(),
-            name: name.to_owned(),
-            ty: value.ty,
-            source: COMPUTED,
-            domain: None,
-            collation: None,
-        };
+        let column = QueryColumn::new(self.new_column(), name.to_owned(), value.ty);
         self.describe_column(column.id, &value);
         *plan = plan.take().project(vec![(column.id, value)]);
         column

@@ -112,7 +112,9 @@ fn tests(condition: &Expr) -> Vec<(KeyTest, &Expr, &Expr)> {
             ("~~", [a, b]) if constant(b).is_none_or(|it| !it.starts_with(['%', '_'])) => {
                 vec![(KeyTest::Like, a, b)]
             }
-            ("~", [a, b]) if constant(b).is_none_or(|it| it.starts_with('^')) => vec![(KeyTest::Regex, a, b)],
+            ("~", [a, b]) if constant(b).is_none_or(|it| it.starts_with('^')) => {
+                vec![(KeyTest::Regex, a, b)]
+            }
             _ => Vec::new(),
         },
         _ => Vec::new(),
@@ -129,10 +131,7 @@ fn tests(condition: &Expr) -> Vec<(KeyTest, &Expr, &Expr)> {
 }
 
 fn constant(expr: &Expr) -> Option<&str> {
-    match &expr.kind {
-        Kind::Const(value) => value.as_text(),
-        _ => None,
-    }
+    expr.as_constant()?.as_text()
 }
 
 /// Whether both types are identifiers, or both are strings.

@@ -33,16 +33,11 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// The transport for the router's own calls.
-    fn transport(&self) -> Transport {
-        self.transport.clone()
-    }
-
     /// The transport for a client's calls. `client` is `None` for clients in this process.
     pub(crate) fn transport_for(&self, client: Option<&Connection>) -> Transport {
         match client {
-            Some(client) => self.transport().for_client(client.clone()),
-            None => self.transport(),
+            Some(client) => self.transport.clone().for_client(client.clone()),
+            None => self.transport.clone(),
         }
     }
 
@@ -64,7 +59,7 @@ impl Backend {
     }
 
     async fn probe(&self, timeout: Duration) {
-        let mut client = NodeClient::new(SafeTransport(self.transport()));
+        let mut client = NodeClient::new(SafeTransport(self.transport.clone()));
         let answer = tokio::time::timeout(timeout, client.status(NodeStatusRequest {})).await;
         match answer {
             Ok(Ok(status)) => {

@@ -2,7 +2,6 @@
 
 use serde::Deserialize;
 
-use crate::error::ConfigError;
 use crate::placement::PlacementSettings;
 
 /// The configuration of a router. The defaults fit a small machine.
@@ -78,7 +77,7 @@ impl Default for Config {
 
 impl Config {
     /// Refuses limits that would refuse every client.
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let bounds = [
             ("max_sessions", self.max_sessions == 0),
             ("max_requests", self.max_requests == 0),
@@ -87,7 +86,7 @@ impl Config {
             ("request_timeout_ms", self.request_timeout_ms == 0),
         ];
         match bounds.into_iter().find(|(_, is_zero)| *is_zero) {
-            Some((name, _)) => Err(ConfigError::Zero { name }),
+            Some((name, _)) => Err(format!("{name} must be at least 1")),
             None => Ok(()),
         }
     }

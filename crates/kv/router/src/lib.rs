@@ -27,7 +27,6 @@ mod backends;
 mod call;
 mod closing_notice;
 mod config;
-mod error;
 mod figures;
 mod frames;
 mod head;
@@ -56,14 +55,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
 pub use config::Config;
-pub use error::ConfigError;
 pub use members::RESTORED_HEADER;
 pub use placement::PlacementSettings;
 
 use admin::AdminService;
-use error::ROLE;
 use proxy::Proxy;
 use router::Router;
+
+/// The role's name in failures and in the status.
+const ROLE: &str = "router";
 
 /// Starts a router and returns immediately.
 ///
@@ -80,10 +80,11 @@ pub fn start(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
     Box::pin(async move {
+        let failure = |what| ServiceFailure { role: ROLE, what };
         if queries.is_empty() {
-            return Err(ConfigError::NoQueryProcessors.into());
+            return Err(failure("no query processor is configured".to_owned()));
         }
-        config.check()?;
+        config.check().map_err(failure)?;
         let router = Arc::new(Router::new(config, env, &queries, nodes, map, shutdown));
         let service = RouterService {
             router: router.clone(),

@@ -36,17 +36,6 @@ struct Inner {
     lost: Arc<AtomicU64>,
 }
 
-/// What happened.
-pub(crate) struct Event<'a> {
-    pub(crate) event: &'static str,
-    pub(crate) user: &'a str,
-    pub(crate) address: &'a str,
-    /// The database of an SQL session.
-    pub(crate) database: Option<&'a str>,
-    /// Names, keys or permissions. Never a password or a value.
-    pub(crate) what: &'a str,
-}
-
 impl Audit {
     /// Opens the file, or without a path standard output, and starts the thread that writes it. All
     /// reads and writes of keys with these prefixes are logged, too.
@@ -91,19 +80,22 @@ impl Audit {
     }
 
     /// Writes a line, without waiting for it.
-    pub(crate) fn record(&self, event: &Event<'_>) {
+    ///
+    /// `database`: that of an SQL session. `what`: names, keys or permissions, never a password or
+    /// a value.
+    pub(crate) fn record(&self, database: Option<&str>, event: &str, user: &str, address: &str, what: &str) {
         let Some(inner) = &self.0 else { return };
         let nanos = i128::from(inner.clock.now().latest.0);
         let time = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok();
         let mut line = json!({
             "time": time.and_then(|time| time.format(&Rfc3339).ok()),
             "node": inner.node.0,
-            "event": event.event,
-            "user": event.user,
-            "address": event.address,
-            "what": event.what,
+            "event": event,
+            "user": user,
+            "address": address,
+            "what": what,
         });
-        if let (Some(fields), Some(database)) = (line.as_object_mut(), event.database) {
+        if let (Some(fields), Some(database)) = (line.as_object_mut(), database) {
             fields.insert("database".to_owned(), database.into());
         }
         if inner.lines.try_send(format!("{line}\n")).is_err() {

@@ -479,6 +479,11 @@ fn position(record: &AccessRecord, name: &str) -> KvResult<usize> {
     found.ok_or_else(|| KvError::invalid(format!("there is no user {name}")))
 }
 
+fn user<'a>(record: &'a mut AccessRecord, name: &str) -> KvResult<&'a mut User> {
+    let at = position(record, name)?;
+    Ok(record.users[at].user.get_or_insert_default())
+}
+
 fn role<'a>(record: &'a mut AccessRecord, name: &str) -> KvResult<&'a mut Role> {
     let found = record.roles.iter_mut().find(|role| role.name == name);
     found.ok_or_else(|| KvError::invalid(format!("there is no role {name}")))
@@ -490,32 +495,18 @@ fn change_grant(record: &mut AccessRecord, grant: Grant, is_granted: bool) -> Kv
     match (to.ok_or_else(incomplete)?, what.ok_or_else(incomplete)?) {
         (grant::To::User(name), grant::What::MemberOf(of)) => {
             role(record, &of)?;
-            let at = position(record, &name)?;
-            let user = record.users.get_mut(at).and_then(|stored| stored.user.as_mut());
-            change_list(&mut user.ok_or_else(incomplete)?.roles, of, is_granted, &name)
+            change_list(&mut user(record, &name)?.roles, of, is_granted, &name)
         }
         (grant::To::Role(_), grant::What::MemberOf(_)) => {
             Err(KvError::invalid("a role cannot be a member of another one"))
         }
-        (grant::To::User(name), grant::What::Permission(permission)) => {
+        (to, grant::What::Permission(permission)) => {
             check_permission(&permission)?;
-            let at = position(record, &name)?;
-            let user = record.users.get_mut(at).and_then(|stored| stored.user.as_mut());
-            change_list(
-                &mut user.ok_or_else(incomplete)?.permissions,
-                permission,
-                is_granted,
-                &name,
-            )
-        }
-        (grant::To::Role(name), grant::What::Permission(permission)) => {
-            check_permission(&permission)?;
-            change_list(
-                &mut role(record, &name)?.permissions,
-                permission,
-                is_granted,
-                &name,
-            )
+            let (held, name) = match &to {
+                grant::To::User(name) => (&mut user(record, name)?.permissions, name),
+                grant::To::Role(name) => (&mut role(record, name)?.permissions, name),
+            };
+            change_list(held, permission, is_granted, name)
         }
     }
 }

@@ -198,24 +198,12 @@ impl Access {
 
     /// Writes a line into the audit log. `what` must contain no passwords or values.
     pub fn record(&self, event: &'static str, user: &str, address: &str, what: &str) {
-        self.0.audit.record(&audit::Event {
-            event,
-            user,
-            address,
-            database: None,
-            what,
-        });
+        self.0.audit.record(None, event, user, address, what);
     }
 
     /// Like [`Self::record`], for a statement of a session in this database.
     pub fn record_in(&self, database: &str, event: &'static str, user: &str, address: &str, what: &str) {
-        self.0.audit.record(&audit::Event {
-            event,
-            user,
-            address,
-            database: Some(database),
-            what,
-        });
+        self.0.audit.record(Some(database), event, user, address, what);
     }
 
     /// The account of a user who showed a certificate, or logged in with the password of this

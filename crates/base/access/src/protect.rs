@@ -44,15 +44,6 @@ enum Caller {
     Unknown,
 }
 
-/// The other end of the connection.
-enum Origin {
-    Node,
-    Certificate(Arc<str>),
-    Encrypted,
-    /// Not encrypted.
-    Plain,
-}
-
 /// Checks all calls to these services.
 pub fn protect(routes: Routes, access: Access) -> Routes {
     intercept(routes, move |mut request, route| {
@@ -78,11 +69,16 @@ fn admit<B>(access: &Access, request: &mut Request<B>) -> KvResult<()> {
     let requirement = requirement(request.uri().path())
         .ok_or_else(|| KvError::denied("this call is not known to this version"))?;
     let connection = request.extensions().get::<Connection>().cloned();
-    let origin = origin(
-        request.extensions().get::<LocalCall>().is_some(),
-        connection.as_ref(),
-    );
-    if !matches!(origin, Origin::Node) {
+    // Only a connection that is not encrypted has no peer.
+    let peer = match request.extensions().get::<LocalCall>() {
+        Some(_) => Some(Peer::Node),
+        None => connection
+            .as_ref()
+            .and_then(|connection| connection.remote().peer.clone()),
+    };
+    let is_plain = peer.is_none();
+    let is_relayed = peer == Some(Peer::Node);
+    if !is_relayed {
         for name in [USER, OPEN, ADDRESS] {
             request.headers_mut().remove(name);
         }
@@ -90,14 +86,12 @@ fn admit<B>(access: &Access, request: &mut Request<B>) -> KvResult<()> {
     if requirement == Requirement::Nothing {
         return Ok(());
     }
-    let is_plain = matches!(origin, Origin::Plain);
-    let is_relayed = matches!(origin, Origin::Node);
     let address = match (is_relayed, &connection) {
         (false, Some(connection)) => connection.remote().address.map(|address| address.to_string()),
         _ => text(request.headers(), ADDRESS).map(str::to_owned),
     };
     let address: Arc<str> = address.unwrap_or_default().into();
-    let caller = match caller(access, origin, request.headers()) {
+    let caller = match caller(access, peer, request.headers()) {
         Ok(caller) => caller,
         Err(error) => {
             Rights::new(access, None, address).audit("refused", &error.to_string());
@@ -155,20 +149,8 @@ fn admit<B>(access: &Access, request: &mut Request<B>) -> KvResult<()> {
     Ok(())
 }
 
-fn origin(is_local: bool, connection: Option<&Connection>) -> Origin {
-    if is_local {
-        return Origin::Node;
-    }
-    match connection.and_then(|connection| connection.remote().peer.clone()) {
-        Some(Peer::Node) => Origin::Node,
-        Some(Peer::User(name)) => Origin::Certificate(name),
-        Some(Peer::Anonymous) => Origin::Encrypted,
-        None => Origin::Plain,
-    }
-}
-
-fn caller(access: &Access, origin: Origin, headers: &HeaderMap) -> KvResult<Caller> {
-    if access.is_required() && matches!(origin, Origin::Plain) {
+fn caller(access: &Access, peer: Option<Peer>, headers: &HeaderMap) -> KvResult<Caller> {
+    if access.is_required() && peer.is_none() {
         return Err(KvError::unauthenticated(
             "this cluster accepts only encrypted connections: connect with TLS and the certificate of its authority (kv-cli: --ca FILE)",
         ));
@@ -190,17 +172,17 @@ fn caller(access: &Access, origin: Origin, headers: &HeaderMap) -> KvResult<Call
             password_version: None,
         })
     };
-    Ok(match origin {
-        Origin::Node if headers.contains_key(OPEN) => Caller::Open,
-        Origin::Node => match text(headers, USER) {
+    Ok(match peer {
+        Some(Peer::Node) if headers.contains_key(OPEN) => Caller::Open,
+        Some(Peer::Node) => match text(headers, USER) {
             Some("") => Caller::Unknown,
             Some(name) => user(name.into()),
             None if headers.contains_key(USER) => Caller::Unknown,
             None => Caller::Node,
         },
-        Origin::Certificate(name) => user(name),
-        Origin::Encrypted | Origin::Plain if access.is_required() => Caller::Unknown,
-        Origin::Encrypted | Origin::Plain => Caller::Open,
+        Some(Peer::User(name)) => user(name),
+        Some(Peer::Anonymous) | None if access.is_required() => Caller::Unknown,
+        Some(Peer::Anonymous) | None => Caller::Open,
     })
 }
 

@@ -47,6 +47,12 @@ pub(crate) enum FeedEnd {
     Restore(Restore),
 }
 
+impl FeedEnd {
+    pub fn no_answer() -> Self {
+        Self::Broken("it does not answer what it holds".to_owned())
+    }
+}
+
 /// Why no feed continues from the store.
 pub(crate) enum Restore {
     /// The journal node has trimmed the next entries.

@@ -29,6 +29,7 @@ use meridian_rpc::{KvError, Network, Transport, lost_commits};
 use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
 
+use crate::feeds::{FeedEnd, Restore};
 use crate::restore::TrimmedStream;
 use crate::store::Progress;
 
@@ -74,22 +75,6 @@ pub(crate) enum HistoryMatch {
     Unknown(StreamId),
 }
 
-/// Whether the applier may follow the feed of a journal node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FeedCheck {
-    /// The feed continues from the applied entries.
-    Continues,
-    /// The journal node has trimmed entries that were not applied.
-    Trimmed(TrimmedStream),
-    /// The journal node did not answer.
-    NoAnswer,
-    /// The journal node lacks applied entries of this stream, and another one has them or may have
-    /// them.
-    Lags(StreamId),
-    /// No feed may be followed: [`HistoryMatch::Differs`].
-    OtherHistory(StreamId),
-}
-
 /// Compares applied entries with the journal nodes.
 #[derive(Clone)]
 pub(crate) struct JournalHistory {
@@ -104,13 +89,18 @@ impl JournalHistory {
     }
 
     /// Checks whether the feed of this journal node continues from the applied entries. Asks the
-    /// others only if it lacks some.
-    pub async fn check_feed(&self, journal: &NodeName, applied: &Applied, map: &RangeMap) -> FeedCheck {
+    /// others only if it lacks some. Returns a stream whose next entries it has trimmed, if any.
+    pub async fn check_feed(
+        &self,
+        journal: &NodeName,
+        applied: &Applied,
+        map: &RangeMap,
+    ) -> Result<Option<TrimmedStream>, FeedEnd> {
         if applied.is_empty() {
-            return FeedCheck::Continues;
+            return Ok(None);
         }
         let Some(held) = self.compare(journal, applied, map).await else {
-            return FeedCheck::NoAnswer;
+            return Err(FeedEnd::no_answer());
         };
         let continues = || {
             let streams = map.streams();
@@ -121,7 +111,7 @@ impl JournalHistory {
                 }),
                 _ => None,
             });
-            trimmed.map_or(FeedCheck::Continues, FeedCheck::Trimmed)
+            Ok(trimmed)
         };
         if held.values().all(EntryMatch::is_same) {
             return continues();
@@ -132,9 +122,10 @@ impl JournalHistory {
             matches!(held, EntryMatch::Different | EntryMatch::Behind) && !map.is_retired(**stream)
         });
         match (self.check(applied, map).await, lacking.next()) {
-            (HistoryMatch::Differs(stream), _) => FeedCheck::OtherHistory(stream),
+            (HistoryMatch::Differs(stream), _) => Err(FeedEnd::Restore(Restore::OtherHistory(stream))),
             (HistoryMatch::Unknown(stream), _) | (HistoryMatch::Matches, Some((&stream, _))) => {
-                FeedCheck::Lags(stream)
+                let why = format!("it lacks what was applied here of stream {stream}");
+                Err(FeedEnd::Broken(why))
             }
             (HistoryMatch::Matches, None) => continues(),
         }

@@ -20,6 +20,7 @@ use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use meridian_types::{ClusterId, Key, KeyRange, Position, StreamId, Timestamp};
 
+use crate::error::CheckpointFault;
 use crate::store::{Progress, VersionRef, VersionWrite, decode_key_range, encode_key_range};
 
 /// The highest version of the format. docs/storage.md lists which program reads which version.
@@ -120,15 +121,6 @@ pub(crate) enum Body {
     Versions(EncodedVersions),
     List(Vec<Listed>),
     Footer(Footer),
-}
-
-/// Why a body cannot be decoded.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Unreadable {
-    /// The format is unknown to this program.
-    Format(u32),
-    /// The data is damaged; says what is wrong.
-    Corrupt(&'static str),
 }
 
 /// The running checksum of a file. Writer and reader compute it in the same way.
@@ -318,11 +310,12 @@ pub(crate) fn footer(footer: &Footer) -> Vec<u8> {
     body
 }
 
-/// Decodes a body whose crc is correct. It can still have another format.
-pub(crate) fn decode(body: &Bytes) -> Result<Body, Unreadable> {
+/// Decodes a body whose crc is correct. It can still have another format. Faults name byte `at`.
+pub(crate) fn decode(body: &Bytes, at: u64) -> Result<Body, CheckpointFault> {
+    let corrupt = |what| CheckpointFault::Corrupt { at, what };
     let mut rest = Rest(body);
     let decoded = match rest.u8() {
-        Some(HEADER) => return decode_header(rest),
+        Some(HEADER) => return decode_header(rest, at),
         Some(DELETIONS) => decode_deletions(&mut rest).map(Body::Deletions),
         Some(VERSIONS) => skip_versions(&mut rest).map(|()| Body::Versions(EncodedVersions(body.slice(1..)))),
         Some(LIST) => decode_list(&mut rest).map(Body::List),
@@ -331,25 +324,26 @@ pub(crate) fn decode(body: &Bytes) -> Result<Body, Unreadable> {
     };
     decoded
         .filter(|_| rest.0.is_empty())
-        .ok_or(Unreadable::Corrupt("a frame cannot be read"))
+        .ok_or_else(|| corrupt("a frame cannot be read"))
 }
 
-fn decode_header(mut rest: Rest<'_>) -> Result<Body, Unreadable> {
+fn decode_header(mut rest: Rest<'_>, at: u64) -> Result<Body, CheckpointFault> {
+    let corrupt = |what| CheckpointFault::Corrupt { at, what };
     if rest.array::<8>().as_ref() != Some(MAGIC) {
-        return Err(Unreadable::Corrupt("it is not a checkpoint"));
+        return Err(corrupt("it is not a checkpoint"));
     }
     let content = match rest.u32() {
         Some(1) => Content::Whole,
         Some(2) => Content::WholeWithDeletions,
         Some(3) => Content::Part,
         Some(4) => Content::Manifest,
-        Some(other) => return Err(Unreadable::Format(other)),
-        None => return Err(Unreadable::Corrupt("its header is cut")),
+        Some(found) => return Err(CheckpointFault::UnknownFormat { found }),
+        None => return Err(corrupt("its header is cut")),
     };
     decode_fields(&mut rest, content)
         .filter(|_| rest.0.is_empty())
         .map(Body::Header)
-        .ok_or(Unreadable::Corrupt("its header cannot be read"))
+        .ok_or_else(|| corrupt("its header cannot be read"))
 }
 
 fn decode_fields(rest: &mut Rest<'_>, content: Content) -> Option<Header> {

@@ -8,9 +8,7 @@ use meridian_files::{File, read_exact_at};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{Key, Timestamp};
 
-use super::format::{
-    self, Body, Checksums, Content, EncodedVersions, FRAME_BYTES, Footer, Header, Listed, Unreadable,
-};
+use super::format::{self, Body, Checksums, Content, EncodedVersions, FRAME_BYTES, Footer, Header, Listed};
 use crate::error::CheckpointFault;
 
 /// Reads a file frame by frame.
@@ -174,11 +172,7 @@ impl Reader {
         if format::body_crc(&body) != crc {
             return Err(self.corrupt("a frame's crc is wrong"));
         }
-        match format::decode(&body) {
-            Ok(body) => Ok((body, crc)),
-            Err(Unreadable::Format(found)) => Err(CheckpointFault::UnknownFormat { found }),
-            Err(Unreadable::Corrupt(what)) => Err(self.corrupt(what)),
-        }
+        Ok((format::decode(&body, self.at)?, crc))
     }
 
     fn exactly(&mut self, length: usize) -> Result<Bytes, CheckpointFault> {

@@ -91,8 +91,8 @@ fn push_frame(pieces: &mut VecDeque<Piece>, sums: &mut Checksums, body: Vec<u8>)
 /// The versions of these keys in one frame.
 fn versions_within(part: &Arc<Part>, index: usize, keys: &KeyRange) -> Result<Versions, Damage> {
     let body = Piece::Stored(part.clone(), index).read()?.slice(FRAME_BYTES..);
-    let Ok(Body::Versions(all)) = format::decode(&body) else {
-        let (at, what) = (part.frames[index].at, "a frame cannot be read");
+    let (at, what) = (part.frames[index].at, "a frame cannot be read");
+    let Ok(Body::Versions(all)) = format::decode(&body, at) else {
         let (part, fault) = (part.clone(), CheckpointFault::Corrupt { at, what });
         return Err(Damage { part, fault });
     };

@@ -206,7 +206,7 @@ fn a_frame_that_ends_within_a_version_is_refused() {
     gathered.push(write("key", 1, Some("value")).borrowed());
     let body = Bytes::from(gathered.into_body());
     for cut in 2..body.len() {
-        assert!(format::decode(&body.slice(..cut)).is_err(), "cut at {cut}");
+        assert!(format::decode(&body.slice(..cut), 0).is_err(), "cut at {cut}");
     }
 }
 

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::selection::FeedSelector;
 use super::{FeedEnd, Restore};
-use crate::history::{FeedCheck, JournalHistory};
+use crate::history::JournalHistory;
 use crate::restore::TrimmedStream;
 use crate::store::Progress;
 
@@ -61,30 +61,15 @@ impl Opening {
     }
 
     async fn check(&self, history: &JournalHistory) -> Result<(), FeedEnd> {
-        let broken = |why: &str| FeedEnd::Broken(why.to_owned());
-        let no_answer = || broken("it does not answer what it holds");
-        let state = self
-            .group
-            .race()
-            .state(&self.journal)
-            .await
-            .ok_or_else(no_answer)?;
+        let state = self.group.race().state(&self.journal).await;
+        let state = state.ok_or_else(FeedEnd::no_answer)?;
         if state.rejoining && !self.takes_any {
-            return Err(broken("it is being rebuilt"));
+            return Err(FeedEnd::Broken("it is being rebuilt".to_owned()));
         }
         let map = self.group.shared.owners.map();
-        let trimmed = match history.check_feed(&self.journal, &self.applied, &map).await {
-            // A feed says this too, but another feed or an owner may have closed a range by then.
-            FeedCheck::Continues => self.trimmed(&state),
-            FeedCheck::Trimmed(trimmed) => Some(trimmed),
-            FeedCheck::OtherHistory(stream) => return Err(FeedEnd::Restore(Restore::OtherHistory(stream))),
-            FeedCheck::NoAnswer => return Err(no_answer()),
-            FeedCheck::Lags(stream) => {
-                return Err(broken(&format!(
-                    "it lacks what was applied here of stream {stream}"
-                )));
-            }
-        };
+        let trimmed = history.check_feed(&self.journal, &self.applied, &map).await?;
+        // A feed says this too, but another feed or an owner may have closed a range by then.
+        let trimmed = trimmed.or_else(|| self.trimmed(&state));
         trimmed.map_or(Ok(()), |trimmed| Err(FeedEnd::Restore(Restore::Trimmed(trimmed))))
     }
 

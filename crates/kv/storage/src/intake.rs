@@ -5,7 +5,6 @@
 //! node, because reads may have been answered without it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use meridian_protocol::closing::{self, ClosedMap, FeedGate};
@@ -195,10 +194,12 @@ impl Intake {
                 )));
             }
         }
+        let batch = &self.gathered.batch;
         tracing::trace!(
             target: events::TARGET, event = "applied", stream = stream.0, epoch = position.epoch.0,
-            lsn = position.lsn.0, commit = if kind == Kind::Commit { timestamp } else { 0 }, written = ?Keys(self.gathered.batch.versions.get(versions..).unwrap_or_default()),
-            deleted = ?Ranges(self.gathered.batch.deletions.get(deletions..).unwrap_or_default())
+            lsn = position.lsn.0, commit = if kind == Kind::Commit { timestamp } else { 0 },
+            written = ?Vec::from_iter(batch.versions.iter().skip(versions).map(|write| &write.key)),
+            deleted = ?Vec::from_iter(batch.deletions.iter().skip(deletions).map(|deletion| &deletion.keys))
         );
         self.advance(stream, before, after);
         Ok(())
@@ -266,26 +267,13 @@ impl Intake {
     fn take_writes(&mut self, stream: StreamId, entry: &Entry, map: &RangeMap) -> Result<(), FeedFault> {
         let commit = Timestamp(entry.timestamp);
         let lsn = entry.lsn;
-        // The keys and values share the payload's memory.
-        let set = write_set::decode(entry.payload.clone())
+        let mut writes = writes_of(entry, &self.keys)
             .map_err(|error| FeedFault::Broken(format!("stream {stream}: entry {lsn}: {error}")))?;
-        let deleted = set.deleted.into_iter().map(|range| RangeDeletion {
-            timestamp: commit,
-            keys: range.into(),
-        });
-        let deletions: Vec<_> = deleted
-            .filter_map(|deletion| deletion.within(&self.keys))
-            .collect();
-        for deletion in &deletions {
+        for deletion in &writes.deletions {
             self.check_deletion(stream, entry, deletion, map)?;
         }
-        let mut versions = Vec::with_capacity(set.writes.len());
-        for write in set.writes {
-            let key = Key(write.key);
-            if !self.keys.contains(key.as_ref()) {
-                continue;
-            }
-            if let Some(range) = map.lookup(&key)
+        for VersionWrite { key, .. } in &writes.versions {
+            if let Some(range) = map.lookup(key)
                 && self.closed.covers_key(range.id, commit, key.as_ref())
             {
                 return Err(FeedFault::Violation(format!(
@@ -296,15 +284,10 @@ impl Intake {
                     self.closed.reach(range.id)
                 )));
             }
-            versions.push(VersionWrite {
-                key,
-                timestamp: commit,
-                value: write.value,
-            });
         }
         self.gathered.bytes += entry.payload.len();
-        self.gathered.batch.versions.append(&mut versions);
-        self.gathered.batch.deletions.extend(deletions);
+        self.gathered.batch.versions.append(&mut writes.versions);
+        self.gathered.batch.deletions.extend(writes.deletions);
         Ok(())
     }
 
@@ -410,6 +393,28 @@ impl Intake {
     }
 }
 
+/// What a commit writes of these keys. The keys and values share the memory of its payload.
+pub(crate) fn writes_of(entry: &Entry, keys: &KeyRange) -> Result<AppliedBatch, String> {
+    let timestamp = Timestamp(entry.timestamp);
+    let set = write_set::decode(entry.payload.clone())?;
+    let mut versions = Vec::with_capacity(set.writes.len());
+    let ours = set.writes.into_iter().filter(|write| keys.contains(&write.key));
+    versions.extend(ours.map(|write| VersionWrite {
+        key: Key(write.key),
+        timestamp,
+        value: write.value,
+    }));
+    let deletions = set.deleted.into_iter().map(|range| RangeDeletion {
+        timestamp,
+        keys: range.into(),
+    });
+    Ok(AppliedBatch {
+        versions,
+        deletions: deletions.filter_map(|deletion| deletion.within(keys)).collect(),
+        ..AppliedBatch::default()
+    })
+}
+
 fn from_wire(closed_ts: Closure) -> closing::Closure {
     let after = closed_ts.after.into_iter();
     closing::Closure {
@@ -419,28 +424,6 @@ fn from_wire(closed_ts: Closure) -> closing::Closure {
         after: after
             .map(|after| (StreamId(after.stream), Lsn(after.lsn)))
             .collect(),
-    }
-}
-
-/// Shows only the keys of the writes.
-struct Keys<'a>(&'a [VersionWrite]);
-
-impl fmt::Debug for Keys<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.0.iter().map(|write| &write.key))
-            .finish()
-    }
-}
-
-/// Shows only the keys of the deletions.
-struct Ranges<'a>(&'a [RangeDeletion]);
-
-impl fmt::Debug for Ranges<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.0.iter().map(|deletion| &deletion.keys))
-            .finish()
     }
 }
 

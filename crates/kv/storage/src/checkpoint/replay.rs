@@ -7,20 +7,20 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use meridian_protocol::deletions::RangeDeletion;
+use meridian_rpc::Network;
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
-use meridian_rpc::internal::{Entry, ReadRequest, ReadResponse};
+use meridian_rpc::internal::{ReadRequest, ReadResponse};
 use meridian_rpc::journals::JournalNodes;
-use meridian_rpc::{Network, write_set};
-use meridian_types::{Key, KeyRange, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
+use meridian_types::{NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::Throttle;
 use super::changes::{Increment, Positions, increment_bytes, lacks};
+use crate::intake::writes_of;
 use crate::shared::Shared;
-use crate::store::{AppliedBatch, Progress, VersionWrite};
+use crate::store::Progress;
 
 /// The timeout of one answer of a journal node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -194,32 +194,11 @@ impl<'a> Replay<'a> {
             }
             self.read_bytes += entry.payload.len();
             if is_commit {
-                let writes = writes(entry, &self.shared.config.keys);
+                let writes = writes_of(&entry, &self.shared.config.keys);
                 self.increment.add(&writes.map_err(Stopped::Journal)?);
             }
             self.increment.progress.insert(stream, *last);
         }
         Ok(())
     }
-}
-
-/// What a commit writes of these keys.
-fn writes(entry: Entry, keys: &KeyRange) -> Result<AppliedBatch, String> {
-    let timestamp = Timestamp(entry.timestamp);
-    let set = write_set::decode(entry.payload)?;
-    let ours = set.writes.into_iter().filter(|write| keys.contains(&write.key));
-    let versions = ours.map(|write| VersionWrite {
-        key: Key(write.key),
-        timestamp,
-        value: write.value,
-    });
-    let deletions = set.deleted.into_iter().map(|range| RangeDeletion {
-        timestamp,
-        keys: range.into(),
-    });
-    Ok(AppliedBatch {
-        versions: versions.collect(),
-        deletions: deletions.filter_map(|deletion| deletion.within(keys)).collect(),
-        ..AppliedBatch::default()
-    })
 }

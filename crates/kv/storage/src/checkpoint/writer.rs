@@ -11,7 +11,6 @@
 //! that it hides meanwhile, the journal could bring back only the version.
 
 use std::io;
-use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -31,6 +30,7 @@ use super::{Checkpoint, CheckpointId, Header, PART_BYTES, Throttle, changes};
 use crate::config::{Config, Writer};
 use crate::error::{CheckpointFault, StoreError};
 use crate::shared::{Figures, Shared};
+use crate::store::stop_if;
 
 /// How often a checkpoint that waits for a feed looks for one.
 const FEED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -274,10 +274,7 @@ fn chunk(
         }
         version.key.clone_into(&mut last_key);
         last_timestamp = Some(version.timestamp);
-        match chunk.bytes() < max_bytes {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
-        }
+        stop_if(chunk.bytes() >= max_bytes)
     })?;
     let last = last_timestamp.map(|timestamp| (Key(last_key.into()), timestamp));
     Ok((chunk, last.or_else(|| after.cloned()), is_end))

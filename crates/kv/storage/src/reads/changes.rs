@@ -5,7 +5,6 @@
 //! earlier snapshot is at or above the horizon.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_protocol::visibility::Consulted;
@@ -20,7 +19,7 @@ use super::job::Step;
 use super::prefetch::Lookup;
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::store::{Direction, VersionRef, VersionStore};
+use crate::store::{Direction, VersionRef, VersionStore, stop_if};
 
 /// A seek counts as so many versions. A walk ends after so many keys that are not asked for.
 const SEEK_STEPS: usize = 8;
@@ -210,13 +209,6 @@ fn is_change(since: Timestamp, written: Timestamp, is_deletion: bool) -> bool {
 fn change_of(since: Timestamp, version: VersionRef<'_>) -> Option<Change> {
     is_change(since, version.timestamp, version.value.is_none())
         .then(|| (version.key.into(), version.timestamp))
-}
-
-fn stop_if(is_done: bool) -> ControlFlow<()> {
-    match is_done {
-        true => ControlFlow::Break(()),
-        false => ControlFlow::Continue(()),
-    }
 }
 
 #[cfg(test)]

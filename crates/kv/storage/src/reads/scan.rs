@@ -1,7 +1,5 @@
 //! Reads one page of a scan in chunks.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 use meridian_protocol::events;
 use meridian_protocol::visibility::{Consulted, Version};
@@ -18,7 +16,7 @@ use super::job::{ROW_OVERHEAD_BYTES, Step};
 use super::prefetch::Lookup;
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::store::{Direction, VersionRef, VersionStore};
+use crate::store::{Direction, VersionRef, VersionStore, stop_if};
 
 /// To find the start of a further range counts as so many versions.
 const RANGE_STEPS: usize = 8;
@@ -182,10 +180,6 @@ impl Scan {
         at: Timestamp,
         steps: usize,
     ) -> Result<(usize, Option<Key>), StoreError> {
-        let stop_if = |is_done| match is_done {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        };
         let (mut looked_at, mut work) = (0, 0);
         let resume = match self.is_evaluating() {
             true => store.walk_borrowed(range, at, steps, &mut |version| {

@@ -350,6 +350,15 @@ fn rest_after(range: &KeyRange, key: &Key, direction: Direction) -> Option<Key> 
     }
 }
 
+/// What a visitor returns.
+#[inline]
+pub(crate) fn stop_if(is_done: bool) -> ControlFlow<()> {
+    match is_done {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    }
+}
+
 /// Describes a range of keys in messages.
 pub(crate) fn describe_keys(keys: &KeyRange) -> String {
     match &keys.end {

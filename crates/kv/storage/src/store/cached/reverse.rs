@@ -6,7 +6,7 @@ use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
 use super::{CachedStore, Result};
-use crate::store::{Direction, Visit};
+use crate::store::{Direction, Visit, stop_if};
 
 /// Whether the walk goes on after a span or a gap, and the key from which it has passed all.
 type Passed = ControlFlow<Key, Key>;
@@ -81,10 +81,7 @@ impl ReverseWalk<'_, '_> {
                 bytes += row_bytes(&key, version.value.as_ref());
                 is_stopped = (self.visit)(key.clone(), version.clone()).is_break();
                 rows.push((key, version));
-                match is_stopped || bytes >= SPAN_BYTES {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
-                }
+                stop_if(is_stopped || bytes >= SPAN_BYTES)
             },
         )?;
         self.steps_left = self.steps_left.saturating_sub(rows.len());

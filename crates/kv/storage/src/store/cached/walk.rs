@@ -8,7 +8,7 @@ use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
 use super::{CachedStore, Result};
-use crate::store::{Direction, VersionRef, Visit, VisitVersion};
+use crate::store::{Direction, VersionRef, Visit, VisitVersion, stop_if};
 
 /// Whether the walk goes on after a span or a gap, and the first key that it has not passed. `None`
 /// is the end of all keys.
@@ -112,11 +112,7 @@ impl Walk<'_, '_> {
                 bytes += row_bytes(&key, version.value.as_ref());
                 is_stopped = self.visitor.visit(&key, &version).is_break();
                 rows.push((key, version));
-                if is_stopped || bytes >= SPAN_BYTES {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
+                stop_if(is_stopped || bytes >= SPAN_BYTES)
             },
         )?;
         self.steps_left = self.steps_left.saturating_sub(rows.len());

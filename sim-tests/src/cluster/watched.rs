@@ -130,15 +130,6 @@ impl VersionStore for Watched {
         self.store.release(horizon, now)
     }
 
-    fn versions(
-        &self,
-        after: Option<&(Key, Timestamp)>,
-        max_steps: usize,
-        visit: &mut VisitVersion<'_>,
-    ) -> Result<bool> {
-        self.store.versions(after, max_steps, visit)
-    }
-
     fn versions_for(
         &self,
         horizon: Timestamp,

@@ -206,15 +206,6 @@ impl VersionStore for HidingStore {
     }
 
     /// All stored versions, hidden ones too.
-    fn versions(
-        &self,
-        after: Option<&(Key, Timestamp)>,
-        max_steps: usize,
-        visit: &mut VisitVersion<'_>,
-    ) -> Result<bool> {
-        self.store.versions(after, max_steps, visit)
-    }
-
     fn versions_for(
         &self,
         horizon: Timestamp,

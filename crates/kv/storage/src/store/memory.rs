@@ -286,8 +286,9 @@ impl VersionStore for MemoryStore {
         Ok(Some((before - inner.now.versions.len()) as u64))
     }
 
-    fn versions(
+    fn versions_for(
         &self,
+        _horizon: Timestamp,
         after: Option<&(Key, Timestamp)>,
         max_steps: usize,
         visit: &mut VisitVersion<'_>,

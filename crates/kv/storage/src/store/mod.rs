@@ -252,24 +252,14 @@ pub trait VersionStore: Send + Sync + 'static {
     /// Visits all versions after the position `after`, ordered by key and then from the newest to
     /// the oldest, until the visitor breaks or `max_steps` were visited. Returns whether the end
     /// was reached. Not a snapshot: versions added meanwhile may be missing, but all earlier ones
-    /// are visited, except those hidden at [`Self::horizon`] at the end.
-    fn versions(
+    /// are visited, except perhaps those hidden at `horizon`, or at [`Self::horizon`] at the end.
+    fn versions_for(
         &self,
+        horizon: Timestamp,
         after: Option<&(Key, Timestamp)>,
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool, StoreError>;
-
-    /// Like [`Self::versions`], but may also skip the versions that newer ones hide at `horizon`.
-    fn versions_for(
-        &self,
-        _horizon: Timestamp,
-        after: Option<&(Key, Timestamp)>,
-        max_steps: usize,
-        visit: &mut VisitVersion<'_>,
-    ) -> Result<bool, StoreError> {
-        self.versions(after, max_steps, visit)
-    }
 
     /// The deletions of key ranges that were applied and not forgotten, in any order.
     fn deletions(&self) -> Result<Vec<RangeDeletion>, StoreError>;
@@ -296,7 +286,7 @@ pub trait VersionStore: Send + Sync + 'static {
     fn clear(&self, max_steps: usize) -> Result<bool, StoreError>;
 
     /// Bulk-loads versions while the store is being restored. They are in the order of
-    /// [`Self::versions`], so an engine can write them straight into its files.
+    /// [`Self::versions_for`], so an engine can write them straight into its files.
     fn load(&self, sorted: &[VersionWrite]) -> Result<(), StoreError> {
         self.apply(&AppliedBatch {
             versions: sorted.to_vec(),

@@ -311,7 +311,11 @@ fn compactions_of_fjall_leave_out_hidden_versions_but_no_tombstones() {
             left.push((Key::from(write.key), write.timestamp.0));
             ControlFlow::Continue(())
         };
-        assert!(store.versions(None, 100, &mut visit).unwrap());
+        assert!(
+            store
+                .versions_for(Timestamp::ZERO, None, 100, &mut visit)
+                .unwrap()
+        );
         left
     };
     store.compact_all();

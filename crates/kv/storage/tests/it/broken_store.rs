@@ -100,13 +100,14 @@ impl VersionStore for Fragile {
         Ok(if holds_back { Timestamp(1) } else { horizon })
     }
 
-    fn versions(
+    fn versions_for(
         &self,
+        horizon: Timestamp,
         after: Option<&(Key, Timestamp)>,
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool, StoreError> {
-        self.inner.versions(after, max_steps, visit)
+        self.inner.versions_for(horizon, after, max_steps, visit)
     }
 
     fn deletions(&self) -> Result<Vec<RangeDeletion>, StoreError> {

@@ -244,15 +244,6 @@ impl VersionStore for CachedStore {
         self.engine.release(horizon, now)
     }
 
-    fn versions(
-        &self,
-        after: Option<&(Key, Timestamp)>,
-        max_steps: usize,
-        visit: &mut VisitVersion<'_>,
-    ) -> Result<bool> {
-        self.engine.versions(after, max_steps, visit)
-    }
-
     fn versions_for(
         &self,
         horizon: Timestamp,

@@ -380,15 +380,6 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         runs.map_or(Ok(horizon), |runs| self.release_runs(runs, horizon, now))
     }
 
-    fn versions(
-        &self,
-        after: Option<&(Key, Timestamp)>,
-        max_steps: usize,
-        visit: &mut VisitVersion<'_>,
-    ) -> Result<bool> {
-        self.versions_for(Timestamp::ZERO, after, max_steps, visit)
-    }
-
     fn versions_for(
         &self,
         horizon: Timestamp,

@@ -126,13 +126,14 @@ impl VersionStore for Engine {
         self.inner.sweep(range, below, horizon, max_steps)
     }
 
-    fn versions(
+    fn versions_for(
         &self,
+        horizon: Timestamp,
         after: Option<&(Key, Timestamp)>,
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<bool, StoreError> {
-        self.inner.versions(after, max_steps, visit)
+        self.inner.versions_for(horizon, after, max_steps, visit)
     }
 
     fn deletions(&self) -> Result<Vec<RangeDeletion>, StoreError> {

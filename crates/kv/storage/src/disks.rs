@@ -312,28 +312,6 @@ fn is_absent(error: &io::Error) -> bool {
     )
 }
 
-/// A node that can have only its configured replica.
-impl Disks for ReplicaDisk {
-    fn open(&self, config: &Config) -> Result<ReplicaDisk, OpenError> {
-        match config.replica {
-            ReplicaId::CONFIGURED => Ok(self.clone()),
-            _ => Err(OpenError::Files("the node has a single store".to_owned())),
-        }
-    }
-
-    fn claim(&self, _: ReplicaId) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn claimed(&self) -> io::Result<Vec<ReplicaId>> {
-        Ok(Vec::new())
-    }
-
-    fn delete(&self, _: ReplicaId) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,8 @@
 //! not synced. What a crash loses is read from the journal again.
 
 mod reclaim;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, File};
 use std::io;
@@ -152,41 +154,6 @@ impl FjallStore {
     fn buffered(dir: &Path, tree: FjallTree, limits: BufferLimits) -> Result<Self> {
         let tree = Buffered::new(tree, limits).map_err(|error| unusable(dir, &error))?;
         Self::on(dir, tree)
-    }
-
-    /// Opens a store without fjall's threads, which never flushes a memtable, and whose commits
-    /// wait for `stall_timeout`.
-    #[cfg(test)]
-    pub(super) fn open_stuck(dir: &Path, stall_timeout: Duration) -> Self {
-        let mut tree = FjallTree::open(&dir.join(DIRECTORY), &Budget::new(1 << 20), 0).unwrap();
-        tree.stall_timeout = stall_timeout;
-        Self::buffered(dir, tree, BufferLimits::default()).unwrap()
-    }
-
-    /// Opens a store whose compactions move even a single superseded version, and that builds
-    /// filters immediately.
-    #[cfg(test)]
-    pub(super) fn open_eager(dir: &Path) -> Result<Self> {
-        let path = dir.join(DIRECTORY);
-        let superseded = Arc::new(Superseded::eager(&path.join(SUPERSEDED)));
-        let tree = FjallTree::open_with(&path, 1 << 20, WORKERS, superseded, FilterLimits::eager()).unwrap();
-        Self::buffered(dir, tree, BufferLimits::default())
-    }
-
-    /// Makes the current memtable wait to be flushed.
-    #[cfg(test)]
-    pub(super) fn rotate(&self) {
-        if let Ok(fjall) = self.tree.drained() {
-            fjall.versions.rotate_memtable().unwrap();
-        }
-    }
-
-    /// Flushes all memtables and compacts all files, as fjall does in the background.
-    #[cfg(test)]
-    pub(super) fn compact_all(&self) {
-        let versions = &self.tree.drained().unwrap().versions;
-        versions.rotate_memtable_and_wait().unwrap();
-        versions.major_compact().unwrap();
     }
 }
 

@@ -1,6 +1,7 @@
 //! A cluster in one process: two journal nodes, two adjudicators, and storage nodes under test.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use meridian_rpc::network::LocalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, FaultPoints, Identity, KvError, Network, ServiceFailure, Started, TcpDialer};
 use meridian_storage::store::{MemoryStore, VersionStore};
-use meridian_storage::{Config, Disks, ReplicaDisk, Writer};
-use meridian_types::{ClusterId, NodeName, RangeMap, Timestamp};
+use meridian_storage::{Config, Disks, OpenError, ReplicaDisk, Writer};
+use meridian_types::{ClusterId, NodeName, RangeMap, ReplicaId, Timestamp};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -416,5 +417,29 @@ pub fn latest(world: &World) -> u64 {
 
 fn disk(store: Arc<dyn VersionStore>, files: MemoryFiles) -> Arc<dyn Disks> {
     let checkpoints = Arc::new(files);
-    Arc::new(ReplicaDisk { store, checkpoints })
+    Arc::new(SingleDisk(ReplicaDisk { store, checkpoints }))
+}
+
+/// A node that can have only its configured replica.
+struct SingleDisk(ReplicaDisk);
+
+impl Disks for SingleDisk {
+    fn open(&self, config: &Config) -> Result<ReplicaDisk, OpenError> {
+        match config.replica {
+            ReplicaId::CONFIGURED => Ok(self.0.clone()),
+            _ => Err(OpenError::Files("the node has a single store".to_owned())),
+        }
+    }
+
+    fn claim(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn claimed(&self) -> io::Result<Vec<ReplicaId>> {
+        Ok(Vec::new())
+    }
+
+    fn delete(&self, _: ReplicaId) -> io::Result<()> {
+        Ok(())
+    }
 }

@@ -36,7 +36,6 @@ mod delays;
 mod deleted;
 mod disks;
 mod earlier;
-mod error;
 mod execute;
 mod figures;
 mod latencies;
@@ -75,12 +74,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
 pub use config::Config;
-pub use error::ConfigError;
 pub use shards::StorageNode;
 
-use error::ROLE;
 use processor::Processor;
 use unary::KvService;
+
+/// The role's name in failures and in the status.
+const ROLE: &str = "query";
 
 /// Starts a query processor and returns immediately.
 ///
@@ -107,7 +107,7 @@ async fn launch(
     storage: Vec<StorageNode>,
     shutdown: CancellationToken,
 ) -> Result<Started, ServiceFailure> {
-    check(&config, &env, &storage)?;
+    check(&config, &env, &storage).map_err(|what| ServiceFailure { role: ROLE, what })?;
     tracing::trace!(target: meridian_protocol::events::TARGET, event = "booted");
     let processor = Arc::new(Processor::new(
         config,
@@ -147,19 +147,16 @@ async fn launch(
     })
 }
 
-fn check(config: &Config, env: &Env, storage: &[StorageNode]) -> Result<(), ConfigError> {
+fn check(config: &Config, env: &Env, storage: &[StorageNode]) -> Result<(), String> {
     let got = env.node.0.len();
     if got > MAX_NODE_BYTES {
-        return Err(ConfigError::NodeName {
-            name: env.node.0.clone(),
-            got,
-            allowed: MAX_NODE_BYTES,
-        });
+        let name = &env.node.0;
+        return Err(format!(
+            "node name {name:?} has {got} bytes; transaction handles hold at most {MAX_NODE_BYTES}"
+        ));
     }
     if storage.is_empty() {
-        return Err(ConfigError::NoStorage {
-            region: env.region.clone(),
-        });
+        return Err(format!("no storage node is configured for region {}", env.region));
     }
     let bounds = [
         ("max_open_transactions", config.max_open_transactions),
@@ -173,7 +170,7 @@ fn check(config: &Config, env: &Env, storage: &[StorageNode]) -> Result<(), Conf
         ("page_bytes", config.page_bytes),
     ];
     match bounds.into_iter().find(|(_, bound)| *bound == 0) {
-        Some((name, _)) => Err(ConfigError::Zero { name }),
+        Some((name, _)) => Err(format!("{name} must be at least 1")),
         None => Ok(()),
     }
 }

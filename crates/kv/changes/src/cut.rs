@@ -46,14 +46,20 @@ impl Cut {
     }
 
     /// A cut near the present. An old range map is harmless: an ended stream gives no closed
-    /// timestamp.
-    pub async fn take(env: &Env, owners: &Owners) -> Result<Self, String> {
+    /// timestamp. Leaves out the retired streams that have no commit after `position`.
+    pub async fn take(env: &Env, owners: &Owners, position: Timestamp) -> Result<Self, String> {
         let map = owners.map();
         let closed_timestamps = map.entries.iter().map(|range| async move {
             let closed = close(env, owners, range.stream).await;
             closed.map_err(|why| format!("range {} cannot be closed: {why}", range.id))
         });
-        Ok(Self::of(&try_join_all(closed_timestamps).await?))
+        let mut cut = Self::of(&try_join_all(closed_timestamps).await?);
+        for (stream, retired) in &owners.map().reshaping.retired {
+            if Timestamp::ZERO < retired.floor && retired.floor <= position {
+                cut.ends.remove(stream);
+            }
+        }
+        Ok(cut)
     }
 }
 

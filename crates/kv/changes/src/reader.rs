@@ -74,24 +74,15 @@ impl CommitReader {
             // After a failure the cut is dropped: it may name entries that a takeover has removed.
             let cut = match self.unfinished.take() {
                 Some(cut) => cut,
-                None => self.cut().await?,
+                None => Cut::take(&self.env, &self.owners, self.position())
+                    .await
+                    .map_err(ReadError::Unavailable)?,
             };
             while self.fetch_wanted(&cut).await? {}
             let batch = self.merge.release(&cut);
             self.unfinished = batch.has_more.then_some(cut);
             Ok(batch)
         })
-    }
-
-    async fn cut(&self) -> Result<Cut, ReadError> {
-        let cut = Cut::take(&self.env, &self.owners).await;
-        let mut cut = cut.map_err(ReadError::Unavailable)?;
-        for (stream, retired) in &self.owners.map().reshaping.retired {
-            if Timestamp::ZERO < retired.floor && retired.floor <= self.position() {
-                cut.ends.remove(stream);
-            }
-        }
-        Ok(cut)
     }
 
     /// Returns whether the merge wanted anything.

@@ -120,15 +120,8 @@ impl JournalCheck {
 
     async fn new_cut(&mut self) -> Result<Cut, Finding> {
         self.absent.clear();
-        let cut = Cut::take(&self.env, &self.owners).await;
-        let mut cut = cut
-            .map_err(|why| Finding::unchecked(RULE, format!("the newest commits are not checked: {why}")))?;
-        for (stream, retired) in &self.owners.map().reshaping.retired {
-            if Timestamp::ZERO < retired.floor && retired.floor <= self.first {
-                cut.ends.remove(stream);
-            }
-        }
-        Ok(cut)
+        let cut = Cut::take(&self.env, &self.owners, self.first).await;
+        cut.map_err(|why| Finding::unchecked(RULE, format!("the newest commits are not checked: {why}")))
     }
 
     /// A stream whose next commit may be the earliest, with its end.

@@ -187,11 +187,13 @@ impl Session {
     fn finish(&mut self, done: CompletedOp) -> bool {
         let CompletedOp {
             place,
-            kind,
+            page,
             answered,
         } = done;
         self.in_progress -= 1;
-        self.finish_page(place.txn, kind);
+        if let Some((id, rest)) = page {
+            self.finish_page(place.txn, id, rest);
+        }
         self.table.on_done(place);
         self.start_waiting(place.txn);
         answered

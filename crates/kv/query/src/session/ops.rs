@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::output::{Queued, Sending};
 use super::started::Started;
-use super::table::{CompletedKind, CompletedOp, Place, ScanSlot};
+use super::table::{CompletedOp, Place, ScanSlot};
 use super::{Carried, Received, Session};
 use crate::atomic::Atomic;
 use crate::commit::{CommitOptions, CommitStep};
@@ -146,8 +146,7 @@ impl Session {
             // Clients that use sessions must accept the largest messages.
             let limit = limits::MAX_MESSAGE_BYTES as u64;
             let executed = op.processor().execute(request, &client, limit, deadline).await;
-            op.finish(CompletedKind::Final, executed.map(Reply::Executed))
-                .await
+            op.finish(executed.map(Reply::Executed)).await
         }))
     }
 
@@ -157,7 +156,7 @@ impl Session {
         let op = self.started(id, Place::NONE, Operation::Outcome, Some(permit));
         Ok(Box::pin(async move {
             let outcome = op.processor().outcome(token, deadline).await;
-            op.finish(CompletedKind::Final, outcome.map(Reply::Outcome)).await
+            op.finish(outcome.map(Reply::Outcome)).await
         }))
     }
 
@@ -167,7 +166,7 @@ impl Session {
         let client = self.client.clone();
         Ok(Box::pin(async move {
             let answer = op.processor().lease(request, &client, deadline).await;
-            op.finish(CompletedKind::Final, answer.map(Reply::Lease)).await
+            op.finish(answer.map(Reply::Lease)).await
         }))
     }
 
@@ -294,7 +293,7 @@ impl Session {
                 let op = start(self, Operation::Get);
                 Box::pin(async move {
                     let got = issued.run_one(op.processor(), deadline).await;
-                    op.finish(CompletedKind::Final, got.map(Reply::Value)).await
+                    op.finish(got.map(Reply::Value)).await
                 })
             }
             Op::BatchGet(get) => {
@@ -302,7 +301,7 @@ impl Session {
                 let op = start(self, Operation::BatchGet);
                 Box::pin(async move {
                     let got = issued.run_batch(op.processor(), deadline).await;
-                    op.finish(CompletedKind::Final, got.map(Reply::Values)).await
+                    op.finish(got.map(Reply::Values)).await
                 })
             }
             Op::FirstChange(request) => {
@@ -310,7 +309,7 @@ impl Session {
                 let op = start(self, Operation::BatchGet);
                 Box::pin(async move {
                     let changed = issued.run(op.processor(), deadline).await;
-                    op.finish(CompletedKind::Final, changed.map(Reply::Changed)).await
+                    op.finish(changed.map(Reply::Changed)).await
                 })
             }
             Op::DeleteRange(range) => {
@@ -319,7 +318,7 @@ impl Session {
                 Box::pin(async move {
                     let deleted = op.processor().delete_range(&txn, spec, deadline).await;
                     let reply = deleted.map(|deleted| Reply::Deleted(DeleteRangeResponse { deleted }));
-                    op.finish(CompletedKind::Final, reply).await
+                    op.finish(reply).await
                 })
             }
             Op::Atomic(request) => {
@@ -328,7 +327,7 @@ impl Session {
                 Box::pin(async move {
                     let done = txn.run_atomic(op.processor(), atomic, deadline).await;
                     let reply = done.map(|()| Reply::Atomic(AtomicResponse {}));
-                    op.finish(CompletedKind::Final, reply).await
+                    op.finish(reply).await
                 })
             }
             Op::Expire(request) => {
@@ -336,7 +335,7 @@ impl Session {
                 Box::pin(async move {
                     let done = op.processor().expire(&txn, &[request], deadline).await;
                     let reply = done.map(|()| Reply::Expiring(ExpireResponse {}));
-                    op.finish(CompletedKind::Final, reply).await
+                    op.finish(reply).await
                 })
             }
             _ => return Err(KvError::internal("not an operation of a transaction")),
@@ -367,7 +366,7 @@ impl Session {
             }
             let committed = commit(&op, &txn, writes, options, token_may_wait, deadline).await;
             drop(turn_wait);
-            op.finish(CompletedKind::Final, committed).await
+            op.finish(committed).await
         })
     }
 
@@ -411,8 +410,9 @@ impl Session {
         self.schedule(Box::pin(async move {
             let page = scan.next_page(op.processor(), deadline).await;
             let rest = page.as_ref().is_ok_and(|page| !page.last).then_some(scan);
-            op.finish(CompletedKind::Page(id, rest), page.map(Reply::Page))
-                .await
+            let mut done = op.finish(page.map(Reply::Page)).await;
+            done.page = Some((id, rest));
+            done
         }));
     }
 
@@ -451,10 +451,7 @@ impl Session {
     }
 
     /// Keeps a scan for its next page, or reads that page immediately if it was already requested.
-    pub(super) fn finish_page(&mut self, number: u64, kind: CompletedKind) {
-        let CompletedKind::Page(id, rest) = kind else {
-            return;
-        };
+    pub(super) fn finish_page(&mut self, number: u64, id: u64, rest: Option<Box<Scan>>) {
         let Some(slot) = self.scans.get_mut(&id) else {
             return;
         };

@@ -9,7 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::output::{Output, Queued, Sending};
-use super::table::{CompletedKind, CompletedOp, Place};
+use super::table::{CompletedOp, Place};
 use crate::figures::Operation;
 use crate::processor::Processor;
 
@@ -36,11 +36,7 @@ impl Started {
     }
 
     /// Sends the result.
-    pub(super) fn finish(
-        self,
-        kind: CompletedKind,
-        result: KvResult<Reply>,
-    ) -> impl Future<Output = CompletedOp> {
+    pub(super) fn finish(self, result: KvResult<Reply>) -> impl Future<Output = CompletedOp> {
         self.processor()
             .figures
             .time(self.operation, self.began.elapsed());
@@ -50,7 +46,7 @@ impl Started {
         let sending = self.output.answer(self.id, result);
         sending.map(move |answered| CompletedOp {
             place,
-            kind,
+            page: None,
             answered,
         })
     }

@@ -67,7 +67,8 @@ impl Place {
 /// An operation that has ended.
 pub(super) struct CompletedOp {
     pub(super) place: Place,
-    pub(super) kind: CompletedKind,
+    /// If it has read a page: the id of the scan, and the scan unless it has ended.
+    pub(super) page: Option<(u64, Option<Box<Scan>>)>,
     /// Whether the client received the reply.
     pub(super) answered: bool,
 }
@@ -77,18 +78,10 @@ impl CompletedOp {
     pub(super) fn standalone(answered: bool) -> Self {
         Self {
             place: Place::NONE,
-            kind: CompletedKind::Final,
+            page: None,
             answered,
         }
     }
-}
-
-/// The kind of an operation that has ended.
-pub(super) enum CompletedKind {
-    /// It has sent its last reply.
-    Final,
-    /// A page of the scan with this id was read. The scan is `None` if it has ended.
-    Page(u64, Option<Box<Scan>>),
 }
 
 impl Table {

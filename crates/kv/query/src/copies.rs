@@ -25,7 +25,7 @@ use meridian_rpc::internal::AttemptQuery;
 use meridian_types::limits::OUTCOME_RETENTION;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Attempt, CommitToken, Epoch, KeyRange, RangeMap, RetiredStream, StreamId, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::adjudicators::Question;
@@ -51,10 +51,6 @@ pub(crate) struct RetiredStreams {
 }
 
 impl RetiredStreams {
-    fn newest_ids(&self) -> MutexGuard<'_, BTreeMap<StreamId, Timestamp>> {
-        self.newest_ids.lock()
-    }
-
     /// The retired streams that may have committed an earlier copy of the transaction. `is_written`
     /// says whether it writes any of these keys.
     pub(crate) fn to_search(
@@ -75,11 +71,11 @@ impl RetiredStreams {
             .any(|(_, retired)| ended_within(retired, 2 * OUTCOME_RETENTION))
         {
             self.expired_in.store(map.version, Ordering::Relaxed);
-            self.newest_ids().clear();
+            self.newest_ids.lock().clear();
             return Vec::new();
         }
         let horizon = token.start.saturating_sub(OUTCOME_RETENTION);
-        let newest_ids = self.newest_ids();
+        let newest_ids = self.newest_ids.lock();
         let is_excluded = |stream| {
             let newest_id = newest_ids.get(stream);
             newest_id.is_some_and(|newest_id| excludes(*newest_id, token.txn, token.start))
@@ -157,7 +153,10 @@ impl Processor {
         };
         let (found, answer) = self.ask_outcome(stream, question, deadline).await?;
         if let Some(newest_id) = answer.newest_id {
-            self.retired.newest_ids().insert(stream, Timestamp(newest_id));
+            self.retired
+                .newest_ids
+                .lock()
+                .insert(stream, Timestamp(newest_id));
         }
         Some(found)
     }

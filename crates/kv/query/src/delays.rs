@@ -26,7 +26,8 @@ impl Delays {
     /// The round trip to a node; zero if it is not known yet. A wrong value makes commits slower,
     /// never incorrect.
     pub(crate) fn round_trip(&self, node: &NodeName) -> Duration {
-        self.lock()
+        self.nodes
+            .lock()
             .get(node)
             .map_or(Duration::ZERO, |delay| delay.round_trip)
     }
@@ -34,7 +35,7 @@ impl Delays {
     /// Whether the node should be measured now. If so, the next measurement is due after
     /// [`MEASURE_EVERY`].
     pub(crate) fn is_due(&self, node: &NodeName, now: Instant) -> bool {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         match nodes.get_mut(node) {
             Some(delay) if now < delay.asked + MEASURE_EVERY => return false,
             Some(delay) => delay.asked = now,
@@ -52,17 +53,13 @@ impl Delays {
     /// Records a measured round trip. A shorter one replaces the known value immediately. A longer
     /// one, perhaps caused by a queue, raises it gradually.
     pub(crate) fn note(&self, node: &NodeName, took: Duration) {
-        if let Some(delay) = self.lock().get_mut(node) {
+        if let Some(delay) = self.nodes.lock().get_mut(node) {
             let known = delay.round_trip;
             delay.round_trip = match took.checked_sub(known) {
                 Some(longer) if !known.is_zero() => known + longer / 4,
                 _ => took,
             };
         }
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<NodeName, Delay>> {
-        self.nodes.lock()
     }
 }
 

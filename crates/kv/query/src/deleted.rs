@@ -1,5 +1,6 @@
 //! The ranges of keys that a transaction has deleted as a whole.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use meridian_types::{Key, KeyRange};
@@ -17,6 +18,14 @@ pub(crate) struct ScanPart {
     pub(crate) is_deleted: bool,
 }
 
+impl Deref for DeletedRanges {
+    type Target = [KeyRange];
+
+    fn deref(&self) -> &[KeyRange] {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
+
 impl DeletedRanges {
     /// These ranges and one more.
     pub(crate) fn with(&self, range: KeyRange) -> Self {
@@ -24,8 +33,8 @@ impl DeletedRanges {
             return self.clone();
         }
         let mut joined = range;
-        let mut ranges = Vec::with_capacity(self.ranges().len() + 1);
-        for other in self.ranges() {
+        let mut ranges = Vec::with_capacity(self.len() + 1);
+        for other in self.iter() {
             if touch(other, &joined) {
                 joined.start = joined.start.min(other.start.clone());
                 joined.end = joined.end.zip(other.end.clone()).map(|(a, b)| a.max(b));
@@ -38,42 +47,19 @@ impl DeletedRanges {
         Self(Some(ranges.into()))
     }
 
-    fn ranges(&self) -> &[KeyRange] {
-        self.0.as_deref().unwrap_or_default()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.ranges().is_empty()
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.ranges().len()
-    }
-
-    /// The ranges in key order.
-    pub(crate) fn iter(&self) -> std::slice::Iter<'_, KeyRange> {
-        self.ranges().iter()
-    }
-
     /// The total length of all bounds.
     pub(crate) fn bytes(&self) -> usize {
         let end = |range: &KeyRange| range.end.as_ref().map_or(0, |end| end.0.len());
-        self.ranges()
-            .iter()
-            .map(|range| range.start.0.len() + end(range))
-            .sum()
+        self.iter().map(|range| range.start.0.len() + end(range)).sum()
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.ranges().iter().any(|range| range.contains(key))
+        self.iter().any(|range| range.contains(key))
     }
 
     /// The first part of a scan that has to read `rest`, which is not empty.
     pub(crate) fn next_part(&self, rest: &KeyRange, reverse: bool) -> ScanPart {
-        let mut in_rest = self
-            .ranges()
-            .iter()
-            .filter_map(|deleted| deleted.intersection(rest));
+        let mut in_rest = self.iter().filter_map(|deleted| deleted.intersection(rest));
         let next = if reverse {
             in_rest.next_back()
         } else {
@@ -135,7 +121,7 @@ mod tests {
             }
             let is_deleted = |key: u8| added.iter().any(|range| range.contains(&[key]));
             prop_assert!((0..21).all(|key| deleted.contains(&[key]) == is_deleted(key)));
-            prop_assert!(deleted.ranges().windows(2).all(|pair| pair[0] < pair[1] && !touch(&pair[0], &pair[1])));
+            prop_assert!(deleted.windows(2).all(|pair| pair[0] < pair[1] && !touch(&pair[0], &pair[1])));
             let (mut rest, mut seen) = (scanned.clone(), Vec::new());
             while !rest.is_empty() {
                 let part = deleted.next_part(&rest, reverse);

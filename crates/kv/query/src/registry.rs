@@ -9,7 +9,7 @@ use std::time::Duration;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::{KvError, fair};
 use meridian_types::{CommitToken, TxnId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::client::ClientUsage;
 use crate::txn::Txn;
@@ -122,10 +122,6 @@ impl Registry {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, RegistryState> {
-        self.known.lock()
-    }
-
     /// Adds a transaction created by `make`. Refused if too many are open, or if the id belongs to
     /// a transaction that is open, has committed or may still commit.
     ///
@@ -138,7 +134,7 @@ impl Registry {
         client: Arc<ClientUsage>,
         make: impl FnOnce(OpenSlot) -> Txn,
     ) -> KvResult<Arc<Txn>> {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         let slot = self.take_slot(&mut known, id, purpose, client)?;
         let generation = slot.generation;
         let txn = Arc::new(make(slot));
@@ -149,7 +145,7 @@ impl Registry {
 
     /// Counts a stateless read like an open transaction, for the limits and for draining.
     pub(crate) fn admit_read(self: &Arc<Self>, id: TxnId, client: Arc<ClientUsage>) -> KvResult<OpenSlot> {
-        self.take_slot(&mut self.lock(), id, IdPurpose::Read, client)
+        self.take_slot(&mut self.known.lock(), id, IdPurpose::Read, client)
     }
 
     fn take_slot(
@@ -189,12 +185,12 @@ impl Registry {
 
     /// Finds an open or recently ended transaction.
     pub(crate) fn get(&self, id: TxnId) -> KvResult<Arc<Txn>> {
-        let txn = self.lock().txn(id).cloned();
+        let txn = self.known.lock().txn(id).cloned();
         txn.ok_or_else(|| KvError::TransactionNotFound { txn: id.to_string() })
     }
 
     fn on_end(&self, id: TxnId, generation: u64, purpose: IdPurpose) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         let Some(txn) = remove(&mut known.unfinished, id, generation) else {
             return;
         };
@@ -219,7 +215,7 @@ impl Registry {
 
     /// All transactions that have not ended.
     pub(crate) fn unfinished(&self) -> Vec<Arc<Txn>> {
-        let known = self.lock();
+        let known = self.known.lock();
         known.unfinished.values().map(|(_, txn)| txn.clone()).collect()
     }
 }

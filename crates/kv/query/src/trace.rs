@@ -11,7 +11,7 @@ use meridian_rpc::internal::{HomeTrace, ReadTrace, VoterTrace};
 use meridian_rpc::v1;
 use meridian_rpc::v1::Hop;
 use meridian_rpc::v1::hop::Kind;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Most hops reported for one transaction. The others are only counted.
@@ -36,12 +36,8 @@ struct Recorded {
 }
 
 impl Recorder {
-    fn lock(&self) -> MutexGuard<'_, Recorded> {
-        self.0.lock()
-    }
-
     fn add(&self, began: Instant, mut hops: Vec<Hop>) {
-        let mut recorded = self.lock();
+        let mut recorded = self.0.lock();
         let is_commit = hops.first().is_some_and(|hop| hop.kind() == Kind::Commit);
         let limit = if is_commit { MAX_HOPS } else { MAX_READ_HOPS };
         let room = limit.saturating_sub(recorded.hops);
@@ -55,7 +51,7 @@ impl Recorder {
 
     /// The whole trace, ordered by when the operations began.
     pub(crate) fn trace(&self) -> v1::Trace {
-        let mut recorded = self.lock();
+        let mut recorded = self.0.lock();
         recorded.operations.sort_by_key(|(began, _)| *began);
         let hops = recorded.operations.iter().flat_map(|(_, hops)| hops);
         v1::Trace {

@@ -25,7 +25,7 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::Row;
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -112,10 +112,6 @@ impl Reaper<'_> {
         self.processor.env.network.activity()
     }
 
-    fn uptime(&self) -> MutexGuard<'_, Uptime> {
-        self.uptime.lock()
-    }
-
     fn read_at(&self, at: Timestamp) -> Stored<'_> {
         Stored::new(self.processor, at, Instant::now() + STEP_TIMEOUT)
     }
@@ -132,7 +128,7 @@ impl Reaper<'_> {
             if self.has_leases.load(Ordering::Relaxed) {
                 let stored = self.read_at(self.latest());
                 if stored.records(vec![records::deadline_key(0)]).await.is_ok() {
-                    self.uptime().on_read(self.latest());
+                    self.uptime.lock().on_read(self.latest());
                 }
             }
             self.activity().sleep(TICK).await;
@@ -318,13 +314,13 @@ impl Reaper<'_> {
         let found = update.stored.leases(&[id]).await;
         // The records of this lease may lie in another range than the one that is tracked.
         if found.is_err() || self.latest().since(update.stored.at) > rules::OUTAGE {
-            self.uptime().on_outage(self.latest());
+            self.uptime.lock().on_outage(self.latest());
         }
         let Some(lease) = found?.pop().filter(|lease| lease.due.0 == due) else {
             return Ok(());
         };
         let now = self.processor.env.clock.now();
-        let recovered = self.uptime().recovered(now.latest);
+        let recovered = self.uptime.lock().recovered(now.latest);
         let due = rules::deadline_after_outage(&lease, recovered);
         if due > now.earliest {
             tracing::trace!(target: PATHS, path = "lease-prolonged");

@@ -24,7 +24,7 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{SessionClosing, SessionOp, SessionRequest};
 use meridian_types::mutation::PATHS;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::ops::Work;
@@ -74,10 +74,6 @@ impl Driver {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Takes the operations of a local client. It holds the session weakly, so that the stream of
     /// replies ends with the session's task, which fails the client's unanswered operations.
     pub(super) fn inbox(self: &Arc<Self>) -> Inbox<(SessionOp, Carried, OwnedSemaphorePermit)> {
@@ -93,7 +89,7 @@ impl Driver {
 
     /// Runs an operation in the caller's task, as far as it gets without waiting.
     fn call(&self, received: Received) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.was_called = true;
         let session = &mut state.session;
         if session.input_ended {
@@ -117,7 +113,7 @@ impl Driver {
             drop(state);
             let mut cx = Context::from_waker(&task);
             let polled = catch_unwind(AssertUnwindSafe(|| work.poll_unpin(&mut cx)));
-            state = self.lock();
+            state = self.0.lock();
             match polled {
                 Ok(Poll::Ready(done)) => {
                     state.session.finish(done);
@@ -144,7 +140,7 @@ impl Driver {
         mut input: Messages<SessionRequest>,
         _permit: OwnedSemaphorePermit,
     ) {
-        let output = self.lock().session.output.clone();
+        let output = self.0.lock().session.output.clone();
         let processor = &output.processor;
         let idle = Duration::from_millis(processor.config.session_idle_ms);
         let mut running = Running::default();
@@ -154,7 +150,7 @@ impl Driver {
         let mut draining = Dormant::new(processor.draining.cancelled());
         loop {
             let reads_on = {
-                let State { session, waiting, .. } = &mut *self.lock();
+                let State { session, waiting, .. } = &mut *self.0.lock();
                 session.dispatch_backlog();
                 for work in waiting.drain(..).chain(session.work.drain(..)) {
                     running.push(work);
@@ -176,20 +172,20 @@ impl Driver {
                 }
                 done = running.next(), if !running.is_empty() => {
                     // Operations often end together, so handle all that have ended.
-                    let mut takes_more = self.lock().session.finish(done);
+                    let mut takes_more = self.0.lock().session.finish(done);
                     while takes_more && let Some(done) = running.next().now_or_never() {
-                        takes_more = self.lock().session.finish(done);
+                        takes_more = self.0.lock().session.finish(done);
                     }
                     if !takes_more {
                         break;
                     }
                 }
-                () = poll_fn(|cx| self.lock().poll_handover(cx)) => {}
+                () = poll_fn(|cx| self.0.lock().poll_handover(cx)) => {}
                 message = input.try_next(), if reads_on => match message {
                     Ok(Some(request)) => {
-                        self.lock().session.backlog = request.ops.into_iter().map(Into::into).collect();
+                        self.0.lock().session.backlog = request.ops.into_iter().map(Into::into).collect();
                     }
-                    Ok(None) => self.lock().session.input_ended = true,
+                    Ok(None) => self.0.lock().session.input_ended = true,
                     Err(status) => {
                         tracing::debug!(code = ?status.code(), "the session's input broke");
                         break;
@@ -197,7 +193,7 @@ impl Driver {
                 },
                 // In a block, so that a busy session creates no timer.
                 () = async { tokio::time::sleep(idle).await }, if running.is_empty() => {
-                    let mut state = self.lock();
+                    let mut state = self.0.lock();
                     if !std::mem::take(&mut state.was_called) && !state.session.table.has_open() {
                         break;
                     }
@@ -205,7 +201,7 @@ impl Driver {
             }
         }
         // Commits that were sent continue; everything else is rolled back.
-        let session = &mut self.lock().session;
+        let session = &mut self.0.lock().session;
         session.input_ended = true;
         session.table.roll_back_all();
     }

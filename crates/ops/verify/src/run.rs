@@ -9,7 +9,7 @@ use meridian_rpc::v1::{VerifyCheck, VerifyResponse};
 use meridian_sql::engine::Engines;
 use meridian_types::is_table_key;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
 
 use crate::finding::Finding;
@@ -62,7 +62,7 @@ impl Call<'_> {
         };
         let mut failures: usize = 0;
         loop {
-            let (result, pause) = self.throttle.measure(check.step()).await;
+            let (result, next_at) = self.throttle.measure(check.step()).await;
             let mut step = result.unwrap_or_else(|failure| Step {
                 failure: Some(failure),
                 ..Step::default()
@@ -90,7 +90,9 @@ impl Call<'_> {
             if step.ends_pass || failures > 0 {
                 sleep(PAUSE).await;
             }
-            pause.wait().await;
+            if next_at > Instant::now() {
+                sleep_until(next_at).await;
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Other tasks and nodes are taken to work at most so many times as long for a step as the step's
 /// own task. The rest of its duration is waiting: for a far region, or for a node that is down.
@@ -29,7 +29,7 @@ impl Throttle {
     }
 
     /// Runs a step. Returns its result, and when the next one may begin.
-    pub(crate) async fn measure<T>(&self, step: impl Future<Output = T>) -> (T, Pause) {
+    pub(crate) async fn measure<T>(&self, step: impl Future<Output = T>) -> (T, Instant) {
         let (began, mut busy, mut step) = (Instant::now(), Duration::ZERO, pin!(step));
         let result = poll_fn(|task| {
             let polled = Instant::now();
@@ -38,7 +38,7 @@ impl Throttle {
             result
         })
         .await;
-        (result, Pause(began + self.period(began.elapsed(), busy)))
+        (result, began + self.period(began.elapsed(), busy))
     }
 
     /// The time from the beginning of a step to that of the next one.
@@ -46,16 +46,6 @@ impl Throttle {
         match self.percent {
             100.. => Duration::ZERO,
             percent => duration.min(busy * MAX_WORK_FACTOR) * 100 * self.checks / percent.max(1),
-        }
-    }
-}
-
-pub(crate) struct Pause(Instant);
-
-impl Pause {
-    pub(crate) async fn wait(self) {
-        if self.0 > Instant::now() {
-            sleep_until(self.0).await;
         }
     }
 }

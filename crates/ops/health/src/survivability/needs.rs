@@ -106,12 +106,12 @@ impl<'a> Needs<'a> {
             let lack = "nodes count different journal nodes, and refuse each other";
             self.availability.push(Need::one_of(Names::new(), lack));
         }
-        let doubts = JournalDoubts::of(nodes);
+        let (lacking, behind) = (journal::lacking(nodes), journal::behind(nodes));
         for (title, voters) in voter_sets(nodes) {
             let (all, majority) = (voters.len(), voters.len() / 2 + 1);
             let (mut voting, mut holding, mut excuses) = (Names::new(), Names::new(), Vec::new());
             for name in voters {
-                match doubts.about(name) {
+                match doubt(nodes, name, lacking.contains_key(name), behind.contains_key(name)) {
                     None => {
                         voting.insert(name);
                     }
@@ -265,41 +265,23 @@ enum Doubt {
     Unfit(&'static str),
 }
 
-/// Judges journal nodes.
-struct JournalDoubts<'a> {
-    nodes: &'a [NodeStatus],
-    lacking: BTreeMap<&'a str, usize>,
-    behind: BTreeMap<&'a str, u64>,
-}
-
-impl<'a> JournalDoubts<'a> {
-    fn of(nodes: &'a [NodeStatus]) -> Self {
-        Self {
-            nodes,
-            lacking: journal::lacking(nodes),
-            behind: journal::behind(nodes),
-        }
+/// Judges a journal node. One that leaves counts: it votes until another group has its streams.
+fn doubt(nodes: &[NodeStatus], name: &str, lacks_streams: bool, is_behind: bool) -> Option<Doubt> {
+    let found = services(nodes).find(|(node, service)| node.node == name && service.role == "journal");
+    let Some((node, service)) = found else {
+        return Some(Doubt::Forgetful("does not answer".to_owned()));
+    };
+    if service.state != "ready" {
+        return Some(Doubt::Forgetful(format!("is not ready: {}", service.state)));
     }
-
-    /// A node that leaves counts: it votes until another group has its streams.
-    fn about(&self, name: &str) -> Option<Doubt> {
-        let found =
-            services(self.nodes).find(|(node, service)| node.node == name && service.role == "journal");
-        let Some((node, service)) = found else {
-            return Some(Doubt::Forgetful("does not answer".to_owned()));
-        };
-        if service.state != "ready" {
-            return Some(Doubt::Forgetful(format!("is not ready: {}", service.state)));
-        }
-        if self.lacking.contains_key(name) {
-            return Some(Doubt::Forgetful("is being rebuilt".to_owned()));
-        }
-        let is_full = doctor::lack_of_space(node) == Some(Severity::Problem);
-        let why = defect(node, cluster_version(self.nodes))
-            .or(self.behind.contains_key(name).then_some("is far behind"))
-            .or(is_full.then_some("has almost no free disk space"));
-        why.map(Doubt::Unfit)
+    if lacks_streams {
+        return Some(Doubt::Forgetful("is being rebuilt".to_owned()));
     }
+    let is_full = doctor::lack_of_space(node) == Some(Severity::Problem);
+    let why = defect(node, cluster_version(nodes))
+        .or(is_behind.then_some("is far behind"))
+        .or(is_full.then_some("has almost no free disk space"));
+    why.map(Doubt::Unfit)
 }
 
 /// Keys on a storage node.

@@ -2,18 +2,17 @@
 //! many they are.
 
 use std::collections::HashSet;
-use std::mem::discriminant;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::sort::HashKey;
 use crate::spill::{Tape, TapeWriter};
 use crate::triggers::EventLog;
-use crate::{BATCH_BYTES, ConstraintModes, ExecutionContext, PendingCheck, pause};
+use crate::{BATCH_BYTES, CheckKind, ConstraintModes, ExecutionContext, PendingCheck, pause};
 
 /// About so many checks run together, and so many stay in memory.
 pub(crate) const CHUNK_CHECKS: usize = 4_096;
@@ -41,26 +40,18 @@ struct Segment {
 }
 
 impl PendingCheck {
-    fn parts(&self) -> (i32, &Row, &[Datum]) {
-        match self {
-            Self::Parent { values, row, .. } => (0, values, row),
-            Self::Trigger { values, .. } => (-1, values, &[]),
-            Self::Children { values, .. } => (1, values, &[]),
-            Self::Restrict { values, .. } => (2, values, &[]),
-            Self::Unique { values, .. } => (3, values, &[]),
-            Self::Exclusion { values, .. } => (4, values, &[]),
-        }
-    }
-
     /// As a row: its kind, its table, its constraint, the number of its values, these, and the key.
     fn write(&self, tape: &mut TapeWriter) -> SqlResult<()> {
-        let ((kind, values, row), (table, key)) = (self.parts(), self.key());
-        let count = Datum::Int8(values.len().try_into().unwrap_or_default());
-        let head = [Datum::Int4(kind), Datum::Oid(table), Datum::Oid(key), count];
-        tape.push(head.iter().chain(values).chain(row)).map(drop)
+        let (table, key) = self.id;
+        let count = Datum::Int8(self.values.len().try_into().unwrap_or_default());
+        let kind = Datum::Int4(self.kind as i32);
+        let head = [kind, Datum::Oid(table), Datum::Oid(key), count];
+        tape.push(head.iter().chain(&self.values).chain(&self.row))
+            .map(drop)
     }
 
     fn read(written: &[Datum]) -> Option<Self> {
+        use crate::CheckKind::{Children, Exclusion, Parent, Restrict, Trigger, Unique};
         let (
             [
                 Datum::Int4(kind),
@@ -74,19 +65,12 @@ impl PendingCheck {
             return None;
         };
         let (values, row) = rest.split_at_checked((*count).try_into().ok()?)?;
-        let (table, key, values, row) = (*table, *key, values.to_vec(), row.to_vec());
-        Some(match kind {
-            0 => Self::Parent {
-                table,
-                key,
-                values,
-                row,
-            },
-            -1 => Self::Trigger { table, key, values },
-            1 => Self::Children { table, key, values },
-            2 => Self::Restrict { table, key, values },
-            4 => Self::Exclusion { table, key, values },
-            _ => Self::Unique { table, key, values },
+        let kinds = [Parent, Children, Restrict, Trigger, Unique, Exclusion];
+        Some(Self {
+            kind: kinds.into_iter().find(|known| *known as i32 == *kind)?,
+            id: (*table, *key),
+            values: values.to_vec(),
+            row: row.to_vec(),
         })
     }
 }
@@ -135,7 +119,7 @@ impl Checks {
         let spilled = self.spilled.iter().map(|segment| segment.len);
         self.events
             .note(&check, || self.recent.len() + spilled.sum::<usize>());
-        self.recent_bytes += check.parts().1.iter().map(size::heap).sum::<usize>();
+        self.recent_bytes += check.values.iter().map(size::heap).sum::<usize>();
         self.recent.push(check);
     }
 
@@ -155,8 +139,8 @@ impl Checks {
             let mut firsts: Vec<(usize, PendingCheck)> = Vec::new();
             for (position, check) in checks.iter().enumerate() {
                 check.write(&mut tape)?;
-                let kind = |check: &PendingCheck| (discriminant(check), check.key());
-                let is_event = matches!(check, PendingCheck::Trigger { .. });
+                let kind = |check: &PendingCheck| (check.kind, check.id);
+                let is_event = check.kind == CheckKind::Trigger;
                 if !is_event && firsts.iter().all(|(_, first)| kind(first) != kind(check)) {
                     firsts.push((position, check.clone()));
                 }
@@ -248,8 +232,8 @@ impl ExecutionContext {
         if seen.len() > MAX_SEEN {
             seen.clear();
         }
-        kept.extend(checks.into_iter().filter(|check| match check {
-            PendingCheck::Parent { key, values, .. } => seen.insert((*key, HashKey(values.clone()))),
+        kept.extend(checks.into_iter().filter(|check| match check.kind {
+            CheckKind::Parent => seen.insert((check.id.1, HashKey(check.values.clone()))),
             _ => true,
         }));
         kept.limit(self, env).map(|()| Vec::new())

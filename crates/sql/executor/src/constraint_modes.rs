@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_types::Oid;
 
-use super::PendingCheck;
+use super::{CheckKind, PendingCheck};
 
 /// What SET CONSTRAINTS has said in a transaction.
 #[derive(Clone, Debug, Default)]
@@ -28,10 +28,10 @@ impl ConstraintModes {
 
     /// Whether a check is deferred to the end of the transaction.
     pub fn defers(&self, check: &PendingCheck, catalog: &Catalog) -> bool {
-        if matches!(check, PendingCheck::Restrict { .. }) {
+        if check.kind == CheckKind::Restrict {
             return false;
         }
-        let (table, constraint) = check.key();
+        let (table, constraint) = check.id;
         let initially = catalog
             .table(table)
             .and_then(|table| table.initially_deferred(constraint));

@@ -15,7 +15,7 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::ExecutionContext;
 use super::duplicates::constraint_names;
-use super::foreign_keys::{PendingCheck, described_key, is_same, positions, values};
+use super::foreign_keys::{CheckKind, PendingCheck, described_key, is_same, positions, values};
 use super::rows::append;
 use super::write::Writer;
 
@@ -50,11 +50,8 @@ impl Writer<'_> {
             };
             let old = old.and_then(|old| key_values(&self.table, index, old));
             if old.is_none_or(|old| !is_same(&old, &values)) {
-                self.checks.push(PendingCheck::Unique {
-                    table: self.table.oid,
-                    key: index.oid,
-                    values,
-                });
+                let id = (self.table.oid, index.oid);
+                self.checks.push(PendingCheck::new(CheckKind::Unique, id, values));
             }
         }
     }
@@ -80,13 +77,13 @@ impl ExecutionContext {
     ) -> SqlResult<Vec<PendingCheck>> {
         let mut wanted: BTreeMap<(Oid, Oid), BTreeSet<Bytes>> = BTreeMap::new();
         for check in &checks {
-            if let PendingCheck::Unique { values, .. } = check
-                && let Some((table, position, index)) = resolve(env, check.key())
+            if check.kind == CheckKind::Unique
+                && let Some((table, position, index)) = resolve(env, check.id)
             {
                 wanted
-                    .entry(check.key())
+                    .entry(check.id)
                     .or_default()
-                    .insert(prefix(table, position, index, values));
+                    .insert(prefix(table, position, index, &check.values));
             }
         }
         for (id, prefixes) in wanted {
@@ -95,9 +92,9 @@ impl ExecutionContext {
                 continue;
             };
             let repeated = self.repeated_prefixes(index, prefixes).await?;
-            checks.retain(|check| match check {
-                PendingCheck::Unique { values, .. } if check.key() == id => {
-                    repeated.contains(&prefix(table, position, index, values))
+            checks.retain(|check| match check.kind {
+                CheckKind::Unique if check.id == id => {
+                    repeated.contains(&prefix(table, position, index, &check.values))
                 }
                 _ => true,
             });

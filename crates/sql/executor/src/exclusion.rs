@@ -26,7 +26,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use self::search::{Conflict, Constraint};
 use crate::batches::Fetch;
 use crate::duplicates::{constraint_names, key_text};
-use crate::foreign_keys::{PendingCheck, is_same, positions, values};
+use crate::foreign_keys::{CheckKind, PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
 use crate::rows::row_key;
 use crate::write::Writer;
@@ -80,11 +80,8 @@ impl Writer<'_> {
             if let Some(index) = table.indexes.get(*position)
                 && old.is_none_or(|old| !is_same(&values(old, &used), &values(row, &used)))
             {
-                self.checks.push(PendingCheck::Exclusion {
-                    table: table.oid,
-                    key: index.oid,
-                    values: values(row, &primary),
-                });
+                let (id, key) = ((table.oid, index.oid), values(row, &primary));
+                self.checks.push(PendingCheck::new(CheckKind::Exclusion, id, key));
             }
         }
     }
@@ -114,8 +111,8 @@ impl ExecutionContext {
     pub(crate) async fn check_exclusions(&self, checks: &[PendingCheck], env: &Env) -> SqlResult<()> {
         let mut written: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();
         for check in checks {
-            if let PendingCheck::Exclusion { values, .. } = check {
-                written.entry(check.key()).or_default().push(values);
+            if check.kind == CheckKind::Exclusion {
+                written.entry(check.id).or_default().push(&check.values);
             }
         }
         for (id, written) in written {

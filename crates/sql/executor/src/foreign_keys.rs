@@ -24,87 +24,50 @@ use super::write::Writer;
 
 /// A check that waits for the end of the statement or the transaction.
 #[derive(Clone, Debug)]
-pub enum PendingCheck {
-    /// The row that these values refer to must exist, if the row that has them still does.
-    Parent {
-        /// The referencing table.
-        table: Oid,
-        /// The foreign key.
-        key: Oid,
-        /// The values.
-        values: Row,
-        /// The primary key of the referencing row.
-        row: Row,
-    },
-    /// No row may refer to these values, unless a row has them again.
-    Children {
-        /// The referencing table.
-        table: Oid,
-        /// The foreign key.
-        key: Oid,
-        /// The values.
-        values: Row,
-    },
-    /// No row may refer to these values, even if a row has them again. Never deferred.
-    Restrict {
-        /// The referencing table.
-        table: Oid,
-        /// The foreign key.
-        key: Oid,
-        /// The values.
-        values: Row,
-    },
-    /// An AFTER trigger has to fire.
-    Trigger {
-        /// The table.
-        table: Oid,
-        /// The trigger.
-        key: Oid,
-        /// The command and the rows of its event.
-        values: Row,
-    },
+pub struct PendingCheck {
+    /// What is checked.
+    pub kind: CheckKind,
+    /// The table, and its foreign key, index or trigger.
+    pub id: (Oid, Oid),
+    /// The values, whose meaning depends on the kind.
+    pub values: Row,
+    /// For [`CheckKind::Parent`], the primary key of the referencing row.
+    pub row: Row,
+}
+
+/// What a [`PendingCheck`] requires of its values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckKind {
+    /// The row that the values refer to must exist, if the row that has them still does.
+    Parent,
+    /// No row may refer to the values, unless a row has them again.
+    Children,
+    /// No row may refer to the values, even if a row has them again. Never deferred.
+    Restrict,
+    /// An AFTER trigger has to fire. The values are the command and the rows of its event.
+    Trigger,
     /// At most one row may have these values of a deferrable unique constraint.
-    Unique {
-        /// The table.
-        table: Oid,
-        /// The index of the constraint.
-        key: Oid,
-        /// The values.
-        values: Row,
-    },
-    /// No row may conflict with the one that has this primary key, if there still is one.
-    Exclusion {
-        /// The table.
-        table: Oid,
-        /// The index of the exclusion constraint.
-        key: Oid,
-        /// The primary key.
-        values: Row,
-    },
+    Unique,
+    /// No row may conflict with the one whose primary key the values are, if there still is one.
+    Exclusion,
 }
 
 impl PendingCheck {
-    /// The table whose change has caused it.
-    pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
-        match self {
-            Self::Parent { table, .. } | Self::Unique { table, .. } | Self::Exclusion { table, .. } => {
-                Some(*table)
-            }
-            // Only its queue knows whether it has fired.
-            Self::Trigger { .. } => None,
-            Self::Children { .. } | Self::Restrict { .. } => Some(resolve(catalog, self.key())?.1.to),
+    pub(crate) fn new(kind: CheckKind, id: (Oid, Oid), values: Row) -> Self {
+        Self {
+            kind,
+            id,
+            values,
+            row: Row::new(),
         }
     }
 
-    /// The table that has the constraint, and the constraint.
-    pub fn key(&self) -> (Oid, Oid) {
-        match self {
-            Self::Parent { table, key, .. }
-            | Self::Children { table, key, .. }
-            | Self::Trigger { table, key, .. }
-            | Self::Restrict { table, key, .. }
-            | Self::Unique { table, key, .. }
-            | Self::Exclusion { table, key, .. } => (*table, *key),
+    /// The table whose change has caused the check of a foreign key.
+    pub fn changed_table(&self, catalog: &Catalog) -> Option<Oid> {
+        match self.kind {
+            CheckKind::Parent => Some(self.id.0),
+            CheckKind::Children | CheckKind::Restrict => Some(resolve(catalog, self.id)?.1.to),
+            CheckKind::Trigger | CheckKind::Unique | CheckKind::Exclusion => None,
         }
     }
 }
@@ -151,9 +114,9 @@ impl Writer<'_> {
                 continue;
             }
             let primary = self.table.primary().map(Index::column_ids).unwrap_or_default();
-            self.checks.push(PendingCheck::Parent {
-                table: self.table.oid,
-                key: key.oid,
+            self.checks.push(PendingCheck {
+                kind: CheckKind::Parent,
+                id: (self.table.oid, key.oid),
                 values: new,
                 row: values(row, &positions(&self.table, &primary)),
             });
@@ -176,44 +139,33 @@ impl ExecutionContext {
     /// Runs checks that are due.
     pub async fn check(&self, checks: Vec<PendingCheck>, env: &Arc<Env>) -> SqlResult<()> {
         let (mut seen, mut escalated) = (HashSet::new(), BTreeSet::new());
-        self.recheck(checks.iter().cloned().filter_map(|check| match check {
-            PendingCheck::Parent { .. } | PendingCheck::Trigger { .. } => None,
+        self.recheck(checks.iter().cloned().filter_map(|check| match check.kind {
+            CheckKind::Parent | CheckKind::Trigger => None,
             // A later statement may bring the values back, and refer to them.
-            PendingCheck::Restrict { table, key, values } => {
-                Some(PendingCheck::Children { table, key, values })
-            }
-            check => Some(check),
+            CheckKind::Restrict => Some(PendingCheck::new(CheckKind::Children, check.id, check.values)),
+            _ => Some(check),
         }));
         self.transaction.rechecks.lock().limit(self, env)?;
         self.flush_spilled().await?;
-        if checks
-            .iter()
-            .any(|check| matches!(check, PendingCheck::Exclusion { .. }))
-        {
+        if checks.iter().any(|check| check.kind == CheckKind::Exclusion) {
             Box::pin(self.check_exclusions(&checks, env)).await?;
         }
         let checks = self.without_unreferenced(checks, env).await?;
         let checks = self.without_unique(checks, env).await?;
         for check in self.without_present_parents(checks, env).await? {
-            let key = check.key();
-            match check {
-                PendingCheck::Parent { values, row, .. } => {
+            let (key, values) = (check.id, &check.values);
+            match check.kind {
+                CheckKind::Parent => {
                     if seen.insert((key, HashKey(values.clone()))) {
-                        self.check_parent(key, &values, &row, env).await?;
+                        self.check_parent(key, values, &check.row, env).await?;
                     }
                 }
                 // It has fired before the checks.
-                PendingCheck::Trigger { .. } => {}
-                PendingCheck::Children { values, .. } => {
-                    self.check_children(key, &values, Action::NoAction, env).await?
-                }
-                PendingCheck::Restrict { values, .. } => {
-                    self.check_children(key, &values, Action::Restrict, env).await?
-                }
-                PendingCheck::Unique { values, .. } => {
-                    self.check_unique(key, &values, &mut escalated, env).await?
-                }
-                PendingCheck::Exclusion { .. } => {}
+                CheckKind::Trigger => {}
+                CheckKind::Children => self.check_children(key, values, Action::NoAction, env).await?,
+                CheckKind::Restrict => self.check_children(key, values, Action::Restrict, env).await?,
+                CheckKind::Unique => self.check_unique(key, values, &mut escalated, env).await?,
+                CheckKind::Exclusion => {}
             }
         }
         Ok(())
@@ -235,8 +187,8 @@ impl ExecutionContext {
     ) -> SqlResult<Vec<PendingCheck>> {
         let mut gone: BTreeMap<(Oid, Oid), Vec<Row>> = BTreeMap::new();
         for check in &checks {
-            if let PendingCheck::Children { values, .. } | PendingCheck::Restrict { values, .. } = check {
-                gone.entry(check.key()).or_default().push(values.clone());
+            if matches!(check.kind, CheckKind::Children | CheckKind::Restrict) {
+                gone.entry(check.id).or_default().push(check.values.clone());
             }
         }
         for (id, mut gone) in gone {
@@ -250,14 +202,11 @@ impl ExecutionContext {
             let are_back = self.have_parents(parent, key, &gone, env).await?;
             let missing = gone.into_iter().zip(are_back).filter(|(_, is_back)| !is_back);
             let missing: HashSet<HashKey> = missing.map(|(values, _)| HashKey(values)).collect();
-            checks.retain(|check| match check {
-                _ if check.key() != id => true,
-                PendingCheck::Trigger { .. } => true,
-                PendingCheck::Children { values, .. } => missing.contains(&HashKey(values.clone())),
-                PendingCheck::Restrict { values, .. } => referenced.contains(&HashKey(values.clone())),
-                PendingCheck::Parent { .. }
-                | PendingCheck::Unique { .. }
-                | PendingCheck::Exclusion { .. } => true,
+            checks.retain(|check| match check.kind {
+                _ if check.id != id => true,
+                CheckKind::Children => missing.contains(&HashKey(check.values.clone())),
+                CheckKind::Restrict => referenced.contains(&HashKey(check.values.clone())),
+                _ => true,
             });
         }
         Ok(checks)

@@ -112,7 +112,7 @@ pub use counts::{ChangesMark, RowChanges};
 pub use deferrable::deferrable_prefix;
 pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};
-pub use foreign_keys::PendingCheck;
+pub use foreign_keys::{CheckKind, PendingCheck};
 pub use items::index_entries;
 pub use large::{chunks_of, load_row};
 pub use limits::{Written, check_entry};

@@ -10,7 +10,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use meridian_types::LockMode;
 
 use super::ExecutionContext;
-use super::foreign_keys::{PendingCheck, resolve};
+use super::foreign_keys::{CheckKind, PendingCheck, resolve};
 use super::key_types::KeyTypes;
 use super::rows::{append, as_stored, row_key_of};
 use super::sort::HashKey;
@@ -38,7 +38,9 @@ impl Writer<'_> {
             return Vec::new();
         }
         let table = &self.table;
-        let is_early = |check: &mut PendingCheck| matches!(check, PendingCheck::Parent { key, .. } if table.initially_deferred(*key).is_none());
+        let is_early = |check: &mut PendingCheck| {
+            check.kind == CheckKind::Parent && table.initially_deferred(check.id.1).is_none()
+        };
         self.checks.recent.extract_if(known.., is_early).collect()
     }
 }
@@ -57,10 +59,8 @@ impl ExecutionContext {
         let mut wanted: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();
         let mut open = HashSet::new();
         for check in &checks {
-            if let PendingCheck::Parent { key, values, .. } = check
-                && open.insert((*key, HashKey(values.clone())))
-            {
-                wanted.entry(check.key()).or_default().push(values);
+            if check.kind == CheckKind::Parent && open.insert((check.id.1, HashKey(check.values.clone()))) {
+                wanted.entry(check.id).or_default().push(&check.values);
             }
         }
         let reads = wanted.iter().map(|(id, values)| self.present(*id, values, env));
@@ -69,8 +69,8 @@ impl ExecutionContext {
                 open.remove(&(*key, HashKey((*values).clone())));
             }
         }
-        checks.retain(|check| match check {
-            PendingCheck::Parent { key, values, .. } => open.contains(&(*key, HashKey(values.clone()))),
+        checks.retain(|check| match check.kind {
+            CheckKind::Parent => open.contains(&(check.id.1, HashKey(check.values.clone()))),
             _ => true,
         });
         Ok(checks)

@@ -12,7 +12,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::checks::CHUNK_CHECKS;
-use super::foreign_keys::{PendingCheck, positions, resolve, values};
+use super::foreign_keys::{CheckKind, PendingCheck, positions, resolve, values};
 use super::key_types::{KeyTypes, unpad};
 use super::referring::{Search, Source};
 use super::rows::encode_value;
@@ -102,23 +102,17 @@ impl Writer<'_> {
         }
         for (mut values, new) in changed {
             unpad(&self.table, key, &mut values);
-            let (kind, table, key) = (kind_of(key, is_update), child.oid, key.oid);
+            let (kind, id) = (kind_of(key, is_update), (child.oid, key.oid));
             if !matches!(kind, Action::Restrict | Action::NoAction) {
-                self.add_action(
-                    (table, key),
-                    is_update,
-                    values.iter().cloned().chain(new).collect(),
-                )?;
+                self.add_action(id, is_update, values.iter().cloned().chain(new).collect())?;
             }
+            let check = |kind| PendingCheck::new(kind, id, values);
             match kind {
-                Action::Restrict => self.checks.push(PendingCheck::Restrict { table, key, values }),
+                Action::Restrict => self.checks.push(check(CheckKind::Restrict)),
                 // The default may be a value that is gone, too.
-                Action::NoAction | Action::SetDefault => {
-                    self.checks.push(PendingCheck::Children { table, key, values });
-                }
+                Action::NoAction | Action::SetDefault => self.checks.push(check(CheckKind::Children)),
                 Action::Cascade | Action::SetNull => {
-                    self.run
-                        .recheck([PendingCheck::Children { table, key, values }].into_iter());
+                    self.run.recheck([check(CheckKind::Children)].into_iter())
                 }
             }
         }

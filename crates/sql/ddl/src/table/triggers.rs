@@ -1,7 +1,6 @@
 //! Enables and disables triggers. Here it shows that PostgreSQL enforces foreign keys with triggers
 //! on both tables.
 
-use meridian_sql_executor::PendingCheck;
 use meridian_sql_ir::catalog::{Enabled, Table, Trigger};
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_parser::ast::Triggers;
@@ -56,12 +55,7 @@ impl Ddl<'_> {
         let pending = self.run.transaction.deferred.lock();
         let has_events = pending.triggered_tables().any(|oid| oid == table.oid);
         // PostgreSQL has no trigger event for a unique key unless it has found a duplicate.
-        let mut pending = pending.examples().filter(|check| {
-            !matches!(
-                check,
-                PendingCheck::Unique { .. } | PendingCheck::Exclusion { .. }
-            )
-        });
+        let mut pending = pending.examples();
         if !has_events && pending.all(|check| check.changed_table(&self.catalog) != Some(table.oid)) {
             return Ok(());
         }

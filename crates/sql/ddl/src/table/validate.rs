@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_sql_binder::DomainConstraints;
-use meridian_sql_executor::{Acting, PendingCheck, Rows, constraint_names, encode_value};
+use meridian_sql_executor::{Acting, CheckKind, PendingCheck, Rows, constraint_names, encode_value};
 use meridian_sql_ir::catalog::{Check, Column, ForeignKey, Index, Object, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::TableScan;
@@ -238,9 +238,9 @@ impl Ddl<'_> {
                 .first_orphan((table, parent), key, &wanted, locks_rows, self.context)
                 .await?;
             if let Some(row) = orphan.and_then(|position| referring.get(position)) {
-                let check = PendingCheck::Parent {
-                    table: table.oid,
-                    key: key.oid,
+                let check = PendingCheck {
+                    kind: CheckKind::Parent,
+                    id: (table.oid, key.oid),
                     values: project(table, row, &key.columns),
                     row: project(table, row, &primary),
                 };

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::{TriggerCall, Triggers};
 use crate::spill::{SharedRows, Spool};
-use crate::{Acting, Checks, ExecutionContext, PendingCheck, Rows, pace};
+use crate::{Acting, CheckKind, Checks, ExecutionContext, PendingCheck, Rows, pace};
 
 /// What the triggers of one statement have left for its end.
 #[derive(Default)]
@@ -81,11 +81,8 @@ fn queued(call: TriggerCall<'_>, acting: &Acting) -> PendingCheck {
         Datum::Bool(context.is_restricted),
     ];
     let rows = call.old.into_iter().chain(call.new).flatten();
-    PendingCheck::Trigger {
-        table: call.relation.oid(),
-        key: call.trigger.oid,
-        values: head.into_iter().chain(rows).collect(),
-    }
+    let id = (call.relation.oid(), call.trigger.oid);
+    PendingCheck::new(CheckKind::Trigger, id, head.into_iter().chain(rows).collect())
 }
 
 /// The reverse. `None`: its trigger was dropped.
@@ -94,7 +91,7 @@ pub(super) fn dequeued<'a>(
     env: &'a Arc<Env>,
 ) -> SqlResult<Option<(TriggerCall<'a>, Acting)>> {
     let damaged = || SqlError::internal("the event of a trigger is damaged");
-    let PendingCheck::Trigger { table, key, values } = check else {
+    let (CheckKind::Trigger, (table, key)) = (check.kind, &check.id) else {
         return Err(damaged());
     };
     let relation = env.catalog.object(*table);
@@ -107,7 +104,7 @@ pub(super) fn dequeued<'a>(
         Datum::Bool(is_definer),
         Datum::Bool(is_restricted),
         rows @ ..,
-    ] = values.as_slice()
+    ] = check.values.as_slice()
     else {
         return Err(damaged());
     };

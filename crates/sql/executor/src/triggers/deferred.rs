@@ -10,7 +10,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::after::dequeued;
-use crate::{Checks, ConstraintModes, ExecutionContext, PendingCheck, pace};
+use crate::{CheckKind, Checks, ConstraintModes, ExecutionContext, PendingCheck, pace};
 
 /// A table and its trigger.
 type TriggerId = (Oid, Oid);
@@ -23,13 +23,13 @@ pub(crate) struct EventLog(Vec<(TriggerId, Vec<usize>)>);
 impl EventLog {
     /// Notes an entry of the queue. A mark is an event without values.
     pub(crate) fn note(&mut self, check: &PendingCheck, position: impl FnOnce() -> usize) {
-        let PendingCheck::Trigger { values, .. } = check else {
+        let (CheckKind::Trigger, values) = (check.kind, &check.values) else {
             return;
         };
-        match self.0.iter_mut().find(|(id, _)| *id == check.key()) {
+        match self.0.iter_mut().find(|(id, _)| *id == check.id) {
             Some((_, turns)) if turns.len().is_multiple_of(2) != values.is_empty() => turns.push(position()),
             Some(_) => {}
-            None => self.0.push((check.key(), vec![position()])),
+            None => self.0.push((check.id, vec![position()])),
         }
     }
 
@@ -47,10 +47,10 @@ impl EventLog {
 
     /// Whether an entry at this position is a mark, or an event that has fired.
     pub(crate) fn is_spent(&self, check: &PendingCheck, position: usize) -> bool {
-        matches!(check, PendingCheck::Trigger { .. })
+        check.kind == CheckKind::Trigger
             && !self
                 .waiting()
-                .any(|(id, first)| id == check.key() && first <= position)
+                .any(|(id, first)| id == check.id && first <= position)
     }
 }
 
@@ -61,9 +61,8 @@ impl Checks {
     }
 }
 
-fn mark((table, key): TriggerId) -> PendingCheck {
-    let values = Vec::new();
-    PendingCheck::Trigger { table, key, values }
+fn mark(id: TriggerId) -> PendingCheck {
+    PendingCheck::new(CheckKind::Trigger, id, Vec::new())
 }
 
 impl ExecutionContext {
@@ -88,7 +87,7 @@ impl ExecutionContext {
                     pace(1).await;
                     if due
                         .iter()
-                        .any(|(id, first)| *id == check.key() && *first <= position)
+                        .any(|(id, first)| *id == check.id && *first <= position)
                         && let Some((call, acting)) = dequeued(&check, env)?
                     {
                         self.call_trigger(call, None, &acting).await?;

@@ -16,7 +16,8 @@ use meridian_types::mutation::{Rule, is_broken};
 use super::ExecutionContext;
 use super::duplicates::constraint_names;
 use super::foreign_keys::{CheckKind, PendingCheck, described_key, is_same, positions, values};
-use super::rows::append;
+use super::rows::index_key;
+use super::scan::under;
 use super::write::Writer;
 
 /// More values than this are looked up together.
@@ -26,19 +27,13 @@ const MANY_VALUES: usize = 16;
 /// have none.
 pub fn deferrable_prefix(table: &Table, position: usize, row: &Row) -> Option<Bytes> {
     let index = table.indexes.get(position)?;
-    Some(prefix(table, position, index, &key_values(table, index, row)?))
+    Some(index_key(table, position, &key_values(table, index, row)?))
 }
 
 fn key_values(table: &Table, index: &Index, row: &Row) -> Option<Row> {
     let key = (index.is_deferrable && index.exclusion.is_empty())
         .then(|| values(row, &positions(table, &index.column_ids())));
     key.filter(|key| index.nulls_not_distinct || !key.iter().any(Datum::is_null))
-}
-
-fn prefix(table: &Table, position: usize, index: &Index, values: &Row) -> Bytes {
-    let mut prefix = keys::index(table.storage, index.id);
-    append(&mut prefix, table, position, values);
-    prefix.into()
 }
 
 impl Writer<'_> {
@@ -78,12 +73,12 @@ impl ExecutionContext {
         let mut wanted: BTreeMap<(Oid, Oid), BTreeSet<Bytes>> = BTreeMap::new();
         for check in &checks {
             if check.kind == CheckKind::Unique
-                && let Some((table, position, index)) = resolve(env, check.id)
+                && let Some((table, position, _)) = resolve(env, check.id)
             {
                 wanted
                     .entry(check.id)
                     .or_default()
-                    .insert(prefix(table, position, index, &check.values));
+                    .insert(index_key(table, position, &check.values));
             }
         }
         for (id, prefixes) in wanted {
@@ -94,7 +89,7 @@ impl ExecutionContext {
             let repeated = self.repeated_prefixes(index, prefixes).await?;
             checks.retain(|check| match check.kind {
                 CheckKind::Unique if check.id == id => {
-                    repeated.contains(&prefix(table, position, index, &check.values))
+                    repeated.contains(&index_key(table, position, &check.values))
                 }
                 _ => true,
             });
@@ -108,10 +103,7 @@ impl ExecutionContext {
         index: &Index,
         prefixes: BTreeSet<Bytes>,
     ) -> SqlResult<BTreeSet<Bytes>> {
-        let ranges = prefixes
-            .into_iter()
-            .map(|start| (start.clone(), keys::prefix_end(&start)));
-        let ranges: Vec<(Bytes, Bytes)> = ranges.collect();
+        let ranges: Vec<(Bytes, Bytes)> = prefixes.into_iter().map(under).collect();
         if !self.locking.locks_writes {
             self.check_ranges(&ranges).await?;
         }
@@ -152,7 +144,7 @@ impl ExecutionContext {
             let (start, end) = keys::entries(table.storage, index.id);
             self.txn.check_range(start, end).await?;
         }
-        let start = prefix(table, position, index, values);
+        let start = index_key(table, position, values);
         let scan = Scan {
             end: keys::prefix_end(&start),
             start,

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::inverted::{ItemKind, entry_prefix};
 use meridian_sql_ir::plan::{OnConflict, TableRules, TableScan};
 use meridian_sql_types::error::state;
@@ -28,7 +28,7 @@ use crate::batches::Fetch;
 use crate::duplicates::{constraint_names, key_text};
 use crate::foreign_keys::{CheckKind, PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
-use crate::rows::row_key;
+use crate::rows::{primary_values, row_key};
 use crate::write::Writer;
 use crate::{Acting, ExecutionContext, may_read};
 
@@ -188,16 +188,12 @@ impl ExecutionContext {
         ]
         .concat();
         let scan = TableScan::using(Arc::new(table.clone()), &used);
-        let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
         let mut batches = self.scan(&scan, Arc::clone(env), false);
         while let Some(batch) = batches.try_next().await? {
             env.context.progress.advance(batch.len());
             let mut rows = Vec::with_capacity(batch.len());
             for row in batch {
-                rows.push((
-                    row_key(table, &eval_all(primary.unwrap_or_default(), &row, env)?),
-                    row,
-                ));
+                rows.push((row_key(table, &primary_values(rules, &row, env)?), row));
             }
             if let Some(Conflict { own, other }) = constraint.first_conflict(&rows, &|_, _| true).await? {
                 let name = &constraint.index.name;
@@ -215,9 +211,4 @@ fn violation(what: String, detail: String, table: &Table, name: &str, env: &Env)
     SqlError::new(state::EXCLUSION_VIOLATION, what)
         .detail(detail)
         .names(constraint_names(table, name, env))
-}
-
-fn under(prefix: Vec<u8>) -> (Bytes, Bytes) {
-    let end = keys::prefix_end(&prefix);
-    (prefix.into(), end)
 }

@@ -94,5 +94,5 @@ fn equal_value(value: &Datum, from: Type, to: Type, context: &Context) -> Option
         let back = cast(converted.clone(), to, from.oid.into(), true, context).ok()?;
         order::compare(value, &back).is_eq().then_some(())?;
     }
-    as_stored(converted, to).ok()?
+    as_stored(converted, to)
 }

@@ -12,7 +12,7 @@ use meridian_types::LockMode;
 use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
 use super::key_types::KeyTypes;
-use super::rows::{append, as_stored, row_key_of};
+use super::rows::{as_stored, index_key, row_key_of};
 use super::sort::HashKey;
 use super::write::Writer;
 
@@ -197,12 +197,10 @@ fn parent_key(parent: &Table, key: &ForeignKey, wanted: &Row) -> SqlResult<Optio
         let value = at.and_then(|at| wanted.get(at)).cloned().unwrap_or_default();
         let column = parent.column(part.column);
         let ty = column.map_or(Oid::TEXT.into(), |column| column.ty);
-        match as_stored(value, ty)? {
+        match as_stored(value, ty) {
             Some(value) => ordered.push(value),
             None => return Ok(None),
         }
     }
-    let mut out = keys::index(parent.storage, index.id);
-    append(&mut out, parent, position, &ordered);
-    Ok(Some(out.into()))
+    Ok(Some(index_key(parent, position, &ordered)))
 }

@@ -247,7 +247,7 @@ impl ExecutionContext {
             self.keep_definition(child).await?;
             self.transaction.locks.note_read(child.storage);
             let access = Access::choose(search, || self.session.definitions.rules(child, env))?;
-            let mut ranges = access.ranges(search)?;
+            let mut ranges = access.ranges(search);
             access.count(self.reads(env), child, ranges.len(), 0, 0);
             // Later scans must not see what the reader has changed meanwhile.
             let needs_view = ranges.len() > MAX_RANGES && source.view.is_none();

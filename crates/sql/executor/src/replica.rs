@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::{Event, Index, Table, keys};
+use meridian_sql_ir::catalog::{Event, Index, Table};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::{KeyMatch, TableRules, TableScan};
 use meridian_sql_types::encoding::row;
@@ -19,7 +19,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
-use crate::rows::{append, row_key_of};
+use crate::rows::{index_key, row_key_of};
 use crate::triggers::Triggers;
 use crate::{Acting, ExecutionContext, Writer, pace, pause};
 
@@ -202,15 +202,10 @@ impl Replica {
                     .hint("Upgrade the publisher to the latest minor release.")
             })?);
         }
-        let Some((at, index)) = identity
-            .index
-            .and_then(|at| Some((at, self.table.indexes.get(at)?)))
-        else {
-            return Ok(encoded(values.iter()));
-        };
-        let mut key = keys::index(self.table.storage, index.id);
-        append(&mut key, &self.table, at, &values);
-        Ok(key.into())
+        Ok(match identity.index {
+            Some(at) => index_key(&self.table, at, &values),
+            None => encoded(values.iter()),
+        })
     }
 
     async fn write(&self, run: &ExecutionContext, group: Group) -> SqlResult<()> {
@@ -325,11 +320,10 @@ impl Replica {
         let mut rows = vec![None; identities.len()];
         let mut wanted: HashMap<Bytes, VecDeque<usize>> = HashMap::new();
         // Equal keys share a scan, so that a group reads no row twice.
-        let mut scans: BTreeMap<Vec<u8>, (Row, usize)> = BTreeMap::new();
+        let mut scans: BTreeMap<Bytes, (Row, usize)> = BTreeMap::new();
         for (at, (identity, prefix)) in identities.into_iter().zip(prefixes).enumerate() {
             wanted.entry(identity).or_default().push_back(at);
-            let mut start = Vec::new();
-            append(&mut start, &self.table, self.narrowing.index, &prefix);
+            let start = index_key(&self.table, self.narrowing.index, &prefix);
             scans.entry(start).or_insert((prefix, 0)).1 += 1;
         }
         let mut held = run.memory.hold();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Catalog, Index, Table, covering_value, keys};
-use meridian_sql_ir::expr::{Row, eval_all};
+use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -31,23 +31,28 @@ pub struct Entry {
     pub is_unique: bool,
 }
 
-/// Appends values to the beginning of a key.
-pub(crate) fn append(out: &mut Vec<u8>, table: &Table, index: usize, values: &[Datum]) {
-    let columns = table
-        .indexes
-        .get(index)
-        .map(|index| index.columns.as_slice())
-        .unwrap_or_default();
-    for (value, column) in values.iter().zip(columns) {
-        column.append(value, out);
+/// The key, or the start of the keys, of the entries with these values in the index at `position`.
+pub(crate) fn index_key(table: &Table, position: usize, values: &[Datum]) -> Bytes {
+    let index = table.indexes.get(position);
+    let mut key = keys::index(table.storage, index.map_or(0, |index| index.id));
+    for (value, column) in values
+        .iter()
+        .zip(index.into_iter().flat_map(|index| &index.columns))
+    {
+        column.append(value, &mut key);
     }
+    key.into()
+}
+
+/// The values of a row's primary key.
+pub(crate) fn primary_values(rules: &TableRules, row: &[Datum], env: &Env) -> SqlResult<Row> {
+    let columns = rules.indexes.first().map(|(columns, _)| columns.as_slice());
+    eval_all(columns.unwrap_or_default(), row, env)
 }
 
 /// The key of the row whose primary key has these values.
 pub fn row_key(table: &Table, values: &[Datum]) -> Bytes {
-    let mut out = keys::index(table.storage, table.indexes.first().map_or(0, |index| index.id));
-    append(&mut out, table, 0, values);
-    out.into()
+    index_key(table, 0, values)
 }
 
 /// The end of the row's key in the value of an entry of the index at this position.
@@ -106,8 +111,7 @@ pub(crate) fn ordered_entries(
     env: &Acting,
 ) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
-    let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
-    let key = row_key(table, &eval_all(primary.unwrap_or_default(), values, env)?);
+    let key = row_key(table, &primary_values(rules, values, env)?);
     let rest = rest_of_key(&key);
     entries.push(Entry {
         index: 0,
@@ -256,24 +260,19 @@ pub fn encode_value(value: &Datum) -> Vec<u8> {
 
 /// A value as a column stores it, to compare it with keys. `None`: no value of the column equals
 /// it.
-pub(crate) fn as_stored(value: Datum, ty: Type) -> SqlResult<Option<Datum>> {
-    let integer = match (&value, ty.oid) {
-        (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_), Oid::INT2 | Oid::INT4 | Oid::INT8) => {
-            value.as_int()
-        }
+pub(crate) fn as_stored(value: Datum, ty: Type) -> Option<Datum> {
+    let is_integer = matches!(value, Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_));
+    match (&value, ty.oid) {
+        (_, Oid::INT2) if is_integer => i16::try_from(value.as_int()?).ok().map(Datum::Int2),
+        (_, Oid::INT4) if is_integer => i32::try_from(value.as_int()?).ok().map(Datum::Int4),
+        (_, Oid::INT8) if is_integer => value.as_int().map(Datum::Int8),
         // Trailing spaces do not count, and are stored up to the length of the column.
         (Datum::Text(text), Oid::BPCHAR) if ty.modifier > 4 => {
             let text = text.trim_end_matches(' ');
             let length = usize::try_from(ty.modifier - 4).unwrap_or_default();
             let missing = length.checked_sub(text.chars().count());
-            return Ok(missing.map(|missing| Datum::text(format!("{text}{}", " ".repeat(missing)))));
+            missing.map(|missing| Datum::text(format!("{text}{}", " ".repeat(missing))))
         }
-        _ => return Ok(Some(value)),
-    };
-    let integer = integer.ok_or_else(|| SqlError::internal("an integer without a value"))?;
-    Ok(match ty.oid {
-        Oid::INT2 => i16::try_from(integer).ok().map(Datum::Int2),
-        Oid::INT4 => i32::try_from(integer).ok().map(Datum::Int4),
-        _ => Some(Datum::Int8(integer)),
-    })
+        _ => Some(value),
+    }
 }

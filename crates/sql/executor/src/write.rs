@@ -20,12 +20,12 @@ pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
-use super::rows::Entry;
+use super::rows::{Entry, primary_values, row_key};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
 use meridian_sql_ir::catalog::{Event, Table, keys};
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -239,15 +239,9 @@ impl<'r> Writer<'r> {
 
     /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        let columns = self
-            .rules
-            .indexes
-            .first()
-            .map(|(columns, _)| columns.as_slice())
-            .unwrap_or_default();
-        Ok(super::rows::row_key(
+        Ok(row_key(
             &self.table,
-            &eval_all(columns, row, &self.env)?,
+            &primary_values(&self.rules, row, &self.env)?,
         ))
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::catalog::{Index, Table};
 use meridian_sql_ir::expr::{Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::KeyValue;
@@ -11,12 +11,12 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::{entry_start, equal_prefix, overlap, overlapping, under};
+use super::{entry_start, equal_prefix, overlap, overlapping};
 use crate::batches::Fetch;
 use crate::items::indexed_values;
 use crate::locks::lock_on;
-use crate::rows::{append, row_key_of};
-use crate::scan::{Span, merged};
+use crate::rows::{index_key, row_key_of};
+use crate::scan::{Span, merged, under};
 use crate::{Acting, ExecutionContext, pace};
 
 /// So many rows share their requests. Each has up to 17 ranges.
@@ -237,16 +237,10 @@ impl<'a> Constraint<'a> {
         Ok(None)
     }
 
-    fn ordered_prefix(&self, values: &[Datum]) -> Vec<u8> {
-        let mut prefix = keys::index(self.table.storage, self.index.id);
-        append(&mut prefix, self.table, self.position, values);
-        prefix
-    }
-
     /// Where the entries of the rows are that may conflict with these values.
     fn ranges(&self, values: &[Datum]) -> SqlResult<Vec<(Bytes, Bytes)>> {
         if !self.index.is_inverted() {
-            return Ok(vec![under(self.ordered_prefix(values))]);
+            return Ok(vec![under(index_key(self.table, self.position, values))]);
         }
         let prefix = equal_prefix(self.table, self.index, values);
         let narrowed = match overlapping(self.index, values) {
@@ -286,10 +280,10 @@ impl<'a> Constraint<'a> {
             && self.conflicts.holds(&[values, values].concat(), self.env)?
         {
             let key = match self.index.is_inverted() {
-                true => entry_start(self.table, self.index, values)?.unwrap_or_default(),
-                false => self.ordered_prefix(values),
+                true => Bytes::from(entry_start(self.table, self.index, values)?.unwrap_or_default()),
+                false => index_key(self.table, self.position, values),
             };
-            self.run.want_lock(&Bytes::from(key), LockMode::ForUpdate);
+            self.run.want_lock(&key, LockMode::ForUpdate);
         }
         Ok(())
     }

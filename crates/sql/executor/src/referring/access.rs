@@ -10,6 +10,7 @@ use super::Search;
 use crate::counts::Reads;
 use crate::foreign_keys::positions;
 use crate::rows::as_stored;
+use crate::scan::under;
 
 pub(crate) type Range = (Bytes, Bytes);
 
@@ -88,38 +89,28 @@ impl Access {
     }
 
     /// The ranges that hold the entries of all wanted rows, in ascending order.
-    pub(super) fn ranges(&self, search: &Search<'_>) -> SqlResult<Vec<Range>> {
+    pub(super) fn ranges(&self, search: &Search<'_>) -> Vec<Range> {
         let mut starts = Vec::new();
         if let Some(index) = search.child.indexes.get(self.index) {
             for values in search.wanted {
-                starts.extend(self.start(search, index, values)?);
+                starts.extend(self.start(search, index, values));
             }
         }
         starts.sort_unstable();
         starts.dedup();
-        Ok(starts
-            .into_iter()
-            .map(|start| (start.clone(), keys::prefix_end(&start)))
-            .collect())
+        starts.into_iter().map(under).collect()
     }
 
     /// How the entries for these values begin. `None`: no row can have them.
-    fn start(&self, search: &Search<'_>, index: &Index, values: &Row) -> SqlResult<Option<Bytes>> {
+    fn start(&self, search: &Search<'_>, index: &Index, values: &Row) -> Option<Bytes> {
         let mut start = keys::index(search.child.storage, index.id);
         for part in index.columns.iter().take(self.prefix) {
             let at = search.key.columns.iter().position(|id| *id == part.column);
             let value: Datum = at.and_then(|at| values.get(at)).cloned().unwrap_or_default();
-            let column = search.child.column(part.column);
-            match column
-                .map(|column| as_stored(value, column.ty))
-                .transpose()?
-                .flatten()
-            {
-                Some(value) => part.append(&value, &mut start),
-                None => return Ok(None),
-            }
+            let column = search.child.column(part.column)?;
+            part.append(&as_stored(value, column.ty)?, &mut start);
         }
-        Ok(Some(start.into()))
+        Some(start.into())
     }
 }
 

@@ -69,8 +69,8 @@ pub(crate) fn merged(mut spans: Vec<Span>) -> Vec<Span> {
 }
 
 /// The keys that begin with a prefix.
-fn under(prefix: Vec<u8>) -> (Bytes, Bytes) {
-    let start = Bytes::from(prefix);
+pub(crate) fn under(prefix: impl Into<Bytes>) -> (Bytes, Bytes) {
+    let start: Bytes = prefix.into();
     let end = prefix_end(&start);
     (start, end)
 }
@@ -102,12 +102,12 @@ impl Encoder<'_> {
     }
 
     /// A value as the key at `position` has it. `None`: no stored value equals it.
-    fn stored(&self, position: usize, value: Datum) -> SqlResult<Option<Datum>> {
+    fn stored(&self, position: usize, value: Datum) -> Option<Datum> {
         match self.padded_type(position) {
-            _ if value.is_null() => Ok(None),
+            _ if value.is_null() => None,
             Some(ty) => as_stored(value, ty),
             // Integers of all sizes have one encoding.
-            None => Ok(Some(value)),
+            None => Some(value),
         }
     }
 
@@ -128,12 +128,12 @@ impl Encoder<'_> {
     fn extend(&self, prefixes: &mut Vec<Vec<u8>>, position: usize, wanted: &KeyMatch) -> SqlResult<()> {
         let single = match wanted {
             KeyMatch::Null => Some(Datum::Null),
-            KeyMatch::Equal(value) => self.stored(position, value.eval(&[], self.env)?)?,
+            KeyMatch::Equal(value) => self.stored(position, value.eval(&[], self.env)?),
             KeyMatch::Any(array) => {
                 let mut longer = Vec::new();
                 if let Datum::Array(array) = array.eval(&[], self.env)? {
                     for value in &array.values {
-                        if let Some(value) = self.stored(position, value.clone())? {
+                        if let Some(value) = self.stored(position, value.clone()) {
                             longer.extend(
                                 prefixes
                                     .iter()

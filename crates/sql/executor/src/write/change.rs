@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::events::RowEvent;
-use meridian_sql_ir::expr::{Row, eval_all};
+use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row::large::Reference;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
@@ -20,7 +20,7 @@ use meridian_types::LockMode;
 use super::Writer;
 use super::triggered::changed_meanwhile;
 use crate::claims::Claims;
-use crate::rows::{Entry, encode, entry, has_hidden_key, rest_of_key};
+use crate::rows::{Entry, encode, entry, has_hidden_key, primary_values, rest_of_key};
 use crate::spill::Spool;
 use crate::{Acting, check_entry, index_entries, pace, pause};
 
@@ -95,8 +95,7 @@ impl Writer<'_> {
                 self.stored(new, kept.next().unwrap_or_default()).await?,
             );
             if loses_key && is_followed {
-                let columns = self.rules.indexes.first().map(|(columns, _)| columns.as_slice());
-                let key = eval_all(columns.unwrap_or_default(), new, &self.env)?;
+                let key = primary_values(&self.rules, new, &self.env)?;
                 self.run
                     .session
                     .routines

@@ -103,30 +103,11 @@ pub(crate) enum AdvisoryCall {
     UnlockedAll,
 }
 
-/// The changes that a statement has made. A rollback does not undo them, so a later run of the
-/// statement must not make them again.
-#[derive(Default)]
-pub(crate) struct AdvisoryCalls {
-    /// Those of an earlier run that this one has not reached yet.
-    earlier: Vec<AdvisoryCall>,
-    pub(crate) made: Vec<AdvisoryCall>,
-}
-
-impl AdvisoryCalls {
-    pub(crate) fn after(earlier: Vec<AdvisoryCall>) -> Self {
-        let made = Vec::new();
-        Self { earlier, made }
-    }
-}
-
 impl ExecutionContext {
     /// Whether an earlier run has made this change.
     fn repeats(&self, call: AdvisoryCall) -> bool {
         let mut calls = self.statement.advisory_calls.lock();
-        let position = calls.earlier.iter().position(|earlier| *earlier == call);
-        let repeated = position.map(|position| calls.earlier.remove(position));
-        calls.made.extend(repeated);
-        repeated.is_some()
+        calls.repeat(|earlier| *earlier == call).is_some()
     }
 
     fn note_call(&self, call: AdvisoryCall) {

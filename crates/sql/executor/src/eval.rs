@@ -24,6 +24,12 @@ pub(crate) fn is_plain(expr: &Expr) -> bool {
         || !(expr.can_wait() || is_volatile(expr))
 }
 
+/// Whether a row passes a filter that cannot wait, if there is one.
+#[inline]
+pub(crate) fn passes(filter: Option<&Expr>, row: &[Datum], env: &Env) -> SqlResult<bool> {
+    filter.map_or(Ok(true), |filter| filter.holds(row, env))
+}
+
 /// What the leaves of an expression refer to.
 #[derive(Clone, Copy)]
 pub(crate) struct Evaluator<'a> {

@@ -14,7 +14,7 @@ use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::Batch;
-use crate::eval::is_plain;
+use crate::eval::{is_plain, passes};
 use crate::prefetch::spans_for_each;
 use crate::scan::{Span, merged};
 use crate::{ExecutionContext, Output, pace};
@@ -171,11 +171,7 @@ impl<'a> NestedLoop<'a> {
             let mut bytes = 0;
             for (key, value) in page {
                 decoder.decode(&key, &value, &mut decoded)?;
-                if scan
-                    .filter
-                    .as_ref()
-                    .map_or(Ok(true), |filter| filter.holds(&decoded, env))?
-                {
+                if passes(scan.filter.as_ref(), &decoded, env)? {
                     let row = match of.columns {
                         Some(columns) => eval_all(columns, &decoded, env)?,
                         None => decoded.clone(),

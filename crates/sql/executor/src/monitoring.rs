@@ -34,12 +34,27 @@ pub(crate) struct Command {
     _memory: Arc<Held>,
 }
 
-/// Those of a statement.
-#[derive(Default)]
-pub(crate) struct Commands {
+/// The calls of a statement that no rollback undoes, so that a later run must not make them again.
+pub(crate) struct Calls<T> {
     /// Those of an earlier run that this one has not reached yet.
-    pub(crate) earlier: VecDeque<Command>,
-    pub(crate) made: Vec<Command>,
+    pub(crate) earlier: VecDeque<T>,
+    pub(crate) made: Vec<T>,
+}
+
+impl<T> Calls<T> {
+    pub(crate) fn after(earlier: Vec<T>) -> Self {
+        Self {
+            earlier: earlier.into(),
+            made: Vec::new(),
+        }
+    }
+
+    /// Finds a call of an earlier run, which then counts as made by this one.
+    pub(crate) fn repeat(&mut self, is_same: impl Fn(&T) -> bool) -> Option<&T> {
+        let position = self.earlier.iter().position(is_same)?;
+        self.made.extend(self.earlier.remove(position));
+        self.made.last()
+    }
 }
 
 impl ExecutionContext {
@@ -51,29 +66,21 @@ impl ExecutionContext {
     /// Does what no rollback undoes, such as a signal or a reset, unless an earlier run of the
     /// statement has done it. `call`: the function with its arguments.
     pub async fn once(&self, call: String, work: BoxFuture<'_, SqlResult<Datum>>) -> SqlResult<Datum> {
-        let known = {
-            let earlier = &mut self.statement.commands.lock().earlier;
-            let position = earlier.iter().position(|made| made.call == call);
-            position.and_then(|position| earlier.remove(position))
+        if let Some(known) = self.statement.commands.lock().repeat(|made| made.call == call) {
+            return Ok(known.result.clone());
+        }
+        if self.is_repeated {
+            let what = format!("a replay of the transaction would call {call}");
+            return Err(Refusal::Outdated.with_message(what).hint("Run it again."));
+        }
+        let mut held = self.memory.hold();
+        held.add(COMMAND_BYTES + call.len())?;
+        let result = work.await?;
+        let command = Command {
+            call,
+            result: result.clone(),
+            _memory: Arc::new(held),
         };
-        let command = match known {
-            Some(command) => command,
-            None if self.is_repeated => {
-                let what = format!("a replay of the transaction would call {call}");
-                return Err(Refusal::Outdated.with_message(what).hint("Run it again."));
-            }
-            None => {
-                let mut held = self.memory.hold();
-                held.add(COMMAND_BYTES + call.len())?;
-                let result = work.await?;
-                Command {
-                    call,
-                    result,
-                    _memory: Arc::new(held),
-                }
-            }
-        };
-        let result = command.result.clone();
         self.statement.commands.lock().made.push(command);
         Ok(result)
     }

@@ -13,7 +13,7 @@ use meridian_sql_types::{Datum, SqlResult};
 
 use crate::BATCH;
 use crate::counts::Reads;
-use crate::eval::is_plain;
+use crate::eval::{is_plain, passes};
 use crate::lookup_join::has_equal_keys;
 use crate::rows::row_keys_of;
 use crate::scan::{Span, spans};
@@ -209,11 +209,7 @@ impl<'a> Evaluation<'a> {
             for right in self.rows(right_of(join)?, &env.inside(left.clone()))? {
                 let both = [left.as_slice(), &right].concat();
                 let holds = has_equal_keys(&join.keys, &left, &right, env).ok()?
-                    && join
-                        .condition
-                        .as_ref()
-                        .map_or(Ok(true), |condition| condition.holds(&both, env))
-                        .ok()?;
+                    && passes(join.condition.as_ref(), &both, env).ok()?;
                 is_matched |= holds;
                 joined.extend((holds && join.kind.returns_right()).then_some(both));
             }

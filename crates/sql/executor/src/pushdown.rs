@@ -17,6 +17,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::batches::{BATCH_BYTES, Made};
+use crate::eval::passes;
 use crate::large::has_large_rows;
 use crate::measure::key;
 use crate::rows::add_labels;
@@ -106,9 +107,7 @@ impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
         for entry in entries {
             let (key, value) = entry?;
             self.decoder.decode(key, value, &mut self.row)?;
-            if let Some(filter) = filter
-                && !filter.holds(&self.row, self.env)?
-            {
+            if !passes(filter, &self.row, self.env)? {
                 continue;
             }
             let made = (self.map)(&mut self.row, self.env)?;
@@ -191,11 +190,7 @@ impl ExecutionContext {
                 for entries in page.entries.chunks(BATCH) {
                     for (key, value) in entries {
                         decoder.decode(key, value, &mut row)?;
-                        if scan
-                            .filter
-                            .as_ref()
-                            .map_or(Ok(true), |filter| filter.holds(&row, &env))?
-                        {
+                        if passes(scan.filter.as_ref(), &row, &env)? {
                             own.add(&row)?;
                         }
                     }

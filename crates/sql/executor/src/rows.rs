@@ -15,6 +15,7 @@ use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::Acting;
+use crate::eval::passes;
 use crate::items::index_entries;
 use crate::large::LARGE_BYTES;
 
@@ -153,9 +154,7 @@ pub(crate) fn entry(
     if index.is_inverted() {
         return Ok(None);
     }
-    if let Some(predicate) = predicate
-        && !predicate.holds(values, env)?
-    {
+    if !passes(predicate.as_ref(), values, env)? {
         return Ok(None);
     }
     let (mut key, mut has_null) = (keys::index(table.storage, index.id), false);

@@ -13,13 +13,13 @@ use meridian_sql_types::memory::Memory;
 use meridian_types::Addition;
 use parking_lot::Mutex;
 
-use crate::advisory::{AdvisoryCall, AdvisoryCalls};
+use crate::advisory::AdvisoryCall;
 use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
 use crate::cte::Ctes;
 use crate::locks::WriteLocks;
-use crate::monitoring::{Command, Commands, StatisticsSnapshot};
+use crate::monitoring::{Calls, Command, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
 use crate::routines::{Nesting, Routines, Targets};
 use crate::snapshot::Snapshot;
@@ -147,9 +147,9 @@ pub(crate) struct StatementScope {
     /// The number of the next row without a primary key.
     pub(crate) next_row: AtomicU32,
     /// What it has done with the advisory locks of its session.
-    pub(crate) advisory_calls: Mutex<AdvisoryCalls>,
+    pub(crate) advisory_calls: Mutex<Calls<AdvisoryCall>>,
     pub(crate) consumed: Mutex<crate::slots::Consumed>,
-    pub(crate) commands: Mutex<Commands>,
+    pub(crate) commands: Mutex<Calls<Command>>,
     pub(crate) statistics: Mutex<StatisticsSnapshot>,
     pub(crate) write_locks: Mutex<WriteLocks>,
     /// How many runs it has had.
@@ -222,12 +222,9 @@ impl ExecutionContext {
         let statement = StatementScope {
             sequence_calls: Mutex::new(SequenceCalls::after(earlier.sequences)),
             next_row: AtomicU32::new(0),
-            advisory_calls: Mutex::new(AdvisoryCalls::after(earlier.advisory)),
+            advisory_calls: Mutex::new(Calls::after(earlier.advisory)),
             consumed: Mutex::new(earlier.consumed),
-            commands: Mutex::new(Commands {
-                earlier: earlier.commands.into(),
-                made: Vec::new(),
-            }),
+            commands: Mutex::new(Calls::after(earlier.commands)),
             statistics: Mutex::default(),
             write_locks: Mutex::default(),
             runs: AtomicU64::new(0),

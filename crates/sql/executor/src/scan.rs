@@ -11,6 +11,7 @@ use futures::TryStreamExt;
 use self::entries::Reader;
 pub(crate) use self::spans::{Span, merged, spans, under};
 use super::batches::Made;
+use super::eval::passes;
 use super::{ExecutionContext, Rows, produce};
 
 use meridian_sql_ir::RowDecoder;
@@ -70,9 +71,7 @@ impl ExecutionContext {
         let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
         self.mapped(self.stored(scan, env.clone(), for_update), move |(key, value)| {
             decoder.decode(&key, &value, &mut row)?;
-            if let Some(filter) = &scan.filter
-                && !filter.holds(&row, &env)?
-            {
+            if !passes(scan.filter.as_ref(), &row, &env)? {
                 return Ok(None);
             }
             let made = map(&mut row, &env)?;

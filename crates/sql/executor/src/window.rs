@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::eval::passes;
 use super::group::accumulator;
 use super::sort::{Order, Sorter, compare};
 use super::spill::Spill;
@@ -356,9 +357,7 @@ impl Window<'_> {
             for position in self.seen(to..end, at, peers) {
                 pace(1).await;
                 let row = self.row(position);
-                if let Some(filter) = &self.call.filter
-                    && !filter.holds(row, self.env)?
-                {
+                if !passes(self.call.filter.as_ref(), row, self.env)? {
                     continue;
                 }
                 eval_into(&mut args, &self.call.args, row, self.env)?;

@@ -67,28 +67,10 @@ pub(crate) struct Unfinished {
 
 impl Unfinished {
     pub(crate) fn resume(self, run: &ExecutionContext) -> Writer<'_> {
-        let Self {
-            env,
-            table,
-            rules,
-            checks,
-            actions,
-        } = self;
         Writer {
-            has_waiting_checks: false,
-            run,
-            env,
-            table,
-            rules,
-            checks,
-            actions,
-            is_row_by_row: false,
-            triggers: None,
-            queued: 0,
-            upserted: None,
-            waiting: None,
-            mover: None,
-            recorder: None,
+            checks: self.checks,
+            actions: self.actions,
+            ..Writer::unregistered(run, self.env, self.table, self.rules)
         }
     }
 }
@@ -106,7 +88,20 @@ impl<'r> Writer<'r> {
         run.targets.lock().add(table.oid);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
         run.keep_definition(&table).await?;
-        let writer = Self {
+        let writer = Self::unregistered(run, env, table, rules);
+        if writer.rules.outdated_indexes.is_empty() {
+            return Ok(writer);
+        }
+        Box::pin(writer.with_gaps_found()).await
+    }
+
+    fn unregistered(
+        run: &'r ExecutionContext,
+        env: Acting,
+        table: Arc<Table>,
+        rules: Arc<TableRules>,
+    ) -> Self {
+        Self {
             has_waiting_checks: rules.checks.iter().any(|(_, condition)| condition.can_wait()),
             run,
             env,
@@ -121,11 +116,7 @@ impl<'r> Writer<'r> {
             waiting: None,
             mover: None,
             recorder: None,
-        };
-        if writer.rules.outdated_indexes.is_empty() {
-            return Ok(writer);
         }
-        Box::pin(writer.with_gaps_found()).await
     }
 
     pub(crate) fn suspend(self) -> Unfinished {

@@ -12,6 +12,7 @@ use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::padded;
+use crate::eval::passes;
 use crate::sort::{Order, Sorter, eval_keys, trimmed};
 use crate::spill::Spill;
 use crate::stream::Cursor;
@@ -111,9 +112,7 @@ impl<'a> Aggregator<'a> {
         held: &mut Held,
     ) -> SqlResult<()> {
         let call = self.call;
-        if let Some(filter) = &call.filter
-            && !filter.holds(row, env)?
-        {
+        if !passes(call.filter.as_ref(), row, env)? {
             return Ok(());
         }
         let computed;

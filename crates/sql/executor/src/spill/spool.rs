@@ -79,9 +79,7 @@ pub(crate) struct SharedRows {
 impl SharedRows {
     pub(crate) fn rows(self: Arc<Self>) -> Rows<'static> {
         produce(move |mut out| async move {
-            for rows in self.first.chunks(crate::BATCH) {
-                out.send(rows.to_vec()).await;
-            }
+            out.send_all(self.first.iter().cloned()).await;
             match self.rest.clone() {
                 Some(tape) => out.forward(tape.rows()).await,
                 None => Ok(()),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_sql_parser::plpgsql::{Op, Source};
 use meridian_sql_types::SqlError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::body::Body;
 use super::spi::{Spi, Statement};
@@ -42,12 +42,6 @@ fn statement_line(text: &str) -> String {
 impl<S: Spi> Default for CallStack<S> {
     fn default() -> Self {
         Self(Mutex::default())
-    }
-}
-
-impl<S: Spi> CallStack<S> {
-    fn frames(&self) -> MutexGuard<'_, Vec<Arc<StackFrame<S>>>> {
-        self.0.lock()
     }
 }
 
@@ -97,7 +91,7 @@ impl<'a, S: Spi> Activation<'a, S> {
             body: body.clone(),
             address: AtomicUsize::new(0),
         });
-        stack.frames().push(frame.clone());
+        stack.0.lock().push(frame.clone());
         Self { stack, frame }
     }
 
@@ -113,7 +107,7 @@ impl<'a, S: Spi> Activation<'a, S> {
     /// The context of an error, or else the running instruction, and then the enclosing calls.
     pub(super) fn with_callers(&self, context: Option<&str>) -> String {
         let mut lines = vec![context.map_or_else(|| self.frame.line(), str::to_owned)];
-        for caller in self.stack.frames().iter().rev().skip(1) {
+        for caller in self.stack.0.lock().iter().rev().skip(1) {
             lines.extend(caller.statement().into_iter().chain([caller.line()]));
         }
         lines.join("\n")
@@ -122,7 +116,7 @@ impl<'a, S: Spi> Activation<'a, S> {
 
 impl<S: Spi> Drop for Activation<'_, S> {
     fn drop(&mut self) {
-        let mut frames = self.stack.frames();
+        let mut frames = self.stack.0.lock();
         if let Some(index) = frames.iter().rposition(|frame| Arc::ptr_eq(frame, &self.frame)) {
             frames.remove(index);
         }

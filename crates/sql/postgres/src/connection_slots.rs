@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use meridian_sql_types::error::state;
 use meridian_sql_types::tenant::Usage;
 use meridian_sql_types::{SqlError, SqlResult};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The setting `superuser_reserved_connections`.
@@ -45,14 +45,10 @@ impl Slots {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock()
-    }
-
     /// A slot for a user who has logged in; 53300 if there is none for this one.
     pub(crate) fn take(&self, user: &str, database: &str, is_superuser: bool) -> SqlResult<Slot<'_>> {
         let refusal = |what: &str| SqlError::new(state::TOO_MANY_CONNECTIONS, what);
-        let taken = &mut *self.lock();
+        let taken = &mut *self.taken.lock();
         let Ok(permit) = self.free.try_acquire() else {
             return Err(refusal("sorry, too many clients already"));
         };
@@ -90,7 +86,7 @@ impl Slots {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let taken = &mut *self.slots.lock();
+        let taken = &mut *self.slots.taken.lock();
         taken.all -= 1;
         for (counts, name) in [
             (&mut taken.users, &self.user),
@@ -123,7 +119,7 @@ mod tests {
         assert_eq!((ann.len(), bob.len()), (5_000, 332));
         assert!(slots.take("ann", "blog", false).is_ok());
         drop((ann, bob));
-        let taken = slots.lock();
+        let taken = slots.taken.lock();
         assert!(taken.all == 0 && taken.users.is_empty() && taken.databases.is_empty());
     }
 

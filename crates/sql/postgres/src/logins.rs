@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The connections that have not logged in yet, by their source, the oldest first.
@@ -41,15 +41,11 @@ impl Logins {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, VecDeque<CancellationToken>>> {
-        self.open.lock()
-    }
-
     /// Adds a connection.
     pub(crate) fn begin(self: &Arc<Self>, address: IpAddr) -> Login {
         let source = source(address);
         let ended = CancellationToken::new();
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.values().map(VecDeque::len).sum::<usize>() >= self.limit {
             let fullest = open.values_mut().max_by_key(|open| open.len());
             if let Some(oldest) = fullest.and_then(VecDeque::pop_front) {
@@ -70,7 +66,7 @@ impl Drop for Login {
     fn drop(&mut self) {
         // Only this one may match.
         self.ended.cancel();
-        let mut open = self.logins.lock();
+        let mut open = self.logins.open.lock();
         if let Some(of_source) = open.get_mut(&self.source) {
             of_source.retain(|login| !login.is_cancelled());
             if of_source.is_empty() {
@@ -102,6 +98,6 @@ mod tests {
         assert!(first.ended.is_cancelled());
         assert!(!other.ended.is_cancelled() && !second.ended.is_cancelled());
         drop((first, second, third, other));
-        assert!(logins.lock().is_empty());
+        assert!(logins.open.lock().is_empty());
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlError;
+use meridian_sql_types::error::state;
 use meridian_sql_types::session::Refusal;
 use meridian_tls::NodeTls;
 use ring::hmac;
@@ -33,9 +34,6 @@ use crate::stop::Stop;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The backoff when no connection can be accepted, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// With this error, libpq tries the next host of its list.
-const CANNOT_CONNECT_NOW: &str = "57P03";
 
 /// TCP keepalive finds clients that have disappeared without a word, for example because they lost
 /// power.
@@ -213,7 +211,8 @@ async fn enter(
 }
 
 fn shutting_down() -> SqlError {
-    SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down").hint("Connect to another node.")
+    SqlError::new(state::CANNOT_CONNECT_NOW, "the database system is shutting down")
+        .hint("Connect to another node.")
 }
 
 async fn turn_away<T>(io: Io, error: &SqlError, why: Refusal, server: &Server) -> Result<Option<T>, Stop> {

@@ -10,7 +10,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Beyond these, row locks escalate to table locks. The commit must be able to check every locked
 /// row, each with two bounds, beside the keys that it checks for other reasons.
@@ -87,18 +87,14 @@ impl State {
 }
 
 impl Locks {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// Locks the table with this storage id.
     pub fn lock_table(&self, storage: u32, mode: LockMode, since: u64) {
-        self.state().lock_table(storage, mode, since);
+        self.0.lock().lock_table(storage, mode, since);
     }
 
     /// Locks a row. Returns `false` if there are too many, and the lock escalates to its table.
     pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let row = match state.row(&key).cloned() {
             Some(known) if known.mode >= mode => return true,
             Some(known) => LockedRow { mode, ..known },
@@ -129,7 +125,7 @@ impl Locks {
     /// The transaction changes a row in this mode, or locks it so. Holders of shared locks do not
     /// write the row, so it must check their markers. Returns the range of these, if it is new.
     pub(crate) fn exclude_sharers(&self, row: &[u8], mode: LockMode, since: u64) -> Option<(Bytes, Bytes)> {
-        let markers = &mut self.state().markers;
+        let markers = &mut self.0.lock().markers;
         let mut of_tables = markers.iter().skip(MAX_MARKED_ROWS);
         let is_covered = of_tables.any(|((start, _), _)| keys::storage(start) == keys::storage(row));
         let span = match markers.len() < MAX_MARKED_ROWS {
@@ -159,7 +155,8 @@ impl Locks {
             return false;
         };
         let spans = [keys::share_markers(row, true), keys::all_share_markers(storage)];
-        self.state()
+        self.0
+            .lock()
             .markers
             .iter()
             .any(|(known, _)| spans.contains(known))
@@ -167,13 +164,13 @@ impl Locks {
 
     /// The markers that the commit must check, each from a snapshot.
     pub fn markers(&self) -> Vec<((Bytes, Bytes), u64)> {
-        self.state().markers.clone()
+        self.0.lock().markers.clone()
     }
 
     /// The transaction has deleted a row that foreign keys may refer to, or changed its key.
     /// Returns the guard key if there are too many, and the caller `can_write` it.
     pub(crate) fn note_guard(&self, guard: Bytes, can_write: impl FnOnce() -> bool) -> Option<Bytes> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         match state.guards.len() < MAX_TXN_KEYS {
             true => state.guards.push(guard),
             false if can_write() => return Some(guard),
@@ -184,38 +181,38 @@ impl Locks {
 
     /// The guard keys to write, and the tables that have too many of them.
     pub fn guards(&self) -> (Vec<Bytes>, BTreeSet<u32>) {
-        let state = self.state();
+        let state = self.0.lock();
         (state.guards.clone(), state.guarded_tables.clone())
     }
 
     /// A schema change needs these locks on tables and views.
     pub fn add_schema_locks(&self, locks: impl IntoIterator<Item = (Oid, LockMode)>) {
-        self.state().schema.extend(locks);
+        self.0.lock().schema.extend(locks);
     }
 
     /// Those that no statement has waited for.
     pub fn schema_locks(&self) -> Vec<(Oid, LockMode)> {
-        self.state().schema.clone()
+        self.0.lock().schema.clone()
     }
 
     /// The same, for a statement that waits for them.
     pub fn take_schema_locks(&self) -> Vec<(Oid, LockMode)> {
-        std::mem::take(&mut self.state().schema)
+        std::mem::take(&mut self.0.lock().schema)
     }
 
     /// A schema change has locked the table, and has seen it in this snapshot.
     pub fn note_changed(&self, storage: u32, since: u64) {
-        self.state().changed.entry(storage).or_insert(since);
+        self.0.lock().changed.entry(storage).or_insert(since);
     }
 
     /// That snapshot.
     pub fn changed_since(&self, storage: u32) -> Option<u64> {
-        self.state().changed.get(&storage).copied()
+        self.0.lock().changed.get(&storage).copied()
     }
 
     /// Whether the commit can check so many more referenced rows one by one.
     pub fn admit_parents(&self, count: usize) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let fits = state.parents + count <= MAX_PARENTS;
         state.parents += if fits { count } else { 0 };
         fits
@@ -223,52 +220,52 @@ impl Locks {
 
     /// The transaction has written the row with this key.
     pub(crate) fn note_written(&self, key: &Bytes) {
-        if let Some(row) = self.state().row(key) {
+        if let Some(row) = self.0.lock().row(key) {
             row.is_written = true;
         }
     }
 
     /// The transaction reads rows of this table.
     pub(crate) fn note_read(&self, storage: u32) {
-        self.state().read.insert(storage);
+        self.0.lock().read.insert(storage);
     }
 
     /// Whether the transaction has read rows of this table, also before a rollback to a savepoint:
     /// its client has seen them.
     pub fn has_read(&self, storage: u32) -> bool {
-        self.state().read.contains(&storage)
+        self.0.lock().read.contains(&storage)
     }
 
     /// The storage ids of all tables that the transaction [has read](Self::has_read).
     pub fn read_tables(&self) -> BTreeSet<u32> {
-        self.state().read.clone()
+        self.0.lock().read.clone()
     }
 
     /// Whether the row with this key is locked.
     pub fn has_row(&self, key: &Bytes) -> bool {
-        self.state().strongest.contains_key(key)
+        self.0.lock().strongest.contains_key(key)
     }
 
     /// How many row locks came before the first one on this row.
     pub fn position_of_row(&self, key: &Bytes) -> Option<usize> {
-        self.state().rows.iter().position(|row| row.key == *key)
+        self.0.lock().rows.iter().position(|row| row.key == *key)
     }
 
     /// The strongest lock on each row.
     pub fn rows(&self) -> Vec<LockedRow> {
-        let state = self.state();
+        let state = self.0.lock();
         let rows = state.strongest.values().filter_map(|at| state.rows.get(*at));
         rows.cloned().collect()
     }
 
     /// The locks on tables.
     pub fn tables(&self) -> Vec<LockedTable> {
-        self.state().tables.clone()
+        self.0.lock().tables.clone()
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
     pub fn mark(&self) -> [usize; 5] {
-        let state = self.state();
+        let state = self.0.lock();
         [
             state.rows.len(),
             state.tables.len(),
@@ -280,7 +277,7 @@ impl Locks {
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
     pub fn release_since(&self, [rows, tables, guards, markers, schema]: [usize; 5]) {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
         state.guards.truncate(guards);
@@ -296,7 +293,7 @@ impl Locks {
 
     /// Forgets the schema changes of tables that are no longer changed after a rollback.
     pub fn retain_changed(&self, is_changed: impl Fn(u32) -> bool) {
-        self.state().changed.retain(|storage, _| is_changed(*storage));
+        self.0.lock().changed.retain(|storage, _| is_changed(*storage));
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::position::Position;
 use super::{Sequences, record};
@@ -29,16 +29,12 @@ pub(super) enum Pending {
 }
 
 impl PendingSequences {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<(Oid, u32), Pending>> {
-        self.0.lock()
-    }
-
     pub(super) fn get(&self, sequence: &Sequence) -> Option<Pending> {
-        self.all().get(&(sequence.oid, sequence.generation)).copied()
+        self.0.lock().get(&(sequence.oid, sequence.generation)).copied()
     }
 
     pub(super) fn insert(&self, sequence: &Sequence, pending: Pending) {
-        self.all().insert((sequence.oid, sequence.generation), pending);
+        self.0.lock().insert((sequence.oid, sequence.generation), pending);
     }
 
     /// Gives a new generation its first value.
@@ -58,7 +54,7 @@ impl PendingSequences {
                 }
                 _ => None,
             };
-        self.all().iter().filter_map(current).collect()
+        self.0.lock().iter().filter_map(current).collect()
     }
 
     /// Adds the private positions to the writes of the transaction, just before its commit.

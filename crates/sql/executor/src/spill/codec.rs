@@ -77,7 +77,7 @@ fn packed(value: &Datum) -> Cow<'_, Datum> {
             let values = Datum::Record(all(fields).into());
             Datum::Record([values, names, Datum::Record(padded.collect())].into())
         }
-        Datum::Array(array) if is_packed(value) => with_values(array, all(&array.values)),
+        Datum::Array(array) if is_packed(value) => array.with_values(array.element, all(&array.values)),
         _ => return Cow::Borrowed(value),
     })
 }
@@ -86,7 +86,7 @@ fn unpacked(value: &Datum) -> SqlResult<Datum> {
     let all = |values: &[Datum]| with_stack(|| values.iter().map(unpacked).collect::<SqlResult<Row>>());
     let parts = match value {
         Datum::Record(parts) => parts,
-        Datum::Array(array) => return Ok(with_values(array, all(&array.values)?)),
+        Datum::Array(array) => return Ok(array.with_values(array.element, all(&array.values)?)),
         _ => return Ok(value.clone()),
     };
     match &**parts {
@@ -110,10 +110,6 @@ fn unpacked(value: &Datum) -> SqlResult<Datum> {
         }
         _ => Err(damaged()),
     }
-}
-
-fn with_values(array: &Array, values: Row) -> Datum {
-    array.with_values(array.element, values)
 }
 
 pub(super) fn damaged() -> SqlError {

@@ -47,7 +47,7 @@ impl Kind {
             };
             return (kind, None);
         };
-        let table = table_of(storage, catalog);
+        let table = catalog.table_stored_at(storage);
         let Some(id) = keys::index_of(key) else {
             return (Self::Table, table);
         };
@@ -61,14 +61,10 @@ impl Kind {
     }
 }
 
-fn table_of(storage: u32, catalog: &Catalog) -> Option<&Table> {
-    catalog.table_stored_at(storage)
-}
-
 /// The row beside which a guard key or the marker of a shared lock lies.
 pub fn row_beside(key: &Bytes, catalog: &Catalog) -> Option<Bytes> {
     let storage = keys::storage(key).filter(|_| keys::index_of(key) == Some(0))?;
-    let mut row = keys::row_beside(key, table_of(storage, catalog)?.primary()?.id)?;
+    let mut row = keys::row_beside(key, catalog.table_stored_at(storage)?.primary()?.id)?;
     if *key != keys::guard(&row) {
         row.truncate(row.len().saturating_sub(MARKER_BYTES));
     }

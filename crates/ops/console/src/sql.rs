@@ -93,10 +93,7 @@ impl Servers {
         };
         let (user, address) = (login.user.as_str(), login.address);
         let gate = server.entrance.gate().await;
-        let opening = match &verifier {
-            Some(verifier) => gate.open_with_password(user, verifier, address, database, settings),
-            None => gate.open(user, address, database, settings),
-        };
+        let opening = gate.open(user, verifier, address, database, settings);
         let session = opening
             .await
             .inspect_err(|error| gate.refused(Refusal::of(error)))?;

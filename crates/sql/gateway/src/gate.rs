@@ -100,24 +100,12 @@ impl Gate for ClusterGate {
     fn open(
         &self,
         user: &str,
+        verifier: Option<String>,
         address: IpAddr,
         database: &str,
         settings: &[(String, String)],
     ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
         let (user, database, settings) = (user.to_owned(), database.to_owned(), settings.to_vec());
-        async move { self.session(&user, None, address, &database, &settings).await }.boxed()
-    }
-
-    fn open_with_password(
-        &self,
-        user: &str,
-        verifier: &str,
-        address: IpAddr,
-        database: &str,
-        settings: &[(String, String)],
-    ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
-        let (user, database, settings) = (user.to_owned(), database.to_owned(), settings.to_vec());
-        let verifier = Some(verifier.to_owned());
         async move { self.session(&user, verifier, address, &database, &settings).await }.boxed()
     }
 }

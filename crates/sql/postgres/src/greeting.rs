@@ -18,22 +18,6 @@ use crate::stop::Stop;
 use crate::wire::opening::Opening;
 use crate::wire::scram;
 
-/// What clients learn about the server unless the session says otherwise.
-const SETTINGS: &[(&str, &str)] = &[
-    ("server_version", "15.0 (Meridian)"),
-    ("server_encoding", "UTF8"),
-    ("client_encoding", "UTF8"),
-    ("application_name", ""),
-    ("DateStyle", "ISO, MDY"),
-    ("IntervalStyle", "postgres"),
-    ("TimeZone", "UTC"),
-    ("integer_datetimes", "on"),
-    ("standard_conforming_strings", "on"),
-    ("default_transaction_read_only", "off"),
-    ("in_hot_standby", "off"),
-    ("is_superuser", "off"),
-];
-
 /// What a client's startup message asks for.
 struct StartupRequest {
     user: String,
@@ -182,31 +166,19 @@ pub(crate) async fn log_in(
         }
     }
     io.responses.logged_in();
-    let session = match &verifier {
-        Some(verifier) => gate.open_with_password(
-            &startup.user,
-            verifier,
-            address,
-            &startup.database,
-            &startup.settings,
-        ),
-        None => gate.open(&startup.user, address, &startup.database, &startup.settings),
-    };
+    let session = gate.open(
+        &startup.user,
+        verifier,
+        address,
+        &startup.database,
+        &startup.settings,
+    );
     let mut session = session.await.map_err(Stop::Fatal)?;
     if startup.is_replication {
         session.allow_replication().map_err(Stop::Fatal)?;
     }
     io.responses.charset = session.context().client_encoding;
-    let own = session.take_settings();
-    let is_own = |name: &str| own.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
-    for (name, value) in SETTINGS.iter().filter(|(name, _)| !is_own(name)) {
-        io.responses.setting((*name).to_owned(), (*value).to_owned());
-    }
-    if !is_own("session_authorization") {
-        io.responses
-            .setting("session_authorization".to_owned(), startup.user);
-    }
-    for (name, value) in own {
+    for (name, value) in session.take_settings() {
         io.responses.setting(name, value);
     }
     Ok(session)

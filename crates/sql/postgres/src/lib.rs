@@ -99,26 +99,14 @@ pub trait Gate: Send + Sync {
         Scheduler::new(None)
     }
 
-    /// Opens a session. Refuses unknown databases and users.
+    /// Opens a session. Refuses unknown databases and users. `verifier`: what the client's password
+    /// was checked against, if it has sent one. The password may have changed since.
     fn open(
         &self,
         user: &str,
+        verifier: Option<String>,
         address: IpAddr,
         database: &str,
         settings: &[(String, String)],
     ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>>;
-
-    /// Like [`Self::open`], for a client whose password was checked against this verifier. The
-    /// password may have been changed since the check began.
-    fn open_with_password(
-        &self,
-        user: &str,
-        verifier: &str,
-        address: IpAddr,
-        database: &str,
-        settings: &[(String, String)],
-    ) -> BoxFuture<'_, SqlResult<Box<dyn Session>>> {
-        let _ = verifier;
-        self.open(user, address, database, settings)
-    }
 }

@@ -231,6 +231,7 @@ impl Gate for OpenGate {
     fn open(
         &self,
         user: &str,
+        _: Option<String>,
         _: IpAddr,
         _: &str,
         settings: &[(String, String)],

@@ -72,6 +72,7 @@ impl Gate for FakeGate {
     fn open(
         &self,
         _user: &str,
+        _verifier: Option<String>,
         _address: IpAddr,
         database: &str,
         settings: &[(String, String)],
@@ -168,7 +169,15 @@ impl FakeSession {
             context: Context::default(),
             portals: Vec::new(),
             notices: Vec::new(),
-            settings: vec![("TimeZone".to_owned(), "Europe/Berlin".to_owned())],
+            settings: [
+                ("server_version", "15.0 (Meridian)"),
+                ("server_encoding", "UTF8"),
+                ("client_encoding", "UTF8"),
+                ("standard_conforming_strings", "on"),
+                ("TimeZone", "Europe/Berlin"),
+            ]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
             statement_timeout_ms: 0,
             idle_timeout_ms: 0,
             copied: 0,

@@ -67,6 +67,7 @@ impl PendingCheck {
         match self.kind {
             CheckKind::Parent => Some(self.id.0),
             CheckKind::Children | CheckKind::Restrict => Some(resolve(catalog, self.id)?.1.to),
+            // Only the queue knows whether a trigger has fired.
             CheckKind::Trigger | CheckKind::Unique | CheckKind::Exclusion => None,
         }
     }

@@ -36,10 +36,8 @@ pub struct Entry {
 pub(crate) fn index_key(table: &Table, position: usize, values: &[Datum]) -> Bytes {
     let index = table.indexes.get(position);
     let mut key = keys::index(table.storage, index.map_or(0, |index| index.id));
-    for (value, column) in values
-        .iter()
-        .zip(index.into_iter().flat_map(|index| &index.columns))
-    {
+    let columns = index.map(|index| index.columns.as_slice()).unwrap_or_default();
+    for (value, column) in values.iter().zip(columns) {
         column.append(value, &mut key);
     }
     key.into()

@@ -210,6 +210,7 @@ async fn enter(
     Ok(Some((Connection::new(channel, interrupts), slot)))
 }
 
+/// With this error, libpq tries the next host of its list.
 fn shutting_down() -> SqlError {
     SqlError::new(state::CANNOT_CONNECT_NOW, "the database system is shutting down")
         .hint("Connect to another node.")

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::value::{Array, EnumValue, Record};
+use meridian_sql_types::value::{EnumValue, Record};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 const HEADER_BYTES: usize = 8;

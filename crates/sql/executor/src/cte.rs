@@ -16,8 +16,9 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use crate::set::Seen;
+use crate::sort::trimmed;
 use crate::spill::{Tape, TapeWriter};
+use crate::tables::KeyTable;
 use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// Beyond `work_mem`, the newest rows spill to a tape when they have about this size.
@@ -231,7 +232,7 @@ impl ExecutionContext {
             // The rows of all iterations count as memory, which also ends a recursion that never
             // would.
             let mut held = self.memory.hold();
-            let mut seen = Seen::new(self.memory.hold());
+            let mut seen = KeyTable::new();
             let working_table = self.publish(
                 id,
                 Buffer {
@@ -245,7 +246,7 @@ impl ExecutionContext {
                 while let Some(mut batch) = rows.try_next().await? {
                     match all {
                         true => held.add_rows(&batch)?,
-                        false => batch = seen.fresh(batch, padded)?,
+                        false => batch = unseen(batch, padded, &mut seen, &mut held)?,
                     }
                     new.extend_from_slice(&batch);
                     out.send(batch).await;
@@ -258,4 +259,16 @@ impl ExecutionContext {
             }
         })
     }
+}
+
+/// The rows that are new to `seen`, the distinct rows so far, which stay in memory.
+fn unseen(rows: Vec<Row>, padded: &[usize], seen: &mut KeyTable, held: &mut Held) -> SqlResult<Vec<Row>> {
+    let mut fresh = Vec::new();
+    for row in rows {
+        let without_spaces = (!padded.is_empty()).then(|| trimmed(row.clone(), padded));
+        if seen.insert(without_spaces.as_ref().unwrap_or(&row), held)? {
+            fresh.push(row);
+        }
+    }
+    Ok(fresh)
 }

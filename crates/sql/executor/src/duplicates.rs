@@ -15,9 +15,12 @@ pub fn not_unique(table: &Table, rules: &TableRules, position: usize, row: &Row,
     let name = table.indexes.get(position).map_or("", |index| &index.name);
     let what = format!("could not create unique index \"{name}\"");
     let key = key_text(table, rules, position, row, env);
-    SqlError::new(state::UNIQUE_VIOLATION, what)
-        .detail(format!("Key {key} is duplicated."))
-        .names(constraint_names(table, name, env))
+    violation(state::UNIQUE_VIOLATION, what, table, name, env).detail(format!("Key {key} is duplicated."))
+}
+
+/// An error that names a violated constraint.
+pub(crate) fn violation(code: &'static str, what: String, table: &Table, name: &str, env: &Env) -> SqlError {
+    SqlError::new(code, what).names(constraint_names(table, name, env))
 }
 
 /// The fields of an error that name a violated constraint.

@@ -21,11 +21,11 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::inverted::{ItemKind, entry_prefix};
 use meridian_sql_ir::plan::{OnConflict, TableRules, TableScan};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use self::search::{Conflict, Constraint};
 use crate::batches::Fetch;
-use crate::duplicates::{constraint_names, key_text};
+use crate::duplicates::{key_text, violation};
 use crate::foreign_keys::{CheckKind, PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
 use crate::rows::{primary_values, row_key};
@@ -150,7 +150,7 @@ impl ExecutionContext {
                     true => format!("Key {own} conflicts with existing key {other}."),
                     false => "Key conflicts with existing key.".to_owned(),
                 };
-                return Err(violation(what, detail, table, name, env));
+                return Err(violation(state::EXCLUSION_VIOLATION, what, table, name, env).detail(detail));
             }
         }
         Ok(())
@@ -200,15 +200,9 @@ impl ExecutionContext {
                 let what = format!("could not create exclusion constraint \"{name}\"");
                 let [own, other] = [own, other].map(|row| key_text(table, rules, position, &row, env));
                 let detail = format!("Key {own} conflicts with key {other}.");
-                return Err(violation(what, detail, table, name, env));
+                return Err(violation(state::EXCLUSION_VIOLATION, what, table, name, env).detail(detail));
             }
         }
         Ok(())
     }
-}
-
-fn violation(what: String, detail: String, table: &Table, name: &str, env: &Env) -> SqlError {
-    SqlError::new(state::EXCLUSION_VIOLATION, what)
-        .detail(detail)
-        .names(constraint_names(table, name, env))
 }

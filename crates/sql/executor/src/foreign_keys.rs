@@ -12,10 +12,10 @@ use std::sync::Arc;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::ExecutionContext;
-use super::duplicates::{constraint_names, shown};
+use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
 use super::referring::Search;
 use super::rows::row_key;
@@ -235,7 +235,7 @@ impl ExecutionContext {
                 parent.name
             ),
         };
-        Err(violation(what, detail, child, key, env))
+        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
     }
 
     async fn check_children(
@@ -264,7 +264,7 @@ impl ExecutionContext {
             described_key(parent, &key.to_columns, gone, env),
             child.name
         );
-        Err(violation(what, detail, child, key, env))
+        Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
     }
 
     /// Whether a row still has these values. The one that was written, with the primary key `row`,
@@ -312,10 +312,4 @@ pub(super) fn described_key(table: &Table, ids: &[u32], values: &Row, env: &Env)
         }
     }
     format!("Key ({})=({})", names.join(", "), shown_values.join(", "))
-}
-
-fn violation(what: String, detail: String, child: &Table, key: &ForeignKey, env: &Env) -> SqlError {
-    SqlError::new(state::FOREIGN_KEY_VIOLATION, what)
-        .detail(detail)
-        .names(constraint_names(child, &key.name, env))
 }

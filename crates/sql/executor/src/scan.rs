@@ -144,7 +144,8 @@ impl ExecutionContext {
     ) -> Rows<'a, KeyValue> {
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |out| async move {
-            let mut reader = Reader::new(self, scan, false, 0, out).ascending();
+            let mut reader = Reader::new(self, scan, false, 0, out);
+            reader.is_reverse = false;
             (reader.env, reader.reads) = (Some(env), self.reads(env));
             reader.read(spans).await
         })
@@ -158,11 +159,9 @@ impl ExecutionContext {
         for_update: bool,
     ) -> Rows<'a, KeyValue> {
         produce(move |out| async move {
-            Reader::new(self, scan, for_update, 0, out)
-                .ascending()
-                .without_rows()
-                .read(spans)
-                .await
+            let mut reader = Reader::new(self, scan, for_update, 0, out);
+            (reader.is_reverse, reader.fetches_rows) = (false, false);
+            reader.read(spans).await
         })
     }
 

@@ -221,33 +221,3 @@ impl<'a> Tallies<'a> {
         Ok(())
     }
 }
-
-/// The distinct rows so far, which stay in memory.
-pub(super) struct Seen {
-    rows: KeyTable,
-    held: Held,
-}
-
-impl Seen {
-    pub(super) fn new(held: Held) -> Self {
-        Self {
-            rows: KeyTable::new(),
-            held,
-        }
-    }
-
-    /// The rows that are new.
-    pub(super) fn fresh(&mut self, rows: Vec<Row>, padded: &[usize]) -> SqlResult<Vec<Row>> {
-        let mut fresh = Vec::new();
-        for row in rows {
-            let without_spaces = (!padded.is_empty()).then(|| trimmed(row.clone(), padded));
-            if self
-                .rows
-                .insert(without_spaces.as_ref().unwrap_or(&row), &mut self.held)?
-            {
-                fresh.push(row);
-            }
-        }
-        Ok(fresh)
-    }
-}

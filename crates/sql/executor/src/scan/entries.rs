@@ -32,8 +32,9 @@ pub(super) struct Reader<'a> {
     /// Prefetched entries are counted by the scan that uses them.
     pub(super) reads: Reads<'a>,
     for_update: bool,
-    fetches_rows: bool,
-    is_reverse: bool,
+    /// `false`: entries are sent as the index has them.
+    pub(super) fetches_rows: bool,
+    pub(super) is_reverse: bool,
     /// How many entries the next request asks for; 0: all.
     limit: u64,
     /// How many of the next entries are left out, without their rows being read.
@@ -64,22 +65,6 @@ impl<'a> Reader<'a> {
             fetch: Fetch::new(),
             held: run.memory.hold(),
             out,
-        }
-    }
-
-    /// Reads in the order of the keys, whatever the direction of the scan.
-    pub(super) fn ascending(self) -> Self {
-        Self {
-            is_reverse: false,
-            ..self
-        }
-    }
-
-    /// Sends entries as the index has them.
-    pub(super) fn without_rows(self) -> Self {
-        Self {
-            fetches_rows: false,
-            ..self
         }
     }
 

@@ -16,19 +16,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use meridian_sql_ir::catalog::{Index, Table, keys};
-use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::inverted::{ItemKind, entry_prefix};
 use meridian_sql_ir::plan::{OnConflict, TableRules, TableScan};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use self::search::{Conflict, Constraint};
 use crate::batches::Fetch;
-use crate::duplicates::{constraint_names, key_text};
-use crate::foreign_keys::{PendingCheck, is_same, positions, values};
+use crate::duplicates::{key_text, violation};
+use crate::foreign_keys::{CheckKind, PendingCheck, is_same, positions, values};
 use crate::items::column_prefix;
-use crate::rows::row_key;
+use crate::rows::{primary_values, row_key};
 use crate::write::Writer;
 use crate::{Acting, ExecutionContext, may_read};
 
@@ -80,11 +80,8 @@ impl Writer<'_> {
             if let Some(index) = table.indexes.get(*position)
                 && old.is_none_or(|old| !is_same(&values(old, &used), &values(row, &used)))
             {
-                self.checks.push(PendingCheck::Exclusion {
-                    table: table.oid,
-                    key: index.oid,
-                    values: values(row, &primary),
-                });
+                let (id, key) = ((table.oid, index.oid), values(row, &primary));
+                self.checks.push(PendingCheck::new(CheckKind::Exclusion, id, key));
             }
         }
     }
@@ -114,8 +111,8 @@ impl ExecutionContext {
     pub(crate) async fn check_exclusions(&self, checks: &[PendingCheck], env: &Env) -> SqlResult<()> {
         let mut written: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();
         for check in checks {
-            if let PendingCheck::Exclusion { values, .. } = check {
-                written.entry(check.key()).or_default().push(values);
+            if check.kind == CheckKind::Exclusion {
+                written.entry(check.id).or_default().push(&check.values);
             }
         }
         for (id, written) in written {
@@ -153,7 +150,7 @@ impl ExecutionContext {
                     true => format!("Key {own} conflicts with existing key {other}."),
                     false => "Key conflicts with existing key.".to_owned(),
                 };
-                return Err(violation(what, detail, table, name, env));
+                return Err(violation(state::EXCLUSION_VIOLATION, what, table, name, env).detail(detail));
             }
         }
         Ok(())
@@ -191,36 +188,21 @@ impl ExecutionContext {
         ]
         .concat();
         let scan = TableScan::using(Arc::new(table.clone()), &used);
-        let primary = rules.indexes.first().map(|(columns, _)| columns.as_slice());
         let mut batches = self.scan(&scan, Arc::clone(env), false);
         while let Some(batch) = batches.try_next().await? {
             env.context.progress.advance(batch.len());
             let mut rows = Vec::with_capacity(batch.len());
             for row in batch {
-                rows.push((
-                    row_key(table, &eval_all(primary.unwrap_or_default(), &row, env)?),
-                    row,
-                ));
+                rows.push((row_key(table, &primary_values(rules, &row, env)?), row));
             }
             if let Some(Conflict { own, other }) = constraint.first_conflict(&rows, &|_, _| true).await? {
                 let name = &constraint.index.name;
                 let what = format!("could not create exclusion constraint \"{name}\"");
                 let [own, other] = [own, other].map(|row| key_text(table, rules, position, &row, env));
                 let detail = format!("Key {own} conflicts with key {other}.");
-                return Err(violation(what, detail, table, name, env));
+                return Err(violation(state::EXCLUSION_VIOLATION, what, table, name, env).detail(detail));
             }
         }
         Ok(())
     }
-}
-
-fn violation(what: String, detail: String, table: &Table, name: &str, env: &Env) -> SqlError {
-    SqlError::new(state::EXCLUSION_VIOLATION, what)
-        .detail(detail)
-        .names(constraint_names(table, name, env))
-}
-
-fn under(prefix: Vec<u8>) -> (Bytes, Bytes) {
-    let end = keys::prefix_end(&prefix);
-    (prefix.into(), end)
 }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 
 use self::entries::Reader;
-pub(crate) use self::spans::{Span, merged, spans};
+pub(crate) use self::spans::{Span, merged, spans, under};
 use super::batches::Made;
+use super::eval::passes;
 use super::{ExecutionContext, Rows, produce};
 
 use meridian_sql_ir::RowDecoder;
@@ -70,9 +71,7 @@ impl ExecutionContext {
         let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
         self.mapped(self.stored(scan, env.clone(), for_update), move |(key, value)| {
             decoder.decode(&key, &value, &mut row)?;
-            if let Some(filter) = &scan.filter
-                && !filter.holds(&row, &env)?
-            {
+            if !passes(scan.filter.as_ref(), &row, &env)? {
                 return Ok(None);
             }
             let made = map(&mut row, &env)?;
@@ -145,7 +144,8 @@ impl ExecutionContext {
     ) -> Rows<'a, KeyValue> {
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |out| async move {
-            let mut reader = Reader::new(self, scan, false, 0, out).ascending();
+            let mut reader = Reader::new(self, scan, false, 0, out);
+            reader.is_reverse = false;
             (reader.env, reader.reads) = (Some(env), self.reads(env));
             reader.read(spans).await
         })
@@ -159,11 +159,9 @@ impl ExecutionContext {
         for_update: bool,
     ) -> Rows<'a, KeyValue> {
         produce(move |out| async move {
-            Reader::new(self, scan, for_update, 0, out)
-                .ascending()
-                .without_rows()
-                .read(spans)
-                .await
+            let mut reader = Reader::new(self, scan, for_update, 0, out);
+            (reader.is_reverse, reader.fetches_rows) = (false, false);
+            reader.read(spans).await
         })
     }
 

@@ -18,6 +18,8 @@ use super::{Monitor, Question, ask, tell};
 
 /// A question about more relations asks for all, so that it stays short.
 const MAX_NAMED: usize = 100;
+/// How many tables a statement gathers one by one. Each takes a question to all nodes.
+const MAX_SINGLE_TABLES: usize = 4;
 
 /// The statistics of the databases that a node has opened. They end with their engines.
 #[derive(Default)]
@@ -203,7 +205,7 @@ impl Detail {
 pub(crate) struct RelationFigures(BTreeMap<Oid, Figures>, Scope);
 
 impl RelationFigures {
-    /// A statement may ask for each row of `pg_class`, so its second scope gathers all relations.
+    /// A statement may ask for each row of `pg_class`, so after a few tables it gathers all.
     pub(crate) fn gather<'a>(
         run: &'a ExecutionContext,
         env: &'a Env,
@@ -218,7 +220,8 @@ impl RelationFigures {
             }
             let figures = Arc::new(match &known[0] {
                 Some(known) => {
-                    let mut all = Self::compute(run, env, &Scope::ALL, detail).await?;
+                    let wider = known.1.widened(scope, MAX_SINGLE_TABLES);
+                    let mut all = Self::compute(run, env, &wider, detail).await?;
                     // The figures that the statement has seen stay the same.
                     all.0.extend(&known.0);
                     all

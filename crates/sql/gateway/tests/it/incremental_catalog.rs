@@ -201,6 +201,9 @@ const ABOUT_ONE_OBJECT: &str = "
     REASSIGN OWNED BY carol TO dave
     DROP OWNED BY dave
     SELECT pg_stat_get_numscans('i'::regclass), pg_stat_get_live_tuples('t'::regclass)
+    SELECT pg_stat_get_numscans('t'::regclass), pg_stat_get_numscans('kept'::regclass)
+    CREATE SCHEMA home; CREATE EXTENSION hstore SCHEMA home
+    DROP SCHEMA home CASCADE
     SELECT pg_get_userbyid(7)
     BEGIN; LOCK t; TABLE pg_locks; COMMIT
     SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)

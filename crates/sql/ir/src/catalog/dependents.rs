@@ -29,6 +29,10 @@ impl Catalog {
             };
             terms.extend(mentions);
             pending.extend(self.converted_types(carrier));
+            for extension in carrier.extensions() {
+                pending.extend(search(Term::UsesExtension(extension.name.clone())));
+                terms.insert(Term::Group(Group::Inverted));
+            }
             terms.extend([Term::Uses(oid), Term::References(oid), Term::InSchema(oid)]);
             let types = std::iter::once(oid).chain(carrier.stored_array());
             pending.extend(types.map(Term::UsesType).flat_map(search));
@@ -63,9 +67,9 @@ impl Catalog {
     }
 
     /// Words of which a definition has one if it names this object or a part of it. `None`: it
-    /// needs no word, as for a cast between built-in types or the members of an extension.
+    /// needs no word, as for a cast between built-in types or for a built-in schema.
     fn mentions(&self, object: &Object) -> Option<Vec<Term>> {
-        if object.oid().0 < FIRST_OID || object.as_schema().is_some_and(|it| !it.extensions.is_empty()) {
+        if object.oid().0 < FIRST_OID {
             return None;
         }
         let indexes = object.as_table().into_iter().flat_map(|table| &table.indexes);

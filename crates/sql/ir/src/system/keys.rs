@@ -100,6 +100,14 @@ impl Scope {
         }
     }
 
+    /// The objects of both scopes, or all if those are more than `limit`.
+    #[must_use]
+    pub fn widened(&self, other: &Self, limit: usize) -> Self {
+        let both = self.0.as_ref().zip(other.0.as_ref());
+        let union: Option<BTreeSet<Oid>> = both.map(|(own, other)| own | other);
+        Self(union.filter(|oids| oids.len() <= limit))
+    }
+
     /// Its objects, in the order of their OIDs.
     pub fn objects<'c>(&self, catalog: &'c Catalog) -> std::vec::IntoIter<&'c Arc<Object>> {
         let objects: Vec<_> = match &self.0 {

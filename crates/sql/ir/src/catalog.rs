@@ -251,6 +251,11 @@ impl Catalog {
         self.contents.count()
     }
 
+    /// The same for an estimate, whose [`Basis`] holds until the number has doubled or halved.
+    pub(crate) fn estimated_size(&self) -> usize {
+        self.contents.estimated_size()
+    }
+
     /// The objects that the index lists under a term, in the order of their OIDs.
     fn find(&self, term: Term) -> impl Iterator<Item = &Arc<Object>> {
         let oids = self.contents.search(Search::of(term));

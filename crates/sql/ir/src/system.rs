@@ -122,7 +122,7 @@ impl Relation {
         match (self.is_empty, self.keys) {
             (true, _) => 0.0,
             (false, []) => 100.0,
-            (false, _) => 100.0 + 4.0 * catalog.object_count() as f64,
+            (false, _) => 100.0 + 4.0 * catalog.estimated_size() as f64,
         }
     }
 

@@ -479,3 +479,29 @@ async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
     .await;
     assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
 }
+
+#[tokio::test]
+async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (a int); SET pg_stat_statements.track_planning = on",
+    )
+    .await;
+    let query = "SELECT attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+        WHERE relname = 'x' AND attnum > 0";
+    run(&mut here, &format!("PREPARE p AS {query}; EXECUTE p")).await;
+    let plans = "SELECT sum(plans) FROM pg_stat_statements WHERE query LIKE '%attname FROM%'";
+    let many = Vec::from_iter((0..110).map(|number| format!("CREATE SCHEMA s{number}"))).join(";");
+    for (change, rows, is_replanned) in [
+        ("CREATE TEMP TABLE x (a int PRIMARY KEY)", 1, false),
+        ("DISCARD TEMP", 0, false),
+        (many.as_str(), 0, true),
+    ] {
+        let before = run(&mut here, plans).await;
+        run(&mut there, change).await;
+        assert_eq!(run(&mut here, "EXECUTE p").await.len(), rows, "{change}");
+        assert_eq!(run(&mut here, plans).await != before, is_replanned, "{change}");
+    }
+}

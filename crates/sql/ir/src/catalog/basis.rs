@@ -14,6 +14,8 @@ use super::{Catalog, Database, Object};
 
 /// A result that needed more reads is valid only for its own catalog.
 const MAX_READS: usize = 20_000;
+/// So many objects more or fewer outdate no estimate, even if they double the catalog.
+const FEW_OBJECTS: usize = 100;
 
 tokio::task_local! {
     static READS: Arc<Mutex<Reads>>;
@@ -31,6 +33,8 @@ pub(super) fn note(read: impl FnOnce(&mut Reads)) {
 pub(super) struct Reads {
     objects: BTreeMap<Oid, Option<Weak<Object>>>,
     searches: BTreeMap<Search, Vec<Oid>>,
+    /// The size of the catalog, if an estimate has used it.
+    size: Option<usize>,
     /// Whether the maps lack a read, or two catalogs have answered one differently.
     is_incomplete: bool,
     count: usize,
@@ -53,6 +57,10 @@ impl Reads {
         }
     }
 
+    pub(super) fn add_size(&mut self, size: usize) {
+        self.size = Some(size);
+    }
+
     /// Adds a read whose answer any change can affect.
     pub(super) fn add_unlisted(&mut self) {
         self.count += 1;
@@ -69,9 +77,17 @@ impl Reads {
     fn hold(&self, catalog: &Catalog) -> bool {
         let (mut objects, mut searches) = (self.objects.iter(), self.searches.iter());
         !self.is_incomplete
+            && self
+                .size
+                .is_none_or(|known| is_similar(known, catalog.estimated_size()))
             && objects.all(|(oid, known)| is_same(known.as_ref(), catalog.object(*oid)))
             && searches.all(|(search, known)| catalog.contents.search(search.clone()) == *known)
     }
+}
+
+/// Whether catalogs of these sizes deserve the same plan.
+fn is_similar(one: usize, other: usize) -> bool {
+    one.abs_diff(other) <= one.min(other).max(FEW_OBJECTS)
 }
 
 fn is_same(known: Option<&Weak<Object>>, found: Option<&Arc<Object>>) -> bool {

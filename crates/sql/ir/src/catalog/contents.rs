@@ -98,6 +98,12 @@ impl Contents {
         self.objects.size()
     }
 
+    pub(super) fn estimated_size(&self) -> usize {
+        let size = self.objects.size();
+        note(|reads| reads.add_size(size));
+        size
+    }
+
     pub(super) fn search(&self, search: Search) -> Vec<Oid> {
         let bounds = (Bound::Included(&search.first), Bound::Included(&search.last));
         let mut values = self.index.range::<(Term, Oid), _>(bounds).map(|(_, oid)| *oid);

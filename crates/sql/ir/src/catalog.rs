@@ -280,6 +280,17 @@ impl Catalog {
         self.differing(other).filter_map(|object| object.as_table())
     }
 
+    /// Whether both have equal databases, and equal objects apart from temporary ones.
+    pub fn has_permanent_objects_of(&self, other: &Self) -> bool {
+        let is_alike = |oid: Oid| self.permanent_object(oid) == other.permanent_object(oid);
+        self.database == other.database && self.differences(other).into_iter().all(is_alike)
+    }
+
+    fn permanent_object(&self, oid: Oid) -> Option<&Arc<Object>> {
+        self.object(oid)
+            .filter(|object| !self.is_temporary_schema(object.schema()))
+    }
+
     /// Whether both have equal descriptors, indexes and databases.
     pub fn has_contents_of(&self, other: &Self) -> bool {
         self.contents == other.contents && self.database == other.database

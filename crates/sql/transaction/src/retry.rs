@@ -66,6 +66,8 @@ pub struct Facts {
     pub waited: Option<u64>,
     /// The snapshot since which its statements need the key unchanged. `None`: they do not.
     pub needs_key_since: Option<u64>,
+    /// The key is one that all schema changes write, so the winner may be a temporary table.
+    pub is_about_catalog: bool,
     /// A redo is allowed, and has not failed.
     pub can_redo: bool,
     /// `None`: a replay is forbidden, or has failed.
@@ -100,6 +102,7 @@ pub fn decide(refusal: &Refusal, facts: &Facts) -> Next {
         return if has_hope { Next::Wait } else { Next::Fail };
     }
     match facts.rerun {
+        _ if redo_should_pass && facts.is_about_catalog => Next::Redo,
         Some(Rerun::Restart) => Next::Rerun(Rerun::Restart),
         _ if redo_should_pass => Next::Redo,
         Some(Rerun::Replay) if !is_exhausted => Next::Rerun(Rerun::Replay),

@@ -45,6 +45,7 @@ impl EngineSession {
                 .as_ref()
                 .and_then(|attempt| attempt.submission.incidental()),
             needs_key_since: usage.since.filter(|_| !is_exempt),
+            is_about_catalog: refusal.key().is_some_and(|key| keys::orders_schema_changes(key)),
             can_redo: open.is_redoable() && open.workspace.snapshot().is_some(),
             is_load: contender.is_load || open.log.steps.iter().any(|step| step.is_load),
             ..Facts::default()
@@ -79,7 +80,7 @@ impl EngineSession {
                 }
                 Next::Redo => {
                     let began = self.contention.retries();
-                    facts.can_redo = self.engine.redo(open).await?;
+                    facts.can_redo = self.engine.redo(open, rerun).await?;
                     self.contention.end_step(Phase::Redo, began);
                     if facts.can_redo {
                         return Ok(next);
@@ -143,8 +144,8 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
 
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
-    /// `false` if only a replay can go on.
-    async fn redo(&self, open: &mut TransactionState) -> SqlResult<bool> {
+    /// `false` if only a rerun can go on.
+    async fn redo(&self, open: &mut TransactionState, rerun: Rerun) -> SqlResult<bool> {
         let locked = open.locks.all();
         if !open.workspace.rebase(open.begin.min_start).await? {
             return Ok(false);
@@ -152,6 +153,10 @@ impl Engine {
         let latest = self
             .load_catalog(&open.workspace.committed(), &open.before)
             .await?;
+        // A statement that can restart should see every definition that may concern it.
+        if rerun == Rerun::Restart && !latest.has_permanent_objects_of(&open.before) {
+            return Ok(false);
+        }
         // A serializable transaction has read the rows under the old storage id of such a table.
         let has_moved = |table: &Table| {
             open.scope.locks.has_read(table.storage)

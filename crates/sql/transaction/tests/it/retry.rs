@@ -36,6 +36,7 @@ fn each_refusal_has_its_next_step() {
         (after(10, Facts { can_redo: false, ..block }), [REPLAY; 4]),
         (autocommit,                                [Wait; 4]),
         (after(10, autocommit),                     [RESTART; 4]),
+        (after(10, Facts { is_about_catalog: true, ..autocommit }), [RESTART, Redo, Redo, RESTART]),
         (refused(999, 99, autocommit),              [Wait; 4]),
         (refused(1_000, 0, autocommit),             [Fail; 4]),
         (refused(100, 100, block),                  [Fail; 4]),

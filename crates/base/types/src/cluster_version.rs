@@ -40,8 +40,10 @@ impl ClusterVersion {
     pub const CHANGING_HOMES: Self = Self(9);
     /// The claims of SQL nodes name their liveness leases.
     pub const NODE_LIVENESS: Self = Self(10);
+    /// Every SQL node deletes the guard key of the catalog when it changes a permanent object.
+    pub const CATALOG_GUARD: Self = Self(11);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::NODE_LIVENESS;
+    pub const SUPPORTED: Self = Self::CATALOG_GUARD;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

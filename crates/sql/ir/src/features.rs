@@ -50,6 +50,8 @@ pub enum Feature {
     KeyForms,
     /// Claims that name the liveness lease of their node.
     NodeLiveness,
+    /// Every change of a permanent object deletes the guard key of the catalog.
+    CatalogGuard,
 }
 
 impl Feature {
@@ -74,6 +76,7 @@ impl Feature {
                 ClusterVersion::KEY_FORMS
             }
             Self::NodeLiveness => ClusterVersion::NODE_LIVENESS,
+            Self::CatalogGuard => ClusterVersion::CATALOG_GUARD,
         }
     }
 

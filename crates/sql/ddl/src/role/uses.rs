@@ -156,7 +156,7 @@ impl Ddl<'_> {
                 database.rename_role(old, new);
                 self.put_database(database).await?;
             } else if has_changed {
-                catalog::touch_at(&*run.txn, keys::across(current, number, &keys::catalog_version())).await?;
+                catalog::touch_at(&*run.txn, current, number).await?;
             }
         }
         self.reassign_subscriptions(old, new).await?;

@@ -403,7 +403,11 @@ async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
 
 #[tokio::test]
 async fn a_temporary_table_conflicts_with_no_writer() {
-    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+    for level in [
+        "REPEATABLE READ",
+        "SERIALIZABLE",
+        "SERIALIZABLE; SHOW meridian.commit_token",
+    ] {
         let block = format!("BEGIN ISOLATION LEVEL {level}; TABLE u; INSERT INTO t VALUES (1)");
         for meanwhile in ["CREATE TEMP TABLE x (a int)", "DROP TABLE old", "DISCARD TEMP"] {
             assert_eq!(

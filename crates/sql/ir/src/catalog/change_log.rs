@@ -81,6 +81,7 @@ mod tests {
     #[test]
     fn the_stored_form_stays_readable() {
         let stored = Bytes::from_static(b"\x01\0\0\0\0\0\0\x04\x07\0\0\0\0\0\0\x04\x08\0\0\x40\x01");
+        assert_eq!(keys::catalog_guard(), &b"\xffSn\0\0\0\x02"[..]);
         assert_eq!(key(1_031), &b"\xffSn\0\0\0\x02\0\0\0\x07"[..]);
         assert_eq!(record(1_031..1_032, 16_385), Some(stored.clone()));
         assert_eq!(link(1_031..1_032, &[Some(stored)]), Some([Oid(16_385)].into()));

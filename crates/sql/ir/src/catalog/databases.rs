@@ -166,7 +166,7 @@ impl Database {
     /// sessions follow. `from`: the number of the transaction's database. Returns that version.
     pub async fn store(&self, txn: &dyn Transaction, from: u32) -> SqlResult<u64> {
         self.put(txn).await?;
-        touch_at(txn, keys::across(from, self.number, &keys::catalog_version())).await
+        touch_at(txn, from, self.number).await
     }
 
     /// Gives it to another user, together with what the old owner has and has granted.

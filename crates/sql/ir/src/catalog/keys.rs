@@ -22,6 +22,7 @@
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
+//! PREFIX 'n' 2                            the guard key of the catalog: deleted when a permanent object changes
 //! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
 //! PREFIX 's' oid                          the last value of a sequence
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
@@ -258,7 +259,12 @@ pub fn catalog_change(slot: u32) -> Bytes {
     key(b'n', &[2, slot]).into()
 }
 
-/// Whether even unrelated schema changes write this key: the version, or the change log.
+/// Deleted with each new version of the catalog, unless only temporary objects have changed.
+pub fn catalog_guard() -> Bytes {
+    key(b'n', &[2]).into()
+}
+
+/// Whether even unrelated schema changes write this key: the version, the guard or the change log.
 pub fn orders_schema_changes(key: &[u8]) -> bool {
     key == catalog_version() || number(key, b'n') == Some(2)
 }

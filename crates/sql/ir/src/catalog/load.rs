@@ -134,7 +134,7 @@ pub async fn store(txn: &dyn Transaction, oid: Oid, object: Option<&Object>) -> 
 pub async fn next_version(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult<u64> {
     match catalog.version {
         // Without a record, the transaction's descriptors would look like another program's keys.
-        0 => touch_at(txn, keys::catalog_version()).await,
+        0 => touch(txn, |key| key).await,
         version => Ok(version + 1),
     }
 }
@@ -142,12 +142,18 @@ pub async fn next_version(txn: &dyn Transaction, catalog: &Catalog) -> SqlResult
 /// Raises the version for a job that writes only this descriptor, and never changes its snapshot
 /// afterwards.
 pub async fn touch_for(txn: &dyn Transaction, oid: Oid) -> SqlResult<()> {
-    let version = touch_at(txn, keys::catalog_version()).await?;
+    let version = touch(txn, |key| key).await?;
     change_log::log_changes(txn, version - 1..version, &[oid].into()).await
 }
 
-/// Raises the stored version with this key, which may be that of another database, and returns it.
-pub async fn touch_at(txn: &dyn Transaction, key: Bytes) -> SqlResult<u64> {
+/// Raises the stored version of the database `of` in a transaction of `from`, and returns it.
+pub async fn touch_at(txn: &dyn Transaction, from: u32, of: u32) -> SqlResult<u64> {
+    touch(txn, move |key| keys::across(from, of, &key)).await
+}
+
+/// `locate`: how the transaction names a key of the catalog's database.
+async fn touch(txn: &dyn Transaction, locate: impl Fn(Bytes) -> Bytes) -> SqlResult<u64> {
+    let [key, guard] = [keys::catalog_version(), keys::catalog_guard()].map(locate);
     let found = txn.get(vec![key.clone()], true).await?.pop().flatten();
     let version = found.map(|bytes| catalog_version(&bytes)).transpose()?;
     if version.is_none() {
@@ -155,6 +161,7 @@ pub async fn touch_at(txn: &dyn Transaction, key: Bytes) -> SqlResult<u64> {
     }
     let version = version.unwrap_or(0) + 1;
     txn.put(key, version_record(version)).await?;
+    txn.delete(guard).await?;
     Ok(version)
 }
 

@@ -43,6 +43,10 @@ impl TransactionState {
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
+        // At every cluster version, because that may rise before the commit.
+        if !self.catalog.has_permanent_objects_of(&self.before) {
+            self.txn.delete(keys::catalog_guard()).await?;
+        }
         let versions = self.before.version..self.catalog.version;
         catalog::log_changes(&*self.txn, versions, &self.catalog.differences(&self.before)).await
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
@@ -197,7 +198,10 @@ impl TransactionState {
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
             // Nothing records which views, routines and system tables it has used.
-            return vec![keys::catalog_version()];
+            return match Feature::CatalogGuard.is_enabled(&*self.txn) {
+                true => vec![keys::catalog_guard()],
+                false => vec![keys::catalog_version()],
+            };
         }
         // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
         // has read.

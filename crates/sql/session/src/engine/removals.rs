@@ -239,7 +239,7 @@ async fn forget_in(
     if database.forget(heirs) {
         database.store(txn, 0).await?;
     } else if *room < before {
-        catalog::touch_at(txn, keys::across(0, number, &keys::catalog_version())).await?;
+        catalog::touch_at(txn, 0, number).await?;
     }
     Ok(())
 }

@@ -509,3 +509,34 @@ async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
         assert_eq!(run(&mut here, plans).await != before, is_replanned, "{change}");
     }
 }
+
+#[tokio::test]
+async fn a_temporary_table_conflicts_with_no_schema_change_that_has_a_token() {
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        for change in ["ALTER TABLE t ADD a int", "DROP TABLE old"] {
+            let block = format!("BEGIN ISOLATION LEVEL {level}; {change}; SHOW meridian.commit_token");
+            let attempts = attempts_to_commit(&block, "CREATE TEMP TABLE x (a int)").await;
+            assert_eq!(attempts, 1, "{block}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_schema_change_with_a_token_keeps_its_other_conflicts() {
+    for meanwhile in ["INSERT INTO t VALUES (1)", "TRUNCATE u"] {
+        let cluster = FakeCluster::new();
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(
+            &mut here,
+            "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int)",
+        )
+        .await;
+        let block = "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1);
+            CREATE TABLE v (a int); SHOW meridian.commit_token";
+        run(&mut here, block).await;
+        run(&mut there, meanwhile).await;
+        let error = try_run(&mut here, "COMMIT").await.unwrap_err();
+        assert_eq!(error.code, "40001", "{meanwhile}");
+        run(&mut there, "CREATE TABLE v (a int)").await;
+    }
+}

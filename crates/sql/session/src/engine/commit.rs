@@ -21,6 +21,7 @@ use super::client::EngineSession;
 use super::conflict_queue::Contender;
 use super::contention_stats::Phase;
 use super::notifications::{Lane, Listener};
+use super::replay::NoReplay;
 use super::transaction::{Redo, TransactionState, no_transaction};
 
 /// How a commit ends, unless it fails.
@@ -130,6 +131,9 @@ impl EngineSession {
         if open.catalog.version != open.before.version {
             Box::pin(open.forget_transient_objects()).await?;
         }
+        if open.must_catch_up() {
+            Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;
+        }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {
@@ -194,6 +198,14 @@ impl EngineSession {
 }
 
 impl TransactionState {
+    /// Whether it writes the catalog's version in its only attempt, and can take a newer snapshot.
+    fn must_catch_up(&self) -> bool {
+        !self.is_redoable()
+            && self.catalog.version != self.before.version
+            && self.locking_snapshot().is_some()
+            && self.begin.at.is_none()
+    }
+
     /// The keys of the catalog that the commit of a serializable writer checks.
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
@@ -212,6 +224,30 @@ impl TransactionState {
 }
 
 impl Engine {
+    /// Moves a schema change with a token past the temporary objects that others have committed.
+    async fn catch_up(
+        &self,
+        open: &mut TransactionState,
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<()> {
+        self.check_deferred(open, None, context, sequences).await?;
+        open.lock_catalog(context).await?;
+        let before = open.before.clone();
+        if !self.refresh(open).await? || !open.before.has_permanent_objects_of(&before) {
+            let what = "could not serialize access due to concurrent update (OC001)";
+            return Err(Refusal::Outdated
+                .with_message(what)
+                .detail("Another transaction has changed the schema.")
+                .hint(NoReplay::Used("meridian.commit_token").hint()));
+        }
+        match self.check_deferred(open, None, context, sequences).await {
+            // The constraint held in the snapshot of the writes.
+            Err(error) if error.code.starts_with("23") => Err(Refusal::Outdated.error()),
+            checked => checked,
+        }
+    }
+
     /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
         &self,

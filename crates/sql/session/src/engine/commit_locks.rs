@@ -15,6 +15,7 @@ use meridian_types::{Lock, LockMode};
 
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
+use super::locks::new_parents;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -53,7 +54,7 @@ impl TransactionState {
                 locks.insert(lock_on(row.key, LockMode::ForUpdate));
             }
         }
-        self.queue_for(locks, context).await
+        self.queue_for(locks, context).await.map(drop)
     }
 
     /// The locks of its schema changes.
@@ -100,7 +101,26 @@ impl TransactionState {
         locks.retain(|wanted| {
             keys::storage(&wanted.key.0).is_some_and(|storage| self.is_open_to_others(storage))
         });
-        self.queue_for(locks, context).await
+        self.queue_for(locks, context).await.map(drop)
+    }
+
+    /// Holds up the schema changes of others until it ends. Its other locks come first, because
+    /// their holders may need the catalog to commit.
+    pub(super) async fn lock_catalog(&self, context: &Context) -> SqlResult<()> {
+        if self.needs_commit_locks() {
+            self.take_commit_locks(context).await?;
+        }
+        self.take_write_locks(context).await?;
+        // Only the commit writes the versions of the tables that new foreign keys refer to.
+        let mut parents = BTreeSet::new();
+        for parent in new_parents(&self.before, &self.catalog) {
+            parents.insert(table_lock(parent.storage, LockMode::Exclusive));
+        }
+        self.queue_for(parents, context).await?;
+        let version = lock_on(keys::catalog_version(), LockMode::ForNoKeyUpdate);
+        let newest = self.queue_for([version].into(), context).await?;
+        self.scope.held.note_outdated(newest);
+        Ok(())
     }
 
     /// Whether it holds a key in such a mode.
@@ -109,15 +129,16 @@ impl TransactionState {
         modes.any(|mode| self.scope.held.has(&lock_on(key.clone(), mode)))
     }
 
-    async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<()> {
+    /// Returns the newest write of the locked keys.
+    async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<u64> {
         if locks.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
         let locks: Vec<Lock> = locks.into_iter().collect();
         let _shown = context.backend.show_wait(wait_event(&locks));
         let waiting = Waiting::for_commit(context, Tenure::Firm);
         match self.scope.held.take(locks, Vec::new(), waiting).await {
-            Ok(_) => Ok(()),
+            Ok(grant) => Ok(grant.map_or(0, |grant| grant.newest.0)),
             Err(error) if self.scope.held.has_promised() || !self.locks.all().is_empty() => Err(error),
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }

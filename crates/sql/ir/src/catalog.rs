@@ -251,6 +251,11 @@ impl Catalog {
         self.contents.count()
     }
 
+    /// The same for an estimate, whose [`Basis`] holds until the number has doubled or halved.
+    pub(crate) fn estimated_size(&self) -> usize {
+        self.contents.estimated_size()
+    }
+
     /// The objects that the index lists under a term, in the order of their OIDs.
     fn find(&self, term: Term) -> impl Iterator<Item = &Arc<Object>> {
         let oids = self.contents.search(Search::of(term));
@@ -273,6 +278,17 @@ impl Catalog {
     /// The tables among [those](Self::differing).
     pub fn differing_tables<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Table> + use<'a> {
         self.differing(other).filter_map(|object| object.as_table())
+    }
+
+    /// Whether both have equal databases, and equal objects apart from temporary ones.
+    pub fn has_permanent_objects_of(&self, other: &Self) -> bool {
+        let is_alike = |oid: Oid| self.permanent_object(oid) == other.permanent_object(oid);
+        self.database == other.database && self.differences(other).into_iter().all(is_alike)
+    }
+
+    fn permanent_object(&self, oid: Oid) -> Option<&Arc<Object>> {
+        self.object(oid)
+            .filter(|object| !self.is_temporary_schema(object.schema()))
     }
 
     /// Whether both have equal descriptors, indexes and databases.

@@ -201,6 +201,9 @@ const ABOUT_ONE_OBJECT: &str = "
     REASSIGN OWNED BY carol TO dave
     DROP OWNED BY dave
     SELECT pg_stat_get_numscans('i'::regclass), pg_stat_get_live_tuples('t'::regclass)
+    SELECT pg_stat_get_numscans('t'::regclass), pg_stat_get_numscans('kept'::regclass)
+    CREATE SCHEMA home; CREATE EXTENSION hstore SCHEMA home
+    DROP SCHEMA home CASCADE
     SELECT pg_get_userbyid(7)
     BEGIN; LOCK t; TABLE pg_locks; COMMIT
     SELECT c.oid, nspname, pg_get_userbyid(relowner) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relname ~ '^(t)$' AND pg_table_is_visible(c.oid)
@@ -400,7 +403,11 @@ async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
 
 #[tokio::test]
 async fn a_temporary_table_conflicts_with_no_writer() {
-    for level in ["REPEATABLE READ", "SERIALIZABLE"] {
+    for level in [
+        "REPEATABLE READ",
+        "SERIALIZABLE",
+        "SERIALIZABLE; SHOW meridian.commit_token",
+    ] {
         let block = format!("BEGIN ISOLATION LEVEL {level}; TABLE u; INSERT INTO t VALUES (1)");
         for meanwhile in ["CREATE TEMP TABLE x (a int)", "DROP TABLE old", "DISCARD TEMP"] {
             assert_eq!(
@@ -475,4 +482,61 @@ async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
     )
     .await;
     assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
+}
+
+#[tokio::test]
+async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    run(
+        &mut here,
+        "CREATE TABLE t (a int); SET pg_stat_statements.track_planning = on",
+    )
+    .await;
+    let query = "SELECT attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+        WHERE relname = 'x' AND attnum > 0";
+    run(&mut here, &format!("PREPARE p AS {query}; EXECUTE p")).await;
+    let plans = "SELECT sum(plans) FROM pg_stat_statements WHERE query LIKE '%attname FROM%'";
+    let many = Vec::from_iter((0..110).map(|number| format!("CREATE SCHEMA s{number}"))).join(";");
+    for (change, rows, is_replanned) in [
+        ("CREATE TEMP TABLE x (a int PRIMARY KEY)", 1, false),
+        ("DISCARD TEMP", 0, false),
+        (many.as_str(), 0, true),
+    ] {
+        let before = run(&mut here, plans).await;
+        run(&mut there, change).await;
+        assert_eq!(run(&mut here, "EXECUTE p").await.len(), rows, "{change}");
+        assert_eq!(run(&mut here, plans).await != before, is_replanned, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_temporary_table_conflicts_with_no_schema_change_that_has_a_token() {
+    for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
+        for change in ["ALTER TABLE t ADD a int", "DROP TABLE old"] {
+            let block = format!("BEGIN ISOLATION LEVEL {level}; {change}; SHOW meridian.commit_token");
+            let attempts = attempts_to_commit(&block, "CREATE TEMP TABLE x (a int)").await;
+            assert_eq!(attempts, 1, "{block}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_schema_change_with_a_token_keeps_its_other_conflicts() {
+    for meanwhile in ["INSERT INTO t VALUES (1)", "TRUNCATE u"] {
+        let cluster = FakeCluster::new();
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(
+            &mut here,
+            "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int)",
+        )
+        .await;
+        let block = "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1);
+            CREATE TABLE v (a int); SHOW meridian.commit_token";
+        run(&mut here, block).await;
+        run(&mut there, meanwhile).await;
+        let error = try_run(&mut here, "COMMIT").await.unwrap_err();
+        assert_eq!(error.code, "40001", "{meanwhile}");
+        run(&mut there, "CREATE TABLE v (a int)").await;
+    }
 }

@@ -350,13 +350,13 @@ impl Cluster {
 
     /// Stops everything cleanly, the services that face clients first.
     pub async fn shutdown(mut self) {
+        // Heal all links, because a clean shutdown needs the other regions.
+        self.inner.hub.links.set(|_| true, false);
         let listening = std::mem::take(&mut self.listening);
         let console = self.console.take().into_iter();
         for listening in console.chain(std::mem::take(&mut self.postgres)) {
             listening.close().await;
         }
-        // Heal all links, because a clean shutdown needs the other regions.
-        self.inner.hub.links.set(|_| true, false);
         let nodes = self.inner.running();
         for role in node::STOP_ORDER {
             let stops: FuturesUnordered<_> = nodes.iter().map(|node| node.stop_role(role)).collect();

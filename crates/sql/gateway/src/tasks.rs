@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::{AbortHandle, BoxFuture, abortable, join_all};
@@ -32,8 +31,6 @@ const OF_NODE: [Kind; 8] = [
     Kind::SlotReports,
     Kind::WalHead,
 ];
-/// Most clusters never get a role, so only one in so many runs looks for the first one.
-const RUNS_FOR_FIRST_ROLE: u64 = 10;
 /// An idle node repeats its report this often, because journal nodes raise an alarm without any.
 const REPORT_MICROS: i64 = 60_000_000;
 /// For how long a node that shuts down tries to end its lease, and the pause between two attempts.
@@ -47,7 +44,6 @@ pub(crate) struct Tasks {
     journals: Option<Journals>,
     /// Set in a simulation, which is shorter than the usual intervals.
     cleanup_interval: Option<Duration>,
-    role_runs: AtomicU64,
     /// The last report on the slots, and the commits since it was read.
     slot_report: Mutex<(Option<SlotHold>, Commits)>,
 }
@@ -69,13 +65,15 @@ impl Tasks {
             scheduler,
             journals,
             cleanup_interval,
-            role_runs: AtomicU64::new(1),
         })
     }
 
     /// Runs the jobs for ever.
     pub(crate) async fn run(&self) {
         let jobs = self.engines.jobs();
+        for kind in [Kind::Databases, Kind::Removals, Kind::SlotReports] {
+            jobs.of_node(kind).wake();
+        }
         let all = FuturesUnordered::new();
         for kind in OF_NODE {
             all.push(
@@ -113,16 +111,13 @@ impl Tasks {
         }
     }
 
-    /// Wakes the jobs that use the roles. With TLS, `changes` may announce those only after the
-    /// last run that their commit has caused.
+    /// Wakes the jobs that use the roles. With TLS, only `changes` tells of new ones.
     pub(crate) async fn follow_users(&self, changes: Option<watch::Receiver<()>>) {
         let Some(mut changes) = changes else {
             return;
         };
         while changes.changed().await.is_ok() {
-            for kind in [Kind::Removals, Kind::RoleLimits] {
-                self.engines.jobs().of_node(kind).wake();
-            }
+            self.engines.jobs().wake_for_roles();
         }
     }
 
@@ -211,20 +206,11 @@ impl Tasks {
 
     async fn work_of_node(&self, job: &Job) -> SqlResult<()> {
         match job.kind {
-            Kind::Databases => self.engines.read_all().await.and(self.engines.find_work().await),
+            Kind::Databases => self.engines.find_work(job).await,
             Kind::Liveness => self.engines.renew_liveness().await,
             Kind::Removals => self.engines.apply_removals().await,
             Kind::RoleLimits => self.engines.publish_role_sessions().await,
-            Kind::Roles => {
-                let looks_for_first = self
-                    .role_runs
-                    .fetch_add(1, Relaxed)
-                    .is_multiple_of(RUNS_FOR_FIRST_ROLE);
-                if !looks_for_first {
-                    job.wake();
-                }
-                self.engines.follow_roles(looks_for_first).await
-            }
+            Kind::Roles => self.engines.follow_roles(job).await,
             Kind::SlotChecks => self.engines.check_slots().await,
             Kind::SlotReports => self.report_slots(job).await,
             Kind::WalHead => self.engines.advance_wal_head().await,
@@ -257,6 +243,7 @@ impl Tasks {
         if !hold.is_complete {
             job.wake();
         }
+        job.wake_on_commit();
         job.wake_in(REPORT_MICROS);
         Ok(())
     }

@@ -35,6 +35,7 @@ struct State {
     due: Option<Instant>,
     /// When the job runs in spite of its interval.
     deadline: Option<Instant>,
+    awaits_commit: bool,
     is_running: bool,
     started: Option<Instant>,
     runs: u64,
@@ -85,9 +86,19 @@ impl Job {
 
     /// Asks for a run, as soon as the job's interval allows.
     pub fn wake(&self) {
-        if !self.is_woken.load(SeqCst) && !self.is_woken.swap(true, SeqCst) {
+        if !self.is_woken() && !self.is_woken.swap(true, SeqCst) {
             self.rescheduled.notify_one();
         }
+    }
+
+    /// Whether a run is asked for, and has not begun.
+    pub fn is_woken(&self) -> bool {
+        self.is_woken.load(SeqCst)
+    }
+
+    /// For a run: asks for another one after any commit that this one may have missed.
+    pub fn wake_on_commit(&self) {
+        self.state.lock().awaits_commit = true;
     }
 
     /// Asks for a run after a delay. An earlier run forgets the request, and must repeat it.
@@ -130,8 +141,9 @@ impl Job {
     }
 
     async fn wait_until_due(&self, earliest: Instant, commits: &mut Commits) {
+        let awaits_commit = std::mem::take(&mut self.state.lock().awaits_commit);
         loop {
-            let is_woken = self.is_woken.load(SeqCst);
+            let is_woken = self.is_woken();
             let next = {
                 let state = self.state.lock();
                 let due = if is_woken { Some(earliest) } else { state.due };
@@ -140,7 +152,7 @@ impl Job {
             tokio::select! {
                 biased;
                 Some(()) = OptionFuture::from(next.map(sleep_until)) => return,
-                () = commits.wait(), if !is_woken && self.kind.follows_commits() => self.wake(),
+                () = commits.wait(), if !is_woken && awaits_commit => self.wake(),
                 () = self.rescheduled.notified() => {}
             }
         }
@@ -192,7 +204,7 @@ impl Job {
         let time = |at: Instant| now.saturating_sub_unsigned(at.elapsed().as_micros() as u64);
         let phase = if state.is_running {
             "running"
-        } else if self.is_woken.load(SeqCst) || state.due.or(state.deadline).is_some() {
+        } else if self.is_woken() || state.due.or(state.deadline).is_some() {
             "scheduled"
         } else {
             "idle"

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// What a job does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Finds the databases that were created or dropped, and those with work for their jobs.
+    /// Finds the databases that were created or dropped, and wakes the jobs that have work.
     Databases,
     /// Deletes temporary tables of ended sessions, and the rows of dropped tables.
     Garbage,
@@ -72,13 +72,5 @@ impl Kind {
     /// The usual pause between two runs, however many events there are.
     pub fn interval(self) -> Duration {
         Duration::from_secs(self.row().2)
-    }
-
-    /// Whether a commit of any node wakes the job. The others are woken by whoever finds their work.
-    pub(crate) fn follows_commits(self) -> bool {
-        !matches!(
-            self,
-            Self::Indexes | Self::Layers | Self::Liveness | Self::Sessions | Self::SlotChecks | Self::WalHead
-        )
     }
 }

@@ -7,7 +7,7 @@
 //!   └──────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //! Invariant: every event is followed by a run that begins after it. A run that leaves work behind
-//! must wake its job, because nothing else will in an idle cluster.
+//! must wake its job, because nothing else may.
 //!
 //! A job is cancelled by dropping its future, so it commits its checkpoint together with its work.
 //!
@@ -75,6 +75,13 @@ impl Jobs {
     pub fn of_node(&self, kind: Kind) -> Arc<Job> {
         let mut jobs = self.of_node.lock();
         jobs.entry(kind).or_insert_with(|| self.add(kind, None)).clone()
+    }
+
+    /// Wakes the jobs that depend on roles, their privileges or their sessions.
+    pub fn wake_for_roles(&self) {
+        for kind in [Kind::Removals, Kind::RoleLimits, Kind::Roles] {
+            self.of_node(kind).wake();
+        }
     }
 
     /// All listed jobs.

@@ -273,11 +273,12 @@ async fn jobs_sleep_through_unrelated_commits_and_find_the_build_of_another_node
     a.running.abort_all();
     drop(a.session("meridian", "CREATE DATABASE shop").await);
     let mut writer = a.session("shop", "CREATE TABLE t AS SELECT 1 n").await;
+    let _pooled = b.session("shop", "").await;
     pass(200).await;
     let runs = || {
-        let waiting = [Kind::Indexes, Kind::Layers, Kind::Sessions, Kind::SlotChecks].map(Kind::name);
+        let periodic = [Kind::Databases, Kind::SlotReports].map(Kind::name);
         let mut jobs = b.jobs();
-        jobs.retain(|status| waiting.contains(&status.job.as_str()));
+        jobs.retain(|status| !periodic.contains(&status.job.as_str()));
         Vec::from_iter(jobs.into_iter().map(|status| (status.job, status.runs)))
     };
     let before = runs();
@@ -286,9 +287,67 @@ async fn jobs_sleep_through_unrelated_commits_and_find_the_build_of_another_node
         pass(5).await;
     }
     assert_eq!(runs(), before);
+    let subscriptions = b.tasks.engines.jobs().of_node(Kind::Subscriptions);
+    assert!(!subscriptions.is_woken());
 
     run(&mut writer, "CREATE INDEX ASYNC ON t (n)").await.unwrap();
     pass(15).await;
     let is_built = "DO $$ BEGIN ASSERT (SELECT status FROM sys.jobs) = 'completed'; END $$";
     run(&mut writer, is_built).await.unwrap();
+
+    cluster
+        .client()
+        .put(Key(keys::subscription(0, "new")), "")
+        .await
+        .unwrap();
+    pass(12).await;
+    assert!(subscriptions.is_woken());
+}
+
+#[tokio::test(start_paused = true)]
+async fn whatever_a_dead_node_leaves_wakes_the_garbage_collector() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let node = Node::start(&cluster);
+    let left = [
+        keys::garbage(7),
+        keys::dropped_index(7, 2),
+        keys::progress().into(),
+        keys::heartbeat(meridian_sql::Oid(7)),
+        [&keys::notifications()[..], &[1; 16]].concat().into(),
+        keys::outbox_generation(0).into(),
+        keys::retained_events(7),
+    ];
+    for key in left {
+        pass(300).await;
+        let before = node.job(Kind::Garbage);
+        assert_eq!(before.state, "idle", "{key:?}");
+        client.put(Key(key.clone()), "").await.unwrap();
+        pass(12).await;
+        assert_eq!(node.job(Kind::Garbage).runs, before.runs + 1, "{key:?}");
+        client.delete(Key(key)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn roles_are_followed_from_the_first_one_while_a_session_is_open() {
+    let cluster = FakeCluster::new();
+    let [a, b] = [(); 2].map(|()| Node::start(&cluster));
+    let mut admin = a.session("meridian", "").await;
+    let mut session = b.session("meridian", "").await;
+    let directory = session.context().directory.clone();
+    pass(100).await;
+    for (role, seconds) in [("ann", 12), ("bob", 3), ("cy", 3)] {
+        run(&mut admin, &format!("CREATE ROLE {role}")).await.unwrap();
+        pass(seconds).await;
+        assert!(directory.0.roles().exists(role), "{role}");
+
+        drop(session);
+        pass(100).await;
+        // This commit ends the following, and makes `databases` pause.
+        cluster.client().put("other", "").await.unwrap();
+        pass(3).await;
+        session = b.session("meridian", "").await;
+        pass(2).await;
+    }
 }

@@ -64,14 +64,15 @@ async fn open() -> (Secured, Session, Session) {
 #[tokio::test]
 async fn the_journal_lets_jobs_rest_and_wakes_a_listener() {
     let [a, b] = Server::open_two().await;
+    let sender = b.connect().await;
+    // With a role and a session, any commit wakes the job `roles`, whose interval is short.
+    rows(&sender, "CREATE ROLE ann").await;
     let mut listener = Session::open(&a.config()).await;
     listener.run("LISTEN x").await;
-    let sender = b.connect().await;
-    // Of the jobs that only commits wake, this one has the shortest interval.
-    let resting = "SELECT count(*) FROM meridian.jobs WHERE job = 'role limits' AND state = 'idle'";
+    let resting = "SELECT count(*) FROM meridian.jobs WHERE job = 'roles' AND state = 'idle'";
     eventually(&sender, resting, "2").await;
     rows(&sender, "NOTIFY x, 'awake'").await;
-    let woken = "SELECT count(*) FROM meridian.jobs WHERE job = 'role limits' AND state <> 'idle'";
+    let woken = "SELECT count(*) FROM meridian.jobs WHERE job = 'roles' AND state <> 'idle'";
     eventually(&sender, woken, "2").await;
     assert_eq!(listener.next().await, "x:awake");
 }

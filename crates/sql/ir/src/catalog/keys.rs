@@ -433,6 +433,17 @@ pub fn all_dropped_indexes() -> (Bytes, Bytes) {
     (key(b'i', &[]).into(), key(b'j', &[]).into())
 }
 
+/// The ranges of a database whose keys give work to the garbage collector: marks, progress and
+/// heartbeats, notifications and row events.
+pub fn collected() -> [(Bytes, Bytes); 3] {
+    let first_lane = [&notifications()[..], &[0]].concat();
+    [
+        (all_garbage().0, all_dropped_indexes().1),
+        (progress().into(), prefix_end(&heartbeats())),
+        (first_lane.into(), prefix_end(RETAINED_EVENTS)),
+    ]
+}
+
 /// The prefix of the entries that such a mark deletes.
 pub fn entries_of_dropped(mark: &[u8]) -> Option<Vec<u8>> {
     let numbers = mark.strip_prefix(PREFIX)?.strip_prefix(b"i")?;

@@ -175,8 +175,6 @@ impl Engine {
         Box::pin(async move {
             let open = self.open(Begin::default()).await?;
             let jobs = Job::load_all(&*open.txn).await?;
-            let mut version = open.txn.get(vec![keys::catalog_version()], false).await?;
-            *self.jobs.searched_version.lock() = version.pop().flatten();
             let now = (self.clock)();
             let is_old =
                 |job: &Job| job.state != JobState::Running && now.saturating_sub(job.changed) > SHOWN_MICROS;

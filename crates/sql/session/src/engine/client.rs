@@ -95,6 +95,9 @@ impl EngineSession {
     ) -> SqlResult<Self> {
         let (context, notices) = initial_context(&engine, database, user, address, given)?;
         engine.sessions.fetch_add(1, Ordering::Relaxed);
+        if engine.has_roles() {
+            engine.monitor.jobs.wake_for_roles();
+        }
         let contention = Recorder::new(&engine, context.tally.clone());
         Ok(Self {
             modes: Modes::default_of(&context),

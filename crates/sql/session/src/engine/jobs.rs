@@ -1,10 +1,12 @@
 //! The background jobs of a database, and the events that wake them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_jobs::{Job, Jobs, Kind};
 use meridian_sql_transaction::has_layers;
 use meridian_sql_types::SqlResult;
@@ -13,18 +15,16 @@ use parking_lot::Mutex;
 use super::transaction::only_reading;
 use super::{Engine, Engines};
 
-/// For how many databases one request looks for work.
-const CHUNK: usize = 1_000;
-
 /// The jobs that a node runs for one database.
 pub(super) struct DatabaseJobs {
     pub(super) garbage: Arc<Job>,
     pub(super) indexes: Arc<Job>,
-    /// The stored version of the catalog in which `indexes` has last looked for builds.
-    pub(super) searched_version: Mutex<Option<Bytes>>,
     layers: Arc<Job>,
     pub(super) sessions: Arc<Job>,
     pub(super) statistics: Arc<Job>,
+    /// The last versions for which jobs were woken.
+    catalog_version: Mutex<Option<Bytes>>,
+    pub(super) roles_version: AtomicU64,
 }
 
 impl DatabaseJobs {
@@ -33,10 +33,11 @@ impl DatabaseJobs {
         Self {
             garbage: add(Kind::Garbage),
             indexes: add(Kind::Indexes),
-            searched_version: Mutex::default(),
             layers: add(Kind::Layers),
             sessions: add(Kind::Sessions),
             statistics: add(Kind::Statistics),
+            catalog_version: Mutex::default(),
+            roles_version: AtomicU64::new(0),
         }
     }
 
@@ -85,48 +86,84 @@ impl Engines {
         })
     }
 
-    /// Wakes `indexes` where the schema has changed, and `layers` where there are any. Such commits
-    /// write these keys anyway, in every release, so no commit pays for the event.
-    pub async fn find_work(&self) -> SqlResult<()> {
+    /// Wakes the jobs to which commits have given work. It reads only keys that such commits write
+    /// anyway, in every release, so no commit pays for the event.
+    pub async fn find_work(&self, job: &Job) -> SqlResult<()> {
+        job.wake_on_commit();
+        let listed = self.first.read_roles().await.and(self.read_all().await);
         let engines = self.opened();
-        let mut result = Ok(());
-        for chunk in engines.chunks(CHUNK) {
-            result = result.and(self.find_work_in(chunk).await);
-        }
+        let subscriptions = self.jobs().of_node(Kind::Subscriptions);
+        let result = self.find_work_in(&engines, &subscriptions).await;
         if result.is_err() {
             // One unreadable database must not hide the work of the others.
             for engine in engines {
-                engine.jobs.indexes.wake();
-                engine.jobs.layers.wake();
+                engine.jobs().into_iter().for_each(Job::wake);
             }
+            subscriptions.wake();
+            self.jobs().wake_for_roles();
         }
-        result
+        listed.and(result)
     }
 
-    async fn find_work_in(&self, engines: &[Arc<Engine>]) -> SqlResult<()> {
+    async fn find_work_in(&self, engines: &[Arc<Engine>], subscriptions: &Job) -> SqlResult<()> {
         let mut wanted = Vec::new();
+        let mut ranges = vec![
+            (keys::liveness_leases(), &*self.first.jobs.garbage),
+            (keys::subscriptions(None), subscriptions),
+            (keys::subscription_positions(), subscriptions),
+        ];
         for engine in engines {
             let database = engine.known_catalog().database.number;
-            wanted.push(keys::across(0, database, &keys::catalog_version()));
-            wanted.push(keys::across(0, database, &keys::layers()));
+            let outer = |key: Bytes| keys::across(0, database, &key);
+            wanted.extend([keys::catalog_version(), keys::layers()].map(outer));
+            for (start, end) in keys::collected() {
+                ranges.push(((outer(start), outer(end)), &*engine.jobs.garbage));
+            }
         }
         let txn = self.first.store.begin(only_reading()).await?;
-        let found = txn.get(wanted, false).await;
-        txn.rollback().await;
-        let mut found = found?.into_iter();
+        let mut found = txn.get(wanted, false).await?.into_iter();
         for engine in engines {
-            if found.next().flatten() != *engine.jobs.searched_version.lock() {
+            let version = found.next().flatten();
+            if std::mem::replace(&mut *engine.jobs.catalog_version.lock(), version.clone()) != version {
                 engine.jobs.indexes.wake();
+                engine.jobs.garbage.wake();
+                self.jobs().wake_for_roles();
             }
             if has_layers(found.next().flatten().as_ref()) {
                 engine.jobs.layers.wake();
             }
         }
-        Ok(())
+        let result = wake_where_keys_are(&*txn, ranges).await;
+        txn.rollback().await;
+        result
     }
 
     /// The jobs of the node.
     pub fn jobs(&self) -> &Jobs {
         &self.first.monitor.jobs
     }
+}
+
+/// Wakes the job of each range that is not empty. It reads at most one page of a range.
+async fn wake_where_keys_are(
+    txn: &dyn Transaction,
+    mut ranges: Vec<((Bytes, Bytes), &Job)>,
+) -> SqlResult<()> {
+    ranges.sort_by(|(a, _), (b, _)| a.cmp(b));
+    ranges.retain(|(_, job)| !job.is_woken());
+    while !ranges.is_empty() {
+        let spans = Vec::from_iter(ranges.iter().map(|(span, _)| span.clone()));
+        let mut pages = txn.scan_ranges(spans).await?;
+        let page = pages.next().await?;
+        if page.is_empty() {
+            break;
+        }
+        for (key, _) in page {
+            let reached = ranges.partition_point(|((start, _), _)| *start <= key);
+            if let Some((_, job)) = ranges.drain(..reached).next_back() {
+                job.wake();
+            }
+        }
+    }
+    Ok(())
 }

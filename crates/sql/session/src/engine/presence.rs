@@ -253,6 +253,8 @@ impl Engine {
                 && let Some(micros) = self.liveness.collect_garbage().await?
             {
                 self.jobs.garbage.wake_in(micros);
+                // The end of the last lease makes that run needless.
+                self.jobs.garbage.wake_on_commit();
             }
             result
         })

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
-use meridian_sql_jobs::Kind;
+use meridian_sql_jobs::Job;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Login, Roles, SharedDirectory};
@@ -111,7 +111,9 @@ impl EngineSession {
         }
         self.use_roles(before.clone());
         // The commit has succeeded. The next statement meets these errors again.
-        if record.learn(Some(stored)).is_ok()
+        let learned = record.learn(Some(stored));
+        self.engine.monitor.jobs.wake_for_roles();
+        if learned.is_ok()
             && let Err(error) = self.follow_roles().await
         {
             tracing::debug!(
@@ -193,6 +195,12 @@ impl Engine {
         let _ = pending.compare_exchange(announced, 0, Ordering::AcqRel, Ordering::Acquire);
     }
 
+    /// Whether the cluster has logins, or has ever had a role.
+    pub(super) fn has_roles(&self) -> bool {
+        let roles = self.directory.0.roles();
+        roles.version() > 0 || !roles.is_unrestricted()
+    }
+
     /// Reads the roles, unless the directory does so itself.
     pub(super) async fn read_roles(&self) -> SqlResult<()> {
         let Some(record) = self.directory.0.record().filter(|record| !record.is_followed()) else {
@@ -201,11 +209,10 @@ impl Engine {
         let txn = self.store.begin(only_reading()).await?;
         let found = txn.get(vec![record.key()], false).await;
         txn.rollback().await;
-        let known = self.directory.0.roles().version();
         record.learn(found?.pop().flatten())?;
-        if self.directory.0.roles().version() != known {
-            self.monitor.jobs.of_node(Kind::Removals).wake();
-            self.monitor.jobs.of_node(Kind::RoleLimits).wake();
+        let version = self.directory.0.roles().version();
+        if self.jobs.roles_version.swap(version, Ordering::AcqRel) != version {
+            self.monitor.jobs.wake_for_roles();
         }
         Ok(())
     }
@@ -228,14 +235,11 @@ impl Engine {
 
 impl Engines {
     /// Keeps the roles and privileges of open sessions current.
-    /// `looks_for_first`: also if there are no roles so far.
-    pub async fn follow_roles(&self, looks_for_first: bool) -> SqlResult<()> {
-        let has_any = self.first.directory.0.roles().version() > 0;
-        if self.open_sessions() > 0 && (has_any || looks_for_first) {
+    pub async fn follow_roles(&self, job: &Job) -> SqlResult<()> {
+        if self.first.has_roles() && self.open_sessions() > 0 {
+            // A revocation cannot wait for the job `databases`.
+            job.wake_on_commit();
             self.first.read_roles().await?;
-        }
-        if !looks_for_first && self.first.directory.0.roles().is_unrestricted() {
-            return Ok(());
         }
         self.poll_privileges().await
     }

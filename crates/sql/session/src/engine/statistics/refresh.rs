@@ -45,10 +45,15 @@ impl Engine {
         Box::pin(async move {
             let job = &self.jobs.statistics;
             let statistics = &self.statistics;
+            // An open transaction may add tables after this run.
+            if self.has_open_transaction() {
+                job.wake();
+            }
             let followed = statistics.cache().begin_round();
             if followed.is_empty() {
                 return Ok(());
             }
+            job.wake_on_commit();
             let catalog = catalog::load(&*statistics.snapshot().await?, &self.known_catalog()).await?;
             self.learn(&catalog);
             let mut tables = Vec::new();

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::{BoxFuture, join3};
+use futures::future::{BoxFuture, join};
 use meridian_access::Access;
 use meridian_client::Client;
 use meridian_postgres::Listener;
@@ -235,90 +235,79 @@ pub fn serve(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let journals = options.journals.clone();
-        let subscriber = options.subscriber.clone();
-        let scheduler = options.scheduler.clone();
-        let engines = engines(client, access.as_ref(), Arc::new(now), options);
-        let tasks = Tasks::new(engines.clone(), scheduler, journals, None);
-        run(socket.into(), engines, tasks, subscriber, access, tls, shutdown).await
+        let (_, served) = assemble(
+            options,
+            socket.into(),
+            client,
+            Arc::new(now),
+            access,
+            tls,
+            shutdown,
+        );
+        served.await
     })
 }
 
 /// The engines of the databases of a cluster.
 fn engines(client: Client, access: Option<&Access>, clock: Clock, options: Options) -> Arc<Engines> {
-    let Options {
-        budget,
-        scheduler,
-        entrance,
-        settings,
-        temp_space,
-        journals,
-        subscriber,
-        peers,
-        responder,
-        configured: _,
-        simulated,
-    } = options;
     let mut limits = engine::Options::default();
-    if let Some(machine) = simulated {
+    if let Some(machine) = options.simulated {
         limits.load_rows = machine.load_rows;
         limits.transactions = machine.transactions;
     }
     let users = SharedDirectory(Arc::new(Users::new(access.cloned())));
     let engines = Arc::new(Engines::new(Engine::with_budget(
-        Arc::new(ClientStore::new(client).with_journals(journals)),
+        Arc::new(ClientStore::new(client).with_journals(options.journals)),
         clock,
         engine::Options {
-            memory: budget.statement_limit(),
-            settings,
-            temp_space,
-            subscriber: subscriber.map(|node| node as Arc<dyn Subscriber>),
-            peers,
+            memory: options.budget.statement_limit(),
+            settings: options.settings,
+            temp_space: options.temp_space,
+            subscriber: options.subscriber.map(|node| node as Arc<dyn Subscriber>),
+            peers: options.peers,
             ..limits
         },
         users,
-        budget,
+        options.budget,
     )));
-    responder.serve(&engines);
-    entrance.open(Arc::new(ClusterGate {
-        engines: engines.clone(),
-        scheduler,
-        access: access.cloned(),
-    }));
+    options.responder.serve(&engines);
     engines
 }
 
-async fn run(
+/// The jobs of a server, and the future that runs them and serves its clients.
+fn assemble(
+    options: Options,
     socket: Listener,
-    engines: Arc<Engines>,
-    tasks: Arc<Tasks>,
-    subscriber: Option<Arc<Node>>,
+    client: Client,
+    clock: Clock,
     access: Option<Access>,
     tls: Option<Arc<NodeTls>>,
     shutdown: CancellationToken,
-) -> io::Result<()> {
-    let scheduler = tasks.scheduler.clone();
+) -> (Arc<Tasks>, BoxFuture<'static, io::Result<()>>) {
+    let engines = engines(client, access.as_ref(), clock, options.clone());
+    let tasks = Tasks::new(engines.clone(), &options);
     let user_changes = access.as_ref().map(Access::changes);
     let gate = Arc::new(ClusterGate {
-        scheduler: scheduler.clone(),
-        engines: engines.clone(),
+        scheduler: options.scheduler,
+        engines,
         access,
     });
-    let subscriptions = async move {
-        if let Some(node) = subscriber {
-            node.supervise(&engines, &scheduler).await;
-        }
+    options.entrance.open(gate.clone());
+    let running = tasks.clone();
+    let served = async move {
+        // Also during the drain: open transactions keep their advisory locks.
+        let work = join(running.run(), running.follow_users(user_changes));
+        let serving =
+            meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
+        let result = tokio::select! {
+            biased;
+            result = serving => result,
+            _ = Box::pin(work) => unreachable!("the jobs run for ever"),
+        };
+        running.leave().await;
+        result
     };
-    // Also during the drain: open transactions keep their advisory locks.
-    let work = join3(tasks.run(), tasks.follow_users(user_changes), subscriptions);
-    let serving = meridian_postgres::serve_and_drain(Default::default(), DRAIN, socket, gate, tls, shutdown);
-    let result = tokio::select! {
-        biased;
-        result = serving => result,
-        _ = Box::pin(work) => unreachable!("the jobs run for ever"),
-    };
-    tasks.leave().await;
-    result
+    (tasks, Box::pin(served))
 }
 
 /// The time: microseconds since 2000-01-01 UTC.

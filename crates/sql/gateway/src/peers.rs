@@ -20,7 +20,7 @@ use meridian_rpc::{KvError, Network};
 use meridian_sql::peers::{Peer, Peers};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Member, Members, NodeName, Role};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -101,14 +101,10 @@ impl MemberPeers {
         join_all(calls).await;
     }
 
-    fn observed(&self) -> MutexGuard<'_, BTreeMap<NodeName, bool>> {
-        self.observed.lock()
-    }
-
     fn observe(&self, node: NodeName, is_sql: bool) {
         let map = self.network.map().borrow().clone();
         if map.members.nodes.contains_key(&node) || self.configured.nodes.contains_key(&node) {
-            self.observed().insert(node, is_sql);
+            self.observed.lock().insert(node, is_sql);
         }
     }
 
@@ -166,7 +162,7 @@ impl Peers for MemberPeers {
 
     fn others(&self) -> Vec<Peer> {
         let map = self.network.map().borrow().clone();
-        let mut all = sql_nodes(&map.members, &self.configured, &self.observed());
+        let mut all = sql_nodes(&map.members, &self.configured, &self.observed.lock());
         all.retain(|peer| peer.name != self.network.node().0);
         all
     }

@@ -7,12 +7,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use meridian_access::Access;
-use meridian_client::Client;
+use meridian_client::{Builder, Client, Error};
 use meridian_postgres::Listener;
 use meridian_rpc::internal::sql_peer_server::SqlPeerServer;
 use meridian_rpc::v1::ServiceStatus;
 use meridian_rpc::{Env, Service, ServiceFailure, Started, members};
-use meridian_sql::engine::Engines;
+use meridian_sql::engine::{Clock, Engines};
 use meridian_sql::memory::Budget;
 use meridian_tls::NodeTls;
 use meridian_types::{NodeName, Role};
@@ -43,7 +43,6 @@ pub struct Config {
 }
 
 struct SqlService {
-    engines: Arc<Engines>,
     tasks: Arc<Tasks>,
     for_peers: PeerService,
     shutdown: CancellationToken,
@@ -62,8 +61,11 @@ impl Service for SqlService {
     fn status(&self) -> ServiceStatus {
         let state = if self.is_ready() { "ready" } else { "shutting down" };
         let mut figures = self.tasks.figures();
-        figures.extend(self.engines.figures());
-        figures.push(("sessions_open".to_owned(), self.engines.open_sessions() as u64));
+        figures.extend(self.tasks.engines.figures());
+        figures.push((
+            "sessions_open".to_owned(),
+            self.tasks.engines.open_sessions() as u64,
+        ));
         ServiceStatus {
             role: ROLE.to_owned(),
             state: state.to_owned(),
@@ -111,27 +113,29 @@ async fn launch(
         Some(machine) => Listener::Pipes(machine.pipes.clone()),
         None => bind(&config.listen).await?.into(),
     };
-    let cleanup_interval = options.simulated.as_ref().map(|machine| machine.cleanup_interval);
-    let client = client(&config, &env).map_err(|error| failed(error.to_string()))?;
+    let builder = Client::builder().sessions(STREAMS);
+    let builder = builder.pin_holder(format!("SQL node {}", env.node));
+    let client =
+        connect(builder, &config.near, &config.far, &env).map_err(|error| failed(error.to_string()))?;
     let following = follow_members(client.clone(), config, env.clone());
-    let clock = env.clock.clone();
-    let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
-    let journals = options.journals.clone();
-    let subscriber = options.subscriber.clone();
     let peers = MemberPeers::new(env.network.clone(), options.configured.clone());
     let responder = Responder::default();
     let options = options.peers(peers.clone(), responder.clone());
     tokio::spawn(peers.clone().greet());
-    let scheduler = options.scheduler.clone();
-    let engines = super::engines(client, access.as_ref(), Arc::new(clock), options);
-    let tasks = Tasks::new(engines.clone(), scheduler, journals, cleanup_interval);
+    let (tasks, served) = super::assemble(
+        options,
+        socket,
+        client,
+        clock(&env),
+        access,
+        tls,
+        shutdown.clone(),
+    );
     let service = SqlService {
-        engines: engines.clone(),
-        tasks: tasks.clone(),
+        tasks,
         for_peers: PeerService { peers, responder },
-        shutdown: shutdown.clone(),
+        shutdown,
     };
-    let served = super::run(socket, engines, tasks, subscriber, access, tls, shutdown);
     Ok(Started {
         service: Arc::new(service),
         stopped: tokio::spawn(async move {
@@ -150,39 +154,30 @@ async fn launch(
 ///
 /// # Errors
 /// If there is none.
-pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>, meridian_client::Error> {
-    let builder = Client::builder().changes_tables().sessions(1);
-    let mut builder = builder.pin_holder(format!("verification at {}", env.node));
-    for (rank, node) in queries.iter().enumerate() {
-        let (name, transport) = (node.0.clone(), env.network.transport(node));
-        builder = match rank {
-            0 => builder.transport(name, transport),
-            _ => builder.far_transport(name, transport),
-        };
-    }
-    let clock = env.clock.clone();
-    let clock = move || super::since_2000(Duration::from_nanos(clock.now().latest.0));
+pub fn verifying_engines(env: &Env, queries: &[NodeName]) -> Result<Arc<Engines>, Error> {
+    let builder = Client::builder().sessions(1);
+    let builder = builder.pin_holder(format!("verification at {}", env.node));
+    let (near, far) = queries.split_at(queries.len().min(1));
+    let client = connect(builder, near, far, env)?;
     let options = Options::without_files(Arc::new(Budget::new(VERIFYING_BYTES)));
-    Ok(super::engines(
-        builder.connect_lazy()?,
-        None,
-        Arc::new(clock),
-        options,
-    ))
+    Ok(super::engines(client, None, clock(env), options))
+}
+
+fn clock(env: &Env) -> Clock {
+    let clock = env.clock.clone();
+    Arc::new(move || super::since_2000(Duration::from_nanos(clock.now().latest.0)))
 }
 
 /// A client that calls the query processors as this node, so that it may change tables. The one in
 /// the same process is called directly.
-fn client(config: &Config, env: &Env) -> Result<Client, meridian_client::Error> {
-    let builder = Client::builder().changes_tables().sessions(STREAMS);
-    let mut builder = builder.pin_holder(format!("SQL node {}", env.node));
-    for node in &config.near {
+fn connect(mut builder: Builder, near: &[NodeName], far: &[NodeName], env: &Env) -> Result<Client, Error> {
+    for node in near {
         builder = builder.transport(node.0.clone(), env.network.transport(node));
     }
-    for node in &config.far {
+    for node in far {
         builder = builder.far_transport(node.0.clone(), env.network.transport(node));
     }
-    builder.connect_lazy()
+    builder.changes_tables().connect_lazy()
 }
 
 /// Lets the client call the query processors among the members, whenever these, their fitness or

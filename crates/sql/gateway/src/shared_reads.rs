@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_client::{Client, Error, Execute, Key};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -59,7 +59,7 @@ struct OpenGroup<'a>(Option<&'a SharedReads>);
 
 impl OpenGroup<'_> {
     fn close(&mut self) -> Vec<Member> {
-        let members = self.0.take().and_then(|reads| reads.state().group.take());
+        let members = self.0.take().and_then(|reads| reads.state.lock().group.take());
         members.unwrap_or_default()
     }
 }
@@ -74,10 +74,6 @@ impl SharedReads {
     pub(crate) fn new(client: Client) -> Self {
         let state = Mutex::default();
         Self { client, state }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 
     /// The values of the keys in one snapshot, which has all commits from before this call.
@@ -95,7 +91,7 @@ impl SharedReads {
     }
 
     fn join(&self, keys: &[Bytes]) -> Role<'_> {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.suspended_until.take_if(|until| *until <= Instant::now());
         if keys.len() > MAX_KEYS || state.suspended_until.is_some() {
             return Role::Alone;
@@ -132,7 +128,7 @@ impl SharedReads {
         all.sort_unstable();
         all.dedup();
         let Ok(found) = timeout(GROUP_TIMEOUT, self.request(&all)).await else {
-            self.state().suspended_until = Some(Instant::now() + SUSPENSION);
+            self.state.lock().suspended_until = Some(Instant::now() + SUSPENSION);
             return None;
         };
         let found = found.ok()?;

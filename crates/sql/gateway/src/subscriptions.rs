@@ -28,6 +28,37 @@ use tracing::Instrument;
 const INTERVAL: Duration = Duration::from_secs(1);
 const MIN_KEY_BYTES: usize = 32;
 
+/// Starts workers for ever. They end when this is dropped.
+pub(crate) async fn supervise(engines: &Engines, scheduler: &Arc<Scheduler>) {
+    let job = engines.jobs().of_node(Kind::Subscriptions);
+    // Dropping a set cancels its worker.
+    let workers = Mutex::new(BTreeMap::<Oid, JoinSet<()>>::new());
+    let start_workers = || {
+        async {
+            // Also after an error: the lease of a dead worker ends without an event.
+            let due = engines.due_subscriptions().await;
+            if !matches!(due, Ok(None)) {
+                job.run_within(INTERVAL);
+            }
+            let mut workers = workers.lock();
+            workers.retain(|_, worker| worker.try_join_next().is_none());
+            for DueSubscription { oid, name, work } in due?.unwrap_or_default() {
+                workers.entry(oid).or_insert_with(|| {
+                    let worker = engines.jobs().add(Kind::SubscriptionWorker, Some(&name));
+                    let scheduler = scheduler.clone();
+                    let work = async move { scheduler.spawn(work.in_current_span().boxed()).await };
+                    JoinSet::from_iter([async move { worker.run(work.boxed()).await }])
+                });
+            }
+            Ok(())
+        }
+        .boxed()
+    };
+    job.run_within(Duration::ZERO);
+    job.repeat(job.kind.interval(), engines.jobs().commits(), &start_workers)
+        .await;
+}
+
 /// This process as a subscriber.
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -38,37 +69,6 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(cluster: String, key_file: Option<PathBuf>) -> Self {
         Self { cluster, key_file }
-    }
-
-    /// Starts workers for ever. They end when this is dropped.
-    pub(crate) async fn supervise(&self, engines: &Engines, scheduler: &Arc<Scheduler>) {
-        let job = engines.jobs().of_node(Kind::Subscriptions);
-        // Dropping a set cancels its worker.
-        let workers = Mutex::new(BTreeMap::<Oid, JoinSet<()>>::new());
-        let start_workers = || {
-            async {
-                // Also after an error: the lease of a dead worker ends without an event.
-                let due = engines.due_subscriptions().await;
-                if !matches!(due, Ok(None)) {
-                    job.run_within(INTERVAL);
-                }
-                let mut workers = workers.lock();
-                workers.retain(|_, worker| worker.try_join_next().is_none());
-                for DueSubscription { oid, name, work } in due?.unwrap_or_default() {
-                    workers.entry(oid).or_insert_with(|| {
-                        let worker = engines.jobs().add(Kind::SubscriptionWorker, Some(&name));
-                        let scheduler = scheduler.clone();
-                        let work = async move { scheduler.spawn(work.in_current_span().boxed()).await };
-                        JoinSet::from_iter([async move { worker.run(work.boxed()).await }])
-                    });
-                }
-                Ok(())
-            }
-            .boxed()
-        };
-        job.run_within(Duration::ZERO);
-        job.repeat(job.kind.interval(), engines.jobs().commits(), &start_workers)
-            .await;
     }
 
     /// The key from the file, which is read each time.

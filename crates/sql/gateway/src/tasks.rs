@@ -18,6 +18,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
+use crate::Options;
 use crate::changes::Journals;
 
 /// The jobs that cover all databases, apart from those of subscriptions.
@@ -39,8 +40,9 @@ const LEAVE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The work of the jobs.
 pub(crate) struct Tasks {
-    engines: Arc<Engines>,
-    pub(crate) scheduler: Arc<Scheduler>,
+    pub(crate) engines: Arc<Engines>,
+    scheduler: Arc<Scheduler>,
+    has_subscriptions: bool,
     journals: Option<Journals>,
     /// Set in a simulation, which is shorter than the usual intervals.
     cleanup_interval: Option<Duration>,
@@ -49,12 +51,7 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    pub(crate) fn new(
-        engines: Arc<Engines>,
-        scheduler: Arc<Scheduler>,
-        journals: Option<Journals>,
-        cleanup_interval: Option<Duration>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(engines: Arc<Engines>, options: &Options) -> Arc<Self> {
         // The node's status has their figures from the start.
         for kind in OF_NODE {
             engines.jobs().of_node(kind);
@@ -62,9 +59,10 @@ impl Tasks {
         Arc::new(Self {
             slot_report: Mutex::new((None, engines.jobs().commits())),
             engines,
-            scheduler,
-            journals,
-            cleanup_interval,
+            scheduler: options.scheduler.clone(),
+            has_subscriptions: options.subscriber.is_some(),
+            journals: options.journals.clone(),
+            cleanup_interval: options.simulated.as_ref().map(|machine| machine.cleanup_interval),
         })
     }
 
@@ -85,6 +83,9 @@ impl Tasks {
             );
         }
         all.push(self.follow_databases().boxed());
+        if self.has_subscriptions {
+            all.push(crate::subscriptions::supervise(&self.engines, &self.scheduler).boxed());
+        }
         if let Some(journals) = &self.journals {
             all.push(
                 observe(

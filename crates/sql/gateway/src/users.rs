@@ -13,7 +13,7 @@ use meridian_sql::error::state;
 use meridian_sql::roles::{Directory, Record, Roles, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::login::not_ready;
 
@@ -37,15 +37,11 @@ impl Users {
     fn is_open(&self) -> bool {
         !self.access.as_ref().is_some_and(Access::is_required)
     }
-
-    fn known(&self) -> MutexGuard<'_, Option<Arc<Roles>>> {
-        self.known.lock()
-    }
 }
 
 impl Directory for Users {
     fn roles(&self) -> Arc<Roles> {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let Some(access) = &self.access else {
             return known.get_or_insert_default().clone();
         };
@@ -132,7 +128,7 @@ impl Record for Users {
             access.learn(catalogue);
             return Ok(());
         }
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.as_ref().map_or(0, |known| known.version()) < catalogue.version() {
             *known = Some(Arc::new(convert::roles(&catalogue, true)));
         }

@@ -26,13 +26,14 @@ impl Node {
     /// The count of the store's commits takes the place of the journal.
     fn start(cluster: &FakeCluster) -> Self {
         let began = Instant::now();
+        let options = Options::within(Arc::default());
         let engines = crate::engines(
             cluster.client_with(Builder::default().changes_tables()),
             None,
             Arc::new(move || began.elapsed().as_micros() as i64),
-            crate::Options::within(Arc::default()),
+            options.clone(),
         );
-        let tasks = Tasks::new(engines.clone(), Scheduler::new(None), None, None);
+        let tasks = Tasks::new(engines.clone(), &options);
         let mut running = JoinSet::new();
         let own = tasks.clone();
         running.spawn(async move { own.run().await });

@@ -89,6 +89,7 @@ impl Drop for Mark {
 }
 
 /// What a reader needs of a buffer.
+#[derive(Default)]
 pub(crate) struct Reading {
     pub(crate) sources: Vec<Source>,
     pub(crate) visibility: Visibility,
@@ -386,11 +387,7 @@ impl Buffer {
                 .map(Source::Memtable),
         );
         if sources.is_empty() {
-            return Reading {
-                sources,
-                visibility: Visibility::COMMITTED,
-                mark: None,
-            };
+            return Reading::default();
         }
         let mark = mark.cloned().unwrap_or_else(|| {
             let (buffer, epoch) = (self.clone(), state.epochs.mark());

@@ -179,11 +179,6 @@ impl Transactions {
     }
 }
 
-/// Whether a stored list of layers leaves anything to fold. A damaged one is for the fold to report.
-pub fn has_layers(record: Option<&Bytes>) -> bool {
-    !layer::decode_list(record).is_ok_and(|layers| layers.is_empty())
-}
-
 /// Logs the failure of work that a transaction can do without.
 pub fn logged<T>(result: SqlResult<T>, work: &str) -> Option<T> {
     result

@@ -292,11 +292,6 @@ impl Workspace {
         self.state().is_read_only = false;
     }
 
-    fn set_savepoint(&self, name: String) {
-        let mark = self.buffer.mark();
-        self.state().savepoints.push((name, mark));
-    }
-
     /// Ends a savepoint and all later ones, and keeps their writes.
     pub fn release(&self, name: &str) -> SqlResult<()> {
         let state = &mut *self.state();

@@ -17,6 +17,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::startup::Startup;
+use super::transaction::only_reading;
 use super::{Engine, EngineSession};
 
 /// The term of a count's claim.
@@ -146,11 +147,7 @@ impl Engine {
 
     /// The record of the database, and the settings of the user and of all roles.
     async fn read_records(&self, user: &str) -> SqlResult<(Database, Vec<RoleSettings>)> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let txn = self.store.begin(begin).await?;
+        let txn = self.store.begin(only_reading()).await?;
         let name = self.known_catalog().database.name.clone();
         let roles = [ALL_ROLES, user];
         let settings = RoleSettings::find(&*txn, &roles, false);

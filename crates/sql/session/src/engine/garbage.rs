@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::liveness::Stamp;
-use meridian_sql_ir::store::{Begin, CommitOptions, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
@@ -182,22 +182,9 @@ async fn delete_some(txn: &dyn Transaction, start: Bytes, end: Bytes) -> SqlResu
     if txn.clear(start.clone(), end.clone()).await? {
         return Ok(true);
     }
-    let entries = Scan {
-        start,
-        end,
-        limit: CHUNK,
-        ..Scan::default()
-    };
-    let mut pages = txn.scan(entries).await?;
-    let mut is_empty = true;
-    loop {
-        let page = pages.next().await?;
-        if page.is_empty() {
-            return Ok(is_empty);
-        }
-        for (key, _) in page {
-            is_empty = false;
-            txn.delete(key).await?;
-        }
+    let entries = first_keys(txn, start, end, CHUNK).await?;
+    for (key, _) in &entries {
+        txn.delete(key.clone()).await?;
     }
+    Ok(entries.is_empty())
 }

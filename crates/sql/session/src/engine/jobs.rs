@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_jobs::{Job, Jobs, Kind};
-use meridian_sql_transaction::has_layers;
+use meridian_sql_transaction::listed_layers;
 use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
@@ -129,7 +129,8 @@ impl Engines {
                 engine.jobs.garbage.wake();
                 self.jobs().wake_for_roles();
             }
-            if has_layers(found.next().flatten().as_ref()) {
+            // A damaged list is for the fold to report.
+            if !listed_layers(found.next().flatten().as_ref()).is_ok_and(|layers| layers.is_empty()) {
                 engine.jobs.layers.wake();
             }
         }

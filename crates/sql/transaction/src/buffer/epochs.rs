@@ -19,8 +19,8 @@ pub(super) struct Epochs {
     aborted: Option<Arc<Vec<RangeInclusive<u64>>>>,
 }
 
-/// What one reader sees.
-#[derive(Clone)]
+/// What one reader sees. The default sees only layers.
+#[derive(Clone, Default)]
 pub(crate) struct Visibility {
     through: u64,
     aborted: Option<Arc<Vec<RangeInclusive<u64>>>>,
@@ -38,12 +38,6 @@ impl Default for Epochs {
 }
 
 impl Visibility {
-    /// Sees only layers.
-    pub(crate) const COMMITTED: Self = Self {
-        through: 0,
-        aborted: None,
-    };
-
     fn sees(&self, version: &Version) -> bool {
         let aborted = self.aborted.as_deref().map_or(&[][..], Vec::as_slice);
         let next = aborted.get(aborted.partition_point(|range| *range.end() < version.epoch));

@@ -11,7 +11,7 @@ use meridian_sql_types::SqlResult;
 use super::Workspace;
 use super::writes::read_only;
 use crate::Span;
-use crate::buffer::{Mark, Reading, Visibility};
+use crate::buffer::{Mark, Reading};
 use crate::load::Chunks;
 use crate::merge::Source;
 use crate::overlay::{Interleaved, Overlay, Writes, hull};
@@ -159,11 +159,7 @@ impl Workspace {
 
     async fn sources(&self, sight: &Sight, span: &Span) -> SqlResult<Sources> {
         let mut reading = match sight {
-            Sight::Committed => Reading {
-                sources: Vec::new(),
-                visibility: Visibility::COMMITTED,
-                mark: None,
-            },
+            Sight::Committed => Reading::default(),
             _ => self.buffer.reading(span, sight.mark()),
         };
         let (snapshot, is_load) = {

@@ -62,7 +62,8 @@ impl Transaction for Workspace {
     }
 
     fn savepoint(&self, name: String) -> BoxFuture<'_, SqlResult<()>> {
-        self.set_savepoint(name);
+        let mark = self.buffer.mark();
+        self.state().savepoints.push((name, mark));
         ready(Ok(())).boxed()
     }
 

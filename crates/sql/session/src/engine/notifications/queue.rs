@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::{Begin, Scan, Store, Transaction, Validation};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{INBOX_BYTES, Notification};
@@ -134,11 +135,8 @@ async fn delete(store: &dyn Store, look: &Look) -> SqlResult<()> {
     }
     let through = Bytes::copy_from_slice(&look.snapshot.to_be_bytes());
     txn.put(keys::notifications(), through).await?;
-    match txn.commit().await {
-        // Another process is at it.
-        Err(error) if error.is_refusal() => Ok(()),
-        result => result,
-    }
+    // After a conflict, another process is at it.
+    try_commit(&*txn).await.map(drop)
 }
 
 /// Reads each notification once, in commit order.

@@ -1,12 +1,15 @@
 //! The text form of arrays and records.
 
-use crate::interrupt::Pace;
+use std::str::Chars;
+
+use crate::interrupt::{Pace, Paced};
 use crate::types::text::{self, is_space};
 use crate::value::Array;
 use crate::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// The maximum number of dimensions of an array.
 const MAX_DIMENSIONS: usize = 6;
+const UNEVEN: &str = "Multidimensional arrays must have sub-arrays with matching dimensions.";
 
 /// Reads an array such as `{1,2}` or `[0:1]={"a b",NULL}`. `parse_element` reads one element.
 pub fn parse(text: &str, element: Oid, parse_element: impl Fn(&str) -> SqlResult<Datum>) -> SqlResult<Array> {
@@ -23,26 +26,25 @@ pub fn parse_with(
     let malformed = |detail: String| malformed(text, detail);
     let (bounds, contents) = parse_bounds(text, &malformed)?;
     let mut scanner = Scanner {
+        text: contents,
+        characters: contents.chars().paced(),
+        delimiter: element.delimiter(),
         array_nulls,
-        ..Scanner::default()
+        elements: Vec::new(),
+        lengths: Vec::new(),
+        least_depth: MAX_DIMENSIONS,
     };
-    scanner.scan(contents, element.delimiter())?;
-    let lengths = scanner.lengths();
-    if !bounds.is_empty()
-        && (bounds.len() != lengths.len() || bounds.iter().map(|bound| bound.1).ne(lengths.iter().copied()))
-    {
+    scanner.scan()?;
+    let lengths = scanner.lengths;
+    if !bounds.is_empty() && bounds.iter().map(|bound| bound.1).ne(lengths.iter().copied()) {
         return Err(malformed(
             "Specified array dimensions do not match array contents.".into(),
         ));
     }
     // PostgreSQL 15 loses elements of some arrays with different depths; later versions refuse
     // them.
-    if scanner.is_uneven
-        || (!lengths.is_empty() && lengths.iter().product::<usize>() != scanner.elements.len())
-    {
-        return Err(malformed(
-            "Multidimensional arrays must have sub-arrays with matching dimensions.".into(),
-        ));
+    if scanner.least_depth < lengths.len() {
+        return Err(malformed(UNEVEN.into()));
     }
     let values = scanner
         .elements
@@ -149,195 +151,113 @@ pub fn pairs(array: &Array) -> SqlResult<&[[Datum; 2]]> {
     Err(SqlError::array_subscript(wrong))
 }
 
-/// What came last within the braces.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    /// Nothing.
-    #[default]
-    Start,
-    /// An opening brace.
-    Opened,
-    /// A part of an element without quotes.
-    Element,
-    /// An element in quotes.
-    Quoted,
-    /// A comma after an element.
-    ElementComma,
-    /// A closing brace.
-    Closed,
-    /// A comma after a closing brace.
-    ClosedComma,
-}
-
 /// Finds the elements of an array and its dimensions.
-#[derive(Default)]
-struct Scanner {
-    state: State,
+struct Scanner<'a> {
+    text: &'a str,
+    characters: Paced<Chars<'a>>,
+    delimiter: char,
     array_nulls: bool,
     /// The elements; `None` for NULL.
     elements: Vec<Option<String>>,
-    /// The number of open braces.
-    depth: usize,
-    /// For each dimension the number of parts of the one that is open.
-    counts: Vec<usize>,
-    /// The depth of the first element.
-    element_depth: Option<usize>,
-    /// Whether an element has another depth.
-    is_uneven: bool,
-    /// For each dimension the number of parts of the last one that was closed.
+    /// The length of each dimension, or 0 until its first list ends. None for an empty array.
     lengths: Vec<usize>,
-    /// The element that is being read, and how much of it remains when spaces at its end are
-    /// removed.
-    element: String,
-    element_end: usize,
-    /// Whether a backslash was read in the element, so that it is not NULL.
-    is_escaped: bool,
+    /// The fewest braces around an element.
+    least_depth: usize,
 }
 
-impl Scanner {
-    fn scan(&mut self, text: &str, delimiter: char) -> SqlResult<()> {
-        let malformed = |detail: String| malformed(text, detail);
-        let unexpected = |c: char| malformed(format!("Unexpected \"{c}\" character."));
-        let at_end = || malformed("Unexpected end of input.".into());
-        let misplaced = || malformed("Unexpected array element.".into());
-        let mut characters = text.chars().paced();
-        while self.depth > 0 || self.state == State::Start {
-            let c = characters.next().ok_or_else(at_end)?;
-            let can_begin = matches!(self.state, State::Opened | State::ElementComma);
-            match c {
-                '{' => {
-                    if !matches!(self.state, State::Start | State::Opened | State::ClosedComma) {
-                        return Err(unexpected(c));
-                    }
-                    self.open()?;
-                }
-                '}' => {
-                    let is_empty_array = self.depth == 1 && self.state == State::Opened;
-                    if !is_empty_array
-                        && !matches!(self.state, State::Element | State::Quoted | State::Closed)
-                    {
-                        return Err(unexpected(c));
-                    }
-                    if !self.close() {
-                        return Err(malformed(
-                            "Multidimensional arrays must have sub-arrays with matching dimensions.".into(),
-                        ));
-                    }
-                }
-                c if c == delimiter => {
-                    self.state = match self.state {
-                        State::Element | State::Quoted => State::ElementComma,
-                        State::Closed => State::ClosedComma,
-                        _ => return Err(unexpected(c)),
-                    };
-                    self.end_element(self.state == State::ElementComma);
-                }
-                '"' => {
-                    if !can_begin {
-                        return Err(misplaced());
-                    }
-                    self.state = State::Quoted;
-                    loop {
-                        match characters.next().ok_or_else(at_end)? {
-                            '"' => break,
-                            '\\' => self.element.push(characters.next().ok_or_else(at_end)?),
-                            c => self.element.push(c),
-                        }
-                    }
-                }
-                '\\' => {
-                    if !can_begin && self.state != State::Element {
-                        return Err(unexpected(c));
-                    }
-                    self.state = State::Element;
-                    self.is_escaped = true;
-                    self.element.push(characters.next().ok_or_else(at_end)?);
-                    self.element_end = self.element.len();
-                }
-                c if is_space(c) => {
-                    if self.state == State::Element {
-                        self.element.push(c);
-                    }
-                }
-                c => {
-                    if !can_begin && self.state != State::Element {
-                        return Err(misplaced());
-                    }
-                    self.state = State::Element;
-                    self.element.push(c);
-                    self.element_end = self.element.len();
-                }
-            }
-        }
-        if characters.all(is_space) {
-            Ok(())
-        } else {
-            Err(malformed("Junk after closing right brace.".into()))
+impl Scanner<'_> {
+    fn scan(&mut self) -> SqlResult<()> {
+        let first = self.after_spaces()?;
+        self.list(first, 1)?;
+        match self.characters.all(is_space) {
+            true => Ok(()),
+            false => Err(malformed(self.text, "Junk after closing right brace.".into())),
         }
     }
 
-    fn open(&mut self) -> SqlResult<()> {
-        check_dimensions(self.depth + 1)?;
-        self.depth += 1;
-        if self.counts.len() < self.depth {
-            self.counts.push(0);
-            self.lengths.push(0);
+    fn character(&mut self) -> SqlResult<char> {
+        let next = self.characters.next();
+        next.ok_or_else(|| malformed(self.text, "Unexpected end of input.".into()))
+    }
+
+    fn after_spaces(&mut self) -> SqlResult<char> {
+        let next = self.characters.find(|c| !is_space(*c));
+        next.ok_or_else(|| malformed(self.text, "Unexpected end of input.".into()))
+    }
+
+    fn unexpected(&self, c: char) -> SqlError {
+        match matches!(c, '{' | '}' | '\\') || c == self.delimiter {
+            true => malformed(self.text, format!("Unexpected \"{c}\" character.")),
+            false => malformed(self.text, "Unexpected array element.".into()),
         }
-        self.state = State::Opened;
+    }
+
+    /// Reads braces with only elements, or only lists. The outermost ones have the depth 1.
+    fn list(&mut self, first: char, depth: usize) -> SqlResult<()> {
+        if first != '{' {
+            return Err(self.unexpected(first));
+        }
+        check_dimensions(depth)?;
+        let mut next = self.after_spaces()?;
+        if depth == 1 && next == '}' {
+            return Ok(());
+        }
+        let has_lists = next == '{';
+        let mut count = 0;
+        loop {
+            let end = if has_lists {
+                self.list(next, depth + 1)?;
+                self.after_spaces()?
+            } else {
+                self.least_depth = self.least_depth.min(depth);
+                self.element(next)?
+            };
+            count += 1;
+            match end {
+                '}' => break,
+                _ if end == self.delimiter => next = self.after_spaces()?,
+                _ => return Err(self.unexpected(end)),
+            }
+        }
+        self.lengths.resize(self.lengths.len().max(depth), 0);
+        let earlier = std::mem::replace(&mut self.lengths[depth - 1], count);
+        if earlier != 0 && earlier != count {
+            return Err(malformed(self.text, UNEVEN.into()));
+        }
         Ok(())
     }
 
-    /// Closes a brace. Returns `false` if it encloses another number of parts than the one before.
-    fn close(&mut self) -> bool {
-        if matches!(self.state, State::Element | State::Quoted) {
-            self.end_element(true);
-        } else if self.state == State::Closed {
-            self.end_element(false);
-        }
-        self.state = State::Closed;
-        self.depth -= 1;
-        let count = self.counts.get_mut(self.depth).map_or(0, std::mem::take);
-        match self.lengths.get_mut(self.depth) {
-            Some(length) if *length == 0 || *length == count => {
-                *length = count;
-                true
+    /// Reads the element that begins with `next`. Returns what follows it, after any spaces.
+    fn element(&mut self, mut next: char) -> SqlResult<char> {
+        let mut element = String::new();
+        if next == '"' {
+            loop {
+                match self.character()? {
+                    '"' => break,
+                    '\\' => element.push(self.character()?),
+                    c => element.push(c),
+                }
             }
-            _ => false,
-        }
-    }
-
-    /// Counts a part of the open brace: an element, or an inner brace.
-    fn end_element(&mut self, is_element: bool) {
-        if let Some(count) = self
-            .depth
-            .checked_sub(1)
-            .and_then(|depth| self.counts.get_mut(depth))
-        {
-            *count += 1;
-        }
-        if !is_element {
-            return;
-        }
-        self.is_uneven |= *self.element_depth.get_or_insert(self.depth) != self.depth;
-        let mut element = std::mem::take(&mut self.element);
-        if self.element_end > 0 {
-            element.truncate(self.element_end);
-            let is_null = self.array_nulls && !self.is_escaped && element.eq_ignore_ascii_case("null");
-            self.elements.push((!is_null).then_some(element));
-        } else {
             self.elements.push(Some(element));
+            return self.after_spaces();
         }
-        self.element_end = 0;
-        self.is_escaped = false;
-    }
-
-    /// The lengths of the dimensions; none for an empty array.
-    fn lengths(&self) -> Vec<usize> {
-        if self.elements.is_empty() {
-            Vec::new()
-        } else {
-            self.lengths.clone()
+        let mut trimmed_length = 0;
+        let mut is_escaped = false;
+        while !matches!(next, '{' | '}' | '"') && next != self.delimiter {
+            is_escaped |= next == '\\';
+            element.push(if next == '\\' { self.character()? } else { next });
+            if !is_space(next) {
+                trimmed_length = element.len();
+            }
+            next = self.character()?;
         }
+        if element.is_empty() {
+            return Err(self.unexpected(next));
+        }
+        element.truncate(trimmed_length);
+        let is_null = self.array_nulls && !is_escaped && element.eq_ignore_ascii_case("null");
+        self.elements.push((!is_null).then_some(element));
+        Ok(next)
     }
 }
 

@@ -91,11 +91,7 @@ fn assign(context: &Context, args: &[Datum], slice: Vec<(i32, usize)>, values: &
         )));
     }
     let Some(old) = old(args)? else {
-        return Ok(Datum::Array(Arc::new(Array {
-            element: element(args),
-            dimensions: slice,
-            values: values.to_vec(),
-        })));
+        return Ok(Datum::shaped(element(args), slice, values.to_vec()));
     };
     if old.dimensions.len() != slice.len() {
         return Err(SqlError::array_subscript("wrong number of array subscripts"));
@@ -136,9 +132,5 @@ fn replace(context: &Context, old: &Arc<Array>, at: i32, values: &[Datum]) -> Sq
     for (slot, value) in all.iter_mut().skip(offset).zip(values) {
         *slot = value.clone();
     }
-    Ok(Datum::Array(Arc::new(Array {
-        element: old.element,
-        dimensions: vec![(lower.min(at), length)],
-        values: all,
-    })))
+    Ok(Datum::shaped(old.element, vec![(lower.min(at), length)], all))
 }

@@ -1,7 +1,5 @@
 //! Functions that look for elements in arrays, and those that make arrays of texts.
 
-use std::sync::Arc;
-
 use super::args::{any, array, elements, grow, int4, reserve, text};
 use super::arrays::upper;
 use super::strings::size;
@@ -111,16 +109,8 @@ fn array_remove(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         .cloned()
         .collect();
     let lower = found.dimensions.first().map_or(1, |(lower, _)| *lower);
-    let dimensions = if kept.is_empty() {
-        Vec::new()
-    } else {
-        vec![(lower, kept.len())]
-    };
-    Ok(Datum::Array(Arc::new(Array {
-        element: found.element,
-        dimensions,
-        values: kept,
-    })))
+    let dimensions = vec![(lower, kept.len())];
+    Ok(Datum::shaped(found.element, dimensions, kept))
 }
 
 fn array_replace(_: &Context, args: &[Datum]) -> SqlResult<Datum> {

@@ -50,11 +50,11 @@ pub fn concatenate(a: &Arc<Array>, b: &Arc<Array>) -> SqlResult<Datum> {
     if let Some((_, length)) = dimensions.first_mut() {
         *length += added;
     }
-    Ok(Datum::Array(Arc::new(Array {
-        element: a.element,
+    Ok(Datum::shaped(
+        a.element,
         dimensions,
-        values: a.values.iter().chain(&b.values).paced().cloned().collect(),
-    })))
+        a.values.iter().chain(&b.values).paced().cloned().collect(),
+    ))
 }
 
 /// Adds an element at the end or at the beginning, without changing the lower bound. NULL counts as
@@ -83,11 +83,7 @@ fn add(array: &Datum, element: &Datum, is_first: bool) -> SqlResult<Datum> {
         values.extend(array.values.iter().paced().cloned());
         values.push(element.clone());
     }
-    Ok(Datum::Array(Arc::new(Array {
-        element: array.element,
-        dimensions: vec![(lower, values.len())],
-        values,
-    })))
+    Ok(Datum::shaped(array.element, vec![(lower, values.len())], values))
 }
 
 fn append(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
@@ -184,19 +180,11 @@ fn array_fill(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
         context,
         count.saturating_mul(meridian_sql_types::memory::size::heap(value)) / 2,
     )?;
-    let dimensions = if count == 0 || lengths.is_empty() {
-        Vec::new()
-    } else {
-        let lengths = lengths.iter().map(|length| usize::try_from(*length).unwrap_or(0));
-        lower.into_iter().zip(lengths).collect()
-    };
-    Ok(Datum::Array(Arc::new(Array {
-        element: value.type_of(),
-        values: std::iter::repeat_n(value.clone(), if dimensions.is_empty() { 0 } else { count })
-            .paced()
-            .collect(),
-        dimensions,
-    })))
+    let count = if lengths.is_empty() { 0 } else { count };
+    let lengths = lengths.iter().map(|length| usize::try_from(*length).unwrap_or(0));
+    let dimensions = lower.into_iter().zip(lengths).collect();
+    let values = std::iter::repeat_n(value.clone(), count).paced().collect();
+    Ok(Datum::shaped(value.type_of(), dimensions, values))
 }
 
 /// Cuts elements of the first dimension off at the end.
@@ -213,17 +201,13 @@ fn trim_array(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
         })?;
     // Like all slices, the result begins at 1.
     let rest = array.dimensions.iter().skip(1).map(|(_, length)| (1, *length));
-    let dimensions = if kept == 0 {
-        Vec::new()
-    } else {
-        std::iter::once((1, kept)).chain(rest).collect()
-    };
+    let dimensions = std::iter::once((1, kept)).chain(rest).collect();
     let values = array.values.len() / length.max(1) * kept;
-    Ok(Datum::Array(Arc::new(Array {
-        element: array.element,
+    Ok(Datum::shaped(
+        array.element,
         dimensions,
-        values: array.values.iter().take(values).paced().cloned().collect(),
-    })))
+        array.values.iter().take(values).paced().cloned().collect(),
+    ))
 }
 
 const ARRAY: Oid = Oid::ANYARRAY;

@@ -131,11 +131,7 @@ impl Accumulator for Arrays {
         };
         let mut dimensions = vec![(1, self.count)];
         dimensions.extend_from_slice(&first.dimensions);
-        Ok(Datum::Array(Arc::new(Array {
-            element: first.element,
-            dimensions,
-            values: self.values.clone(),
-        })))
+        Ok(Datum::shaped(first.element, dimensions, self.values.clone()))
     }
 
     fn bytes(&self) -> usize {

@@ -330,6 +330,18 @@ impl Datum {
         Self::Array(Arc::new(Array::new(element, values)))
     }
 
+    /// An array with these lower bounds and lengths. One without values has no dimensions.
+    pub fn shaped(element: Oid, mut dimensions: Vec<(i32, usize)>, values: Vec<Self>) -> Self {
+        if values.is_empty() {
+            dimensions.clear();
+        }
+        Self::Array(Arc::new(Array {
+            element,
+            dimensions,
+            values,
+        }))
+    }
+
     /// The type that a value without a known type is shown as. Texts are text, and the names of
     /// objects are oids.
     pub fn type_of(&self) -> Oid {

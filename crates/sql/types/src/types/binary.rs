@@ -7,7 +7,7 @@ use super::{inet, json, range, record, text};
 use crate::error::state;
 use crate::interrupt::{self, tick};
 use crate::stack::with_stack;
-use crate::value::{Array, Interval};
+use crate::value::Interval;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
 /// The version of jsonb's format.
@@ -235,17 +235,7 @@ fn read_array(bytes: &mut &[u8], element: Oid, read_element: ReadValue<'_>) -> S
     let values = (0..size)
         .map(|_| take_part(bytes)?.map_or(Ok(Datum::Null), read_element))
         .collect::<SqlResult<Vec<_>>>()?;
-    if values.is_empty() {
-        dimensions.clear();
-    }
-    Ok(Datum::Array(
-        Array {
-            element,
-            dimensions,
-            values,
-        }
-        .into(),
-    ))
+    Ok(Datum::shaped(element, dimensions, values))
 }
 
 fn read_record(bytes: &mut &[u8], depth: usize) -> SqlResult<Datum> {

@@ -148,6 +148,39 @@ impl Accumulator for Extreme {
     }
 }
 
+/// The first value, combined with each further one.
+struct Fold {
+    value: Datum,
+    combine: fn(&[Datum]) -> SqlResult<Datum>,
+}
+
+impl Accumulator for Fold {
+    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
+        let next = any(args, 0)?.clone();
+        self.value = match std::mem::take(&mut self.value) {
+            Datum::Null => next,
+            before => (self.combine)(&[before, next])?,
+        };
+        Ok(())
+    }
+
+    fn result(&self, _: &Context) -> SqlResult<Datum> {
+        Ok(self.value.clone())
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + size::heap(&self.value)
+    }
+}
+
+/// Begins a strict aggregate that repeats a binary operator.
+pub(super) fn fold(combine: fn(&[Datum]) -> SqlResult<Datum>) -> Box<dyn Accumulator> {
+    Box::new(Fold {
+        value: Datum::Null,
+        combine,
+    })
+}
+
 /// A strict aggregate of one argument: it skips NULLs.
 pub const fn strict(
     name: &'static str,
@@ -230,3 +263,10 @@ pub const EXTREMES: &[Aggregate] = extremes! {
     INT2 INT4 INT8 OID FLOAT4 FLOAT8 NUMERIC TEXT BPCHAR DATE TIME TIMETZ TIMESTAMP TIMESTAMPTZ INTERVAL
     TID INET MONEY PG_LSN CITEXT ANYARRAY ANYENUM
 };
+
+/// False is less than true, so AND is the minimum and OR the maximum.
+pub const BOOLEANS: &[Aggregate] = &[
+    extremes!("bool_and", BOOL, Less),
+    extremes!("every", BOOL, Less),
+    extremes!("bool_or", BOOL, Greater),
+];

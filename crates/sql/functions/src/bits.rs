@@ -2,9 +2,10 @@
 
 use std::iter::repeat;
 
-use crate::args::{any, int, int4, opaque};
+use crate::aggregates::{fold, strict};
+use crate::args::{int, int4, opaque};
 use crate::strings::{overlay_range, size, substring_range};
-use crate::{Accumulator, Aggregate, Function, Operator};
+use crate::{Aggregate, Function, Operator};
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::bits::{datum, decode};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -134,37 +135,8 @@ pub const OPERATORS: &[Operator] = &[
     }),
 ];
 
-/// The combination of the values so far.
-struct Combined(Logic, Datum);
-
-impl Accumulator for Combined {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        let next = any(args, 0)?.clone();
-        self.1 = if self.1.is_null() {
-            next
-        } else {
-            combine(&[self.1.clone(), next], self.0)?
-        };
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        Ok(self.1.clone())
-    }
-}
-
-const fn aggregate(name: &'static str, begin: fn(&[Oid]) -> Box<dyn Accumulator>) -> Aggregate {
-    Aggregate {
-        name,
-        args: &[BIT],
-        result: BIT,
-        is_strict: true,
-        begin,
-    }
-}
-
 pub const AGGREGATES: &[Aggregate] = &[
-    aggregate("bit_and", |_| Box::new(Combined(AND, Datum::Null))),
-    aggregate("bit_or", |_| Box::new(Combined(OR, Datum::Null))),
-    aggregate("bit_xor", |_| Box::new(Combined(XOR, Datum::Null))),
+    strict("bit_and", &[BIT], BIT, |_| fold(|pair| combine(pair, AND))),
+    strict("bit_or", &[BIT], BIT, |_| fold(|pair| combine(pair, OR))),
+    strict("bit_xor", &[BIT], BIT, |_| fold(|pair| combine(pair, XOR))),
 ];

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use super::aggregates::strict;
-use super::args::{any, boolean, check_bytes, int};
+use super::aggregates::{fold, strict};
+use super::args::{any, check_bytes, int};
 use super::datetime::arithmetic::{add, multiply, subtract};
 use super::{Accumulator, Aggregate};
 use meridian_sql_types::error::state;
@@ -149,26 +149,6 @@ fn begin_array(types: &[Oid]) -> Box<dyn Accumulator> {
         values: Vec::new(),
         bytes: 0,
     })
-}
-
-/// Combines all values with an operation, such as bool_and.
-struct Fold<T> {
-    value: Option<T>,
-    read: fn(&[Datum]) -> SqlResult<T>,
-    combine: fn(T, T) -> T,
-    write: fn(T) -> SqlResult<Datum>,
-}
-
-impl<T: Copy + Send> Accumulator for Fold<T> {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        let value = (self.read)(args)?;
-        self.value = Some(self.value.map_or(value, |before| (self.combine)(before, value)));
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        self.value.map_or(Ok(Datum::Null), self.write)
-    }
 }
 
 /// The value that occurs most often; the first of them if there are several.
@@ -355,19 +335,6 @@ pub const LISTS: &[Aggregate] = &[
 /// Arrays of double precision.
 const FLOATS: Oid = Oid(1022);
 
-macro_rules! booleans {
-    ($name:literal, $combine:expr) => {
-        strict($name, &[Oid::BOOL], Oid::BOOL, |_| {
-            Box::new(Fold::<bool> {
-                value: None,
-                read: |args| boolean(args, 0),
-                combine: $combine,
-                write: |value| Ok(Datum::Bool(value)),
-            })
-        })
-    };
-}
-
 macro_rules! bits {
     ($($name:literal $combine:expr,)*) => {
         &[$(
@@ -378,22 +345,13 @@ macro_rules! bits {
     };
     ($name:literal, $type:ident, $write:ident, $combine:expr) => {
         strict($name, &[Oid::$type], Oid::$type, |_| {
-            Box::new(Fold::<i64> {
-                value: None,
-                read: |args| int(args, 0),
-                combine: $combine,
-                write: |value| super::arithmetic::$write(Some(value)),
+            fold(|pair| {
+                let combine: fn(i64, i64) -> i64 = $combine;
+                super::arithmetic::$write(Some(combine(int(pair, 0)?, int(pair, 1)?)))
             })
         })
     };
 }
-
-/// bool_and and the like.
-pub const BOOLEANS: &[Aggregate] = &[
-    booleans!("bool_and", |a, b| a && b),
-    booleans!("every", |a, b| a && b),
-    booleans!("bool_or", |a, b| a || b),
-];
 
 /// bit_and and the like.
 pub const BITS: &[Aggregate] = bits! {

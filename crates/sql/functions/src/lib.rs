@@ -409,7 +409,7 @@ pub fn aggregates() -> impl Iterator<Item = &'static Aggregate> {
         statistics::SPREADS,
         statistics::REGRESSIONS,
         collect::LISTS,
-        collect::BOOLEANS,
+        aggregates::BOOLEANS,
         collect::BITS,
         ranges::AGGREGATES,
         bits::AGGREGATES,

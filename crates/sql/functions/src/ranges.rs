@@ -7,7 +7,7 @@ use meridian_sql_types::memory::size;
 use meridian_sql_types::types::range::{Cut, Range, Span};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
-use super::aggregates::strict;
+use super::aggregates::{fold, strict};
 use super::args::any;
 use super::{Accumulator, Aggregate, Function, Operator, Rows, SetFunction};
 
@@ -216,7 +216,7 @@ fn union(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     )
 }
 
-fn intersection(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn intersection(args: &[Datum]) -> SqlResult<Datum> {
     let (a, b) = (range(args, 0)?, range(args, 1)?);
     combined(a.ty, a.intersection(b).collect(), "intersection")
 }
@@ -234,8 +234,8 @@ pub const OPERATORS: &[Operator] = &[
     Operator::binary("<@", E, M, Oid::BOOL, |_, args| has_element(args, 1, 0)),
     Operator::binary("+", R, R, R, union),
     Operator::binary("+", M, M, M, union),
-    Operator::binary("*", R, R, R, intersection),
-    Operator::binary("*", M, M, M, intersection),
+    Operator::binary("*", R, R, R, |_, args| intersection(args)),
+    Operator::binary("*", M, M, M, |_, args| intersection(args)),
     Operator::binary("-", R, R, R, difference),
     Operator::binary("-", M, M, M, difference),
 ];
@@ -281,34 +281,10 @@ impl Accumulator for Union {
     }
 }
 
-/// `range_intersect_agg`. It is NULL until there is a row.
-#[derive(Default)]
-struct Intersection(Datum);
-
-impl Accumulator for Intersection {
-    fn add(&mut self, args: &[Datum]) -> SqlResult<()> {
-        let next = range(args, 0)?;
-        let spans = match &self.0 {
-            Datum::Range(common) => common.intersection(next).collect(),
-            _ => next.spans.clone(),
-        };
-        self.0 = Range { ty: next.ty, spans }.into();
-        Ok(())
-    }
-
-    fn result(&self, _: &Context) -> SqlResult<Datum> {
-        Ok(self.0.clone())
-    }
-
-    fn bytes(&self) -> usize {
-        size_of::<Self>() + size::heap(&self.0)
-    }
-}
-
 /// The aggregates.
 pub const AGGREGATES: &[Aggregate] = &[
     strict("range_agg", &[R], M, |_| Box::<Union>::default()),
     strict("range_agg", &[M], M, |_| Box::<Union>::default()),
-    strict("range_intersect_agg", &[R], R, |_| Box::<Intersection>::default()),
-    strict("range_intersect_agg", &[M], M, |_| Box::<Intersection>::default()),
+    strict("range_intersect_agg", &[R], R, |_| fold(intersection)),
+    strict("range_intersect_agg", &[M], M, |_| fold(intersection)),
 ];

@@ -21,7 +21,7 @@ mod tests;
 
 pub use self::path::check_patterns;
 use super::{Aggregate, Call, Function, Operator, SetFunction, Volatility};
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::Oid;
 
 const BOOL: Oid = Oid::BOOL;
 const INT4: Oid = Oid::INT4;
@@ -41,12 +41,6 @@ fn array_index(index: i64, length: usize) -> Option<usize> {
 fn step_index(step: &str) -> Option<i64> {
     let digits = step.trim_start_matches([' ', '\t', '\n', '\u{b}', '\u{c}', '\r']);
     digits.parse::<i32>().ok().map(i64::from)
-}
-
-fn length(length: usize) -> SqlResult<Datum> {
-    i32::try_from(length)
-        .map(Datum::Int4)
-        .map_err(|_| SqlError::internal("array is too long"))
 }
 
 /// A stable function, whose result depends on settings, such as the time zone.
@@ -183,13 +177,13 @@ pub const FUNCTIONS: &[Function] = &[
         "jsonb_path_exists_opr",
         &[JSONB, Oid::JSONPATH],
         BOOL,
-        path::exists_silently,
+        path::exists::<false>,
     ),
     Function::new(
         "jsonb_path_match_opr",
         &[JSONB, Oid::JSONPATH],
         BOOL,
-        path::matches_silently,
+        path::matches::<false>,
     ),
     stable("to_json", &[Oid::ANYELEMENT], JSON, build::to_json),
     stable("to_jsonb", &[Oid::ANYELEMENT], JSONB, build::to_jsonb),
@@ -253,8 +247,8 @@ pub const OPERATORS: &[Operator] = &[
     operator(JSONB, "-", TEXTS, JSONB, change::delete_keys),
     operator(JSONB, "-", INT4, JSONB, change::delete_element),
     operator(JSONB, "#-", TEXTS, JSONB, change::delete_path),
-    operator(JSONB, "@?", Oid::JSONPATH, BOOL, path::exists_silently),
-    operator(JSONB, "@@", Oid::JSONPATH, BOOL, path::matches_silently),
+    operator(JSONB, "@?", Oid::JSONPATH, BOOL, path::exists::<false>),
+    operator(JSONB, "@@", Oid::JSONPATH, BOOL, path::matches::<false>),
 ];
 
 /// Set-returning functions.

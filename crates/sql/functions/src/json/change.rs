@@ -139,7 +139,10 @@ fn changed(args: &[Datum], how: Change) -> SqlResult<Datum> {
 
 /// jsonb_set
 pub fn set(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    let new = jsonb(args, 2)?;
+    set_to(args, jsonb(args, 2)?)
+}
+
+fn set_to(args: &[Datum], new: &Json) -> SqlResult<Datum> {
     if args.len() < 4 || boolean(args, 3)? {
         changed(args, Change::Set(new))
     } else {
@@ -152,32 +155,16 @@ pub fn set_lax(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     if any(args, 0)?.is_null() || any(args, 1)?.is_null() || args.get(3).is_some_and(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    let treatment = if args.len() > 4 {
-        any(args, 4)?.as_text().unwrap_or_default()
-    } else {
-        "use_json_null"
-    };
-    if args.len() > 4 && any(args, 4)?.is_null() {
-        return Err(unknown_treatment());
-    }
-    let with = |new: Datum| {
-        let mut args: Vec<Datum> = args.iter().take(4).cloned().collect();
-        if let Some(arg) = args.get_mut(2) {
-            *arg = new;
-        }
-        args
-    };
-    if !any(args, 2)?.is_null() {
-        return set(context, &with(any(args, 2)?.clone()));
-    }
-    match treatment {
+    let treatment = args.get(4).map_or(Some("use_json_null"), Datum::as_text);
+    match treatment.ok_or_else(unknown_treatment)? {
+        _ if !any(args, 2)?.is_null() => set(context, args),
         "raise_exception" => Err(SqlError::null_value("JSON value must not be null")
             .detail("Exception was raised because null_value_treatment is \"raise_exception\".")
             .hint(
                 "To avoid, either change the null_value_treatment argument or ensure that an SQL NULL is \
              not passed.",
             )),
-        "use_json_null" => set(context, &with(datum(Json::Null)?)),
+        "use_json_null" => set_to(args, &Json::Null),
         "delete_key" => changed(args, Change::Delete),
         "return_target" => Ok(any(args, 0)?.clone()),
         _ => Err(unknown_treatment()),

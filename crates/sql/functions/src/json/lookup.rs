@@ -6,6 +6,7 @@ use super::args::{jsonb, steps, texts};
 use super::array_index;
 use crate::Rows;
 use crate::args::{int, text};
+use crate::strings::size;
 use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::types::json::{self, is_scalar, write_jsonb, write_string};
 use meridian_sql_types::value::Json;
@@ -170,7 +171,7 @@ pub fn type_name(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// jsonb_array_length
 pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match jsonb(args, 0)?.as_ref() {
-        Json::Array(values) => super::length(values.len()),
+        Json::Array(values) => size(values.len()),
         Json::Object(_) => Err(SqlError::invalid_value("cannot get array length of a non-array")),
         _ => Err(SqlError::invalid_value("cannot get array length of a scalar")),
     }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::args::jsonb;
 use crate::Rows;
-use crate::args::{boolean, opaque};
+use crate::args::opaque;
 use crate::regex::{Compiled, compile};
 use crate::regex_syntax::Options;
 use evaluate::{Evaluation, Failure, Goal, Items, MAX_VISITS, evaluate};
@@ -81,25 +81,22 @@ fn compiled(Pattern { text, flags }: &Pattern) -> SqlResult<Arc<Compiled>> {
 
 /// Evaluates a path with the arguments that all functions have: value, path, variables, and whether
 /// errors in the data are silenced. `convert` gets the values that were found before an error, if
-/// there was one, and the error unless it is silenced.
+/// there was one, and whether one was silenced.
 fn with_items<const TZ: bool, T>(
     context: &Context,
     args: &[Datum],
     goal: Goal,
-    is_silent: bool,
-    convert: impl FnOnce(&Path, Items<'_>, Option<SqlError>, bool) -> SqlResult<T>,
+    convert: impl FnOnce(Items<'_>, bool) -> SqlResult<T>,
 ) -> SqlResult<T> {
     let prepared = prepared(opaque(args, 1)?)?;
     let variables = match args.get(2) {
         Some(_) => jsonb(args, 2)?,
-        None if is_silent => &Json::Null,
-        None => &Json::Object(Vec::new()),
+        None => &Json::Null,
     };
     if args.len() > 2 && !matches!(variables, Json::Object(_)) {
         return Err(SqlError::invalid_value("\"vars\" argument is not an object")
             .detail("Jsonpath parameters should be encoded as key-value pairs of \"vars\" object."));
     }
-    let is_silent = is_silent || args.len() > 3 && boolean(args, 3)?;
     let evaluation = Evaluation {
         context,
         uses_time_zone: TZ,
@@ -108,7 +105,7 @@ fn with_items<const TZ: bool, T>(
         identities: Identities::default(),
     };
     let mut items = Vec::new();
-    let error = match evaluate(
+    let has_failed = match evaluate(
         &prepared.path,
         goal,
         jsonb(args, 0)?,
@@ -116,94 +113,54 @@ fn with_items<const TZ: bool, T>(
         &evaluation,
         &mut items,
     ) {
-        Ok(()) => None,
-        Err(Failure::Data(error)) => Some(error),
-        Err(Failure::Query(error)) => return Err(error),
+        Ok(()) => false,
+        // In lax mode the first value decides, and what comes after it is not looked at.
+        Err(Failure::Data(_))
+            if matches!(goal, Goal::Existence) && prepared.path.is_lax && !items.is_empty() =>
+        {
+            false
+        }
+        Err(Failure::Data(_)) if is_silent(args) => true,
+        Err(Failure::Data(error) | Failure::Query(error)) => return Err(error),
     };
-    convert(&prepared.path, items, error, is_silent)
+    convert(items, has_failed)
 }
 
-fn check(error: Option<SqlError>, is_silent: bool) -> SqlResult<()> {
-    match error {
-        Some(error) if !is_silent => Err(error),
-        _ => Ok(()),
-    }
+/// Operators are always silent. Only they have two arguments, because functions get defaults.
+fn is_silent(args: &[Datum]) -> bool {
+    matches!(args, [_, _] | [_, _, _, Datum::Bool(true)])
 }
 
-fn exists_with<const TZ: bool>(context: &Context, args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
+fn values<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Vec<Json>> {
+    with_items::<TZ, _>(context, args, Goal::Values, |items, _| {
+        let result =
+            |item: Cow<'_, Json>| Moment::of(&item).map_or_else(|| item.into_owned(), Moment::to_json);
+        Ok(items.into_iter().map(result).collect())
+    })
+}
+
+/// jsonb_path_exists and `@?`
+pub fn exists<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     with_items::<TZ, _>(
         context,
         args,
         Goal::Existence,
-        is_silent,
-        |path, items, error, is_silent| {
-            // In lax mode the first value decides, and what comes after it is not looked at.
-            if path.is_lax && !items.is_empty() {
-                return Ok(Datum::Bool(true));
-            }
-            let has_failed = error.is_some();
-            check(error, is_silent)?;
-            Ok(if has_failed {
-                Datum::Null
-            } else {
-                Datum::Bool(!items.is_empty())
-            })
+        |items, has_failed| match has_failed {
+            true => Ok(Datum::Null),
+            false => Ok(Datum::Bool(!items.is_empty())),
         },
     )
 }
 
-fn matches_with<const TZ: bool>(context: &Context, args: &[Datum], is_silent: bool) -> SqlResult<Datum> {
-    with_items::<TZ, _>(
-        context,
-        args,
-        Goal::Values,
-        is_silent,
-        |_, items, error, is_silent| {
-            check(error, is_silent)?;
-            match items.as_slice() {
-                [item] if matches!(**item, Json::Bool(true)) => Ok(Datum::Bool(true)),
-                [item] if matches!(**item, Json::Bool(false)) => Ok(Datum::Bool(false)),
-                [item] if matches!(**item, Json::Null) => Ok(Datum::Null),
-                _ if is_silent => Ok(Datum::Null),
-                _ => Err(SqlError::new("22038", "single boolean result is expected")),
-            }
-        },
-    )
-}
-
-fn values<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Vec<Json>> {
-    with_items::<TZ, _>(
-        context,
-        args,
-        Goal::Values,
-        false,
-        |_, items, error, is_silent| {
-            check(error, is_silent)?;
-            let result =
-                |item: Cow<'_, Json>| Moment::of(&item).map_or_else(|| item.into_owned(), Moment::to_json);
-            Ok(items.into_iter().map(result).collect())
-        },
-    )
-}
-
-/// jsonb_path_exists
-pub fn exists<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    exists_with::<TZ>(context, args, false)
-}
-
-/// `jsonb @? jsonpath`
-pub fn exists_silently(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    exists_with::<false>(context, args, true)
-}
-
-/// jsonb_path_match
+/// jsonb_path_match and `@@`
 pub fn matches<const TZ: bool>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    matches_with::<TZ>(context, args, false)
-}
-
-/// `jsonb @@ jsonpath`
-pub fn matches_silently(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    matches_with::<false>(context, args, true)
+    with_items::<TZ, _>(context, args, Goal::Values, |items, _| match items.as_slice() {
+        [item] if matches!(**item, Json::Bool(true)) => Ok(Datum::Bool(true)),
+        [item] if matches!(**item, Json::Bool(false)) => Ok(Datum::Bool(false)),
+        [item] if matches!(**item, Json::Null) => Ok(Datum::Null),
+        _ if is_silent(args) => Ok(Datum::Null),
+        _ => Err(SqlError::new("22038", "single boolean result is expected")),
+    })
 }
 
 /// jsonb_path_query

@@ -6,9 +6,9 @@ use super::args::{json, steps};
 use super::array_index;
 use crate::Rows;
 use crate::args::{int, text};
+use crate::strings::size;
 use meridian_sql_types::interrupt::{Pace, tick};
 use meridian_sql_types::types::json::reader::{Event, Reader};
-use meridian_sql_types::types::json::write_string;
 use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// The parts of a value, each as it was written.
@@ -161,7 +161,7 @@ pub fn type_name(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 /// json_array_length
 pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     match parts(json(args, 0)?)? {
-        Parts::Array(values) => super::length(values.len()),
+        Parts::Array(values) => size(values.len()),
         Parts::Object(_) => Err(SqlError::invalid_value("cannot get array length of a non-array")),
         Parts::Scalar => Err(SqlError::invalid_value("cannot get array length of a scalar")),
     }
@@ -171,41 +171,12 @@ pub fn array_length(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
 pub fn strip_nulls(_: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let mut reader = Reader::new(json(args, 0)?);
     let mut out = String::new();
-    let mut key = None;
-    let mut is_first = true;
     while let Some(event) = reader.read()? {
-        match event {
-            Event::Key(found) => {
-                key = Some(found);
-                continue;
-            }
-            Event::Null if key.is_some() => {
-                key = None;
-                continue;
-            }
-            Event::ArrayEnd | Event::ObjectEnd => {
-                out.push(if event == Event::ArrayEnd { ']' } else { '}' });
-                is_first = false;
-                continue;
-            }
-            _ => {}
-        }
-        if !is_first {
-            out.push(',');
-        }
-        if let Some(key) = key.take() {
-            write_string(&key, &mut out);
-            out.push(':');
-        }
-        is_first = matches!(event, Event::ArrayStart | Event::ObjectStart);
-        match event {
-            Event::ArrayStart => out.push('['),
-            Event::ObjectStart => out.push('{'),
-            Event::String(text) => write_string(&text, &mut out),
-            Event::Number(text) => out.push_str(text),
-            Event::Bool(true) => out.push_str("true"),
-            Event::Bool(false) => out.push_str("false"),
-            _ => out.push_str("null"),
+        if !matches!(event, Event::Key(_)) {
+            event.write(&mut out);
+        } else if let Some(value) = reader.read()?.filter(|value| *value != Event::Null) {
+            event.write(&mut out);
+            value.write(&mut out);
         }
     }
     Ok(Datum::Json(out.into()))

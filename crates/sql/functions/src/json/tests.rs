@@ -9,11 +9,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
-use meridian_sql_types::Context;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::json::write_jsonb;
 use meridian_sql_types::types::text;
 use meridian_sql_types::value::{Array, Record};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 /// An array of texts, or of such arrays.
 fn array(value: &Value) -> Datum {
@@ -141,6 +141,11 @@ fn compare_calls(file: &str) {
                 args[1].as_text().map_or(Datum::Null, unchecked_path),
             );
         }
+        // The binder adds the default of the variables.
+        if name.starts_with("jsonb_path") && !name.ends_with("_opr") && args.len() == 2 {
+            types.push(Oid::JSONB);
+            args.push(argument("jsonb", &"{}".into()).1);
+        }
         let result = call(&name, &types, &args).unwrap_or_else(|error| recorded(&error));
         if result != expected {
             differences.push(format!("{line}\n    {result}"));
@@ -208,7 +213,11 @@ fn with_little_stack(run: impl FnOnce() + Send + 'static) {
 }
 
 fn query(path: &str, value: &str) -> Result<(), &'static str> {
-    let args = [argument("jsonb", &value.into()).1, unchecked_path(path)];
+    let args = [
+        argument("jsonb", &value.into()).1,
+        unchecked_path(path),
+        argument("jsonb", &"{}".into()).1,
+    ];
     let result = path::query_array::<false>(&Context::default(), &args);
     result.map(|_| ()).map_err(|error| error.code)
 }

@@ -8,7 +8,7 @@ use super::headline_options::Options;
 use super::{configured, query_at};
 use crate::args::any;
 use meridian_sql_types::types::json::reader::{Event, Reader};
-use meridian_sql_types::types::json::{self, write_jsonb, write_string};
+use meridian_sql_types::types::json::{self, write_jsonb};
 use meridian_sql_types::types::text_search::configurations::Language;
 use meridian_sql_types::types::text_search::vector::{Builder, MAX_POSITIONS, Position};
 use meridian_sql_types::value::Json;
@@ -136,23 +136,9 @@ pub fn headlines(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     }
     let (mut reader, mut out) = (Reader::new(&text), String::new());
     while let Some(event) = reader.read()? {
-        let is_end = matches!(event, Event::ObjectEnd | Event::ArrayEnd);
-        if !is_end && !out.is_empty() && !out.ends_with(['{', '[', ':']) {
-            out.push(',');
-        }
         match event {
-            Event::ObjectStart => out.push('{'),
-            Event::ObjectEnd => out.push('}'),
-            Event::ArrayStart => out.push('['),
-            Event::ArrayEnd => out.push(']'),
-            Event::Key(key) => {
-                write_string(&key, &mut out);
-                out.push(':');
-            }
-            Event::String(text) => write_string(&of(&text)?, &mut out),
-            Event::Number(digits) => out.push_str(digits),
-            Event::Bool(value) => out.push_str(if value { "true" } else { "false" }),
-            Event::Null => out.push_str("null"),
+            Event::String(text) => Event::String(of(&text)?.into()).write(&mut out),
+            other => other.write(&mut out),
         }
     }
     match document {

@@ -3,19 +3,19 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive};
+use bigdecimal::{RoundingMode, ToPrimitive};
 
 use super::evaluate::{Failure, fail};
 use super::moments::{Moment, string};
 use crate::json::lookup::name_of;
 use crate::numeric;
+use meridian_sql_types::Context;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
-use meridian_sql_types::types::json::number;
+use meridian_sql_types::types::float::parse_f64;
 use meridian_sql_types::types::jsonpath::tree::Method;
-use meridian_sql_types::types::text;
+use meridian_sql_types::types::numeric::from_f64;
 use meridian_sql_types::value::{Json, Numeric};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 /// Compares two values with an operator; `None` if they cannot be compared. `zone`: the session, if
 /// its time zone may be used.
@@ -118,18 +118,20 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
             }
             return Ok(item);
         }
-        (Method::Double, value @ Json::String(text)) if string(value).is_some() => match double(text) {
-            Ok(number) => Json::Number(number),
-            Err(_) => {
-                return fail(
-                    state::NON_NUMERIC_SQL_JSON_ITEM,
-                    format!(
-                        "string argument of jsonpath item method .{name}() is not a valid representation \
-                         of a double precision number"
-                    ),
-                );
+        (Method::Double, value @ Json::String(text)) if string(value).is_some() => {
+            match parse_f64(text).and_then(from_f64) {
+                Ok(Numeric::Finite(number)) => Json::Number(number),
+                _ => {
+                    return fail(
+                        state::NON_NUMERIC_SQL_JSON_ITEM,
+                        format!(
+                            "string argument of jsonpath item method .{name}() is not a valid representation \
+                             of a double precision number"
+                        ),
+                    );
+                }
             }
-        },
+        }
         (Method::Double, _) => {
             return fail(
                 state::NON_NUMERIC_SQL_JSON_ITEM,
@@ -144,19 +146,4 @@ pub fn call(method: Method, item: Cow<'_, Json>, is_lax: bool) -> Result<Cow<'_,
         }
     };
     Ok(Cow::Owned(value))
-}
-
-/// Reads a double precision number and converts it to numeric, which keeps 15 digits.
-fn double(value: &str) -> SqlResult<BigDecimal> {
-    match text::parse(value, Oid::FLOAT8.into(), &Context::default())? {
-        Datum::Float8(value) if value.is_finite() => {
-            let number = number::parse(&format!("{value:.14e}"))?.normalized();
-            Ok(if number.fractional_digit_count() < 0 {
-                number.with_scale(0)
-            } else {
-                number
-            })
-        }
-        other => Err(SqlError::internal(format!("not a finite number: {other:?}"))),
-    }
 }

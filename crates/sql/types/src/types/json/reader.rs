@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::MAX_DEPTH;
+use super::{MAX_DEPTH, write_string};
 use crate::error::state;
 use crate::interrupt::tick;
 use crate::{SqlError, SqlResult};
@@ -28,6 +28,30 @@ pub enum Event<'a> {
     Bool(bool),
     /// null
     Null,
+}
+
+impl Event<'_> {
+    /// Appends the event to the earlier ones of its document, without spaces.
+    pub fn write(&self, out: &mut String) {
+        let is_end = matches!(self, Self::ObjectEnd | Self::ArrayEnd);
+        if !is_end && !out.is_empty() && !out.ends_with(['{', '[', ':']) {
+            out.push(',');
+        }
+        match self {
+            Self::ObjectStart => out.push('{'),
+            Self::ObjectEnd => out.push('}'),
+            Self::ArrayStart => out.push('['),
+            Self::ArrayEnd => out.push(']'),
+            Self::Key(key) => {
+                write_string(key, out);
+                out.push(':');
+            }
+            Self::String(text) => write_string(text, out),
+            Self::Number(digits) => out.push_str(digits),
+            Self::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            Self::Null => out.push_str("null"),
+        }
+    }
 }
 
 /// A lexical token.

@@ -76,37 +76,13 @@ const fn overlaps(args: &'static [Oid]) -> Function {
 const TIMESTAMP_FIELDS: &[&str] = &["year", "month", "mday", "hour", "min", "sec", "timezone"];
 
 /// Casts are functions, too: `date(now())`.
-fn convert(to: Oid, context: &Context, args: &[Datum]) -> SqlResult<Datum> {
+fn convert<const TO: u32>(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
     let value = match args {
         [Datum::Date(_), Datum::Time(_) | Datum::TimeTz(..)] => arithmetic::add(context, args)?,
         [value] => value.clone(),
         _ => return Err(unexpected(args)),
     };
-    cast(&value, to, context).unwrap_or_else(|| Err(unexpected(args)))
-}
-
-fn to_date(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(DATE, context, args)
-}
-
-fn to_time(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(TIME, context, args)
-}
-
-fn to_timetz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(TIMETZ, context, args)
-}
-
-fn to_timestamp(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(TIMESTAMP, context, args)
-}
-
-fn to_timestamptz(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(TIMESTAMPTZ, context, args)
-}
-
-fn to_interval(context: &Context, args: &[Datum]) -> SqlResult<Datum> {
-    convert(INTERVAL, context, args)
+    cast(&value, Oid(TO), context).unwrap_or_else(|| Err(unexpected(args)))
 }
 
 /// The functions.
@@ -229,22 +205,37 @@ pub const FUNCTIONS: &[Function] = &[
     stable("to_char", &[TIMESTAMP, TEXT], TEXT, format::to_char),
     stable("to_char", &[TIMESTAMPTZ, TEXT], TEXT, format::to_char),
     stable("to_char", &[INTERVAL, TEXT], TEXT, format::to_char),
-    immutable("date", &[TIMESTAMP], DATE, to_date),
-    stable("date", &[TIMESTAMPTZ], DATE, to_date),
-    immutable("time", &[TIMESTAMP], TIME, to_time),
-    stable("time", &[TIMESTAMPTZ], TIME, to_time),
-    immutable("time", &[INTERVAL], TIME, to_time),
-    immutable("time", &[TIMETZ], TIME, to_time),
-    stable("timetz", &[TIME], TIMETZ, to_timetz),
-    stable("timetz", &[TIMESTAMPTZ], TIMETZ, to_timetz),
-    immutable("timestamp", &[DATE], TIMESTAMP, to_timestamp),
-    immutable("timestamp", &[DATE, TIME], TIMESTAMP, to_timestamp),
-    stable("timestamp", &[TIMESTAMPTZ], TIMESTAMP, to_timestamp),
-    stable("timestamptz", &[DATE], TIMESTAMPTZ, to_timestamptz),
-    stable("timestamptz", &[DATE, TIME], TIMESTAMPTZ, to_timestamptz),
-    immutable("timestamptz", &[DATE, TIMETZ], TIMESTAMPTZ, to_timestamptz),
-    stable("timestamptz", &[TIMESTAMP], TIMESTAMPTZ, to_timestamptz),
-    immutable("interval", &[TIME], INTERVAL, to_interval),
+    immutable("date", &[TIMESTAMP], DATE, convert::<{ DATE.0 }>),
+    stable("date", &[TIMESTAMPTZ], DATE, convert::<{ DATE.0 }>),
+    immutable("time", &[TIMESTAMP], TIME, convert::<{ TIME.0 }>),
+    stable("time", &[TIMESTAMPTZ], TIME, convert::<{ TIME.0 }>),
+    immutable("time", &[INTERVAL], TIME, convert::<{ TIME.0 }>),
+    immutable("time", &[TIMETZ], TIME, convert::<{ TIME.0 }>),
+    stable("timetz", &[TIME], TIMETZ, convert::<{ TIMETZ.0 }>),
+    stable("timetz", &[TIMESTAMPTZ], TIMETZ, convert::<{ TIMETZ.0 }>),
+    immutable("timestamp", &[DATE], TIMESTAMP, convert::<{ TIMESTAMP.0 }>),
+    immutable("timestamp", &[DATE, TIME], TIMESTAMP, convert::<{ TIMESTAMP.0 }>),
+    stable("timestamp", &[TIMESTAMPTZ], TIMESTAMP, convert::<{ TIMESTAMP.0 }>),
+    stable("timestamptz", &[DATE], TIMESTAMPTZ, convert::<{ TIMESTAMPTZ.0 }>),
+    stable(
+        "timestamptz",
+        &[DATE, TIME],
+        TIMESTAMPTZ,
+        convert::<{ TIMESTAMPTZ.0 }>,
+    ),
+    immutable(
+        "timestamptz",
+        &[DATE, TIMETZ],
+        TIMESTAMPTZ,
+        convert::<{ TIMESTAMPTZ.0 }>,
+    ),
+    stable(
+        "timestamptz",
+        &[TIMESTAMP],
+        TIMESTAMPTZ,
+        convert::<{ TIMESTAMPTZ.0 }>,
+    ),
+    immutable("interval", &[TIME], INTERVAL, convert::<{ INTERVAL.0 }>),
 ];
 
 const fn plus(left: Oid, right: Oid, result: Oid) -> Operator {

@@ -11,13 +11,6 @@ use crate::{Call, Function, Operator};
 
 pub(crate) const SYMBOL: &str = "<->";
 
-/// The distance from an infinite timestamp.
-const FARTHEST: Interval = Interval {
-    months: i32::MAX,
-    days: i32::MAX,
-    micros: i64::MAX,
-};
-
 /// The operator `-` of a type.
 fn subtraction(ty: Oid) -> Option<Call> {
     let found =
@@ -37,7 +30,7 @@ fn distance(context: &Context, args: &[Datum], subtract: Option<Call>) -> SqlRes
     };
     match (&pair, subtract) {
         ([Datum::Oid(greater), Datum::Oid(lesser)], _) => Ok(Datum::Oid(Oid(greater.0 - lesser.0))),
-        _ if pair.iter().any(is_infinite) => Ok(Datum::Interval(FARTHEST)),
+        _ if pair.iter().any(is_infinite) => Ok(Datum::Interval(Interval::INFINITY)),
         (_, Some(subtract)) => subtract(context, &pair),
         (_, None) => Err(SqlError::internal("a distance of values without a difference")),
     }

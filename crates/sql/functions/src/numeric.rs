@@ -11,7 +11,7 @@ use num_traits::{Signed, ToPrimitive, Zero};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt::tick;
 pub(crate) use meridian_sql_types::types::numeric::{MAX_INTEGER_DIGITS, MAX_SCALE, overflow};
-use meridian_sql_types::types::numeric::{Small, power_of_ten};
+use meridian_sql_types::types::numeric::{Small, power_of_ten, write_decimal};
 use meridian_sql_types::value::Numeric;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -88,17 +88,9 @@ impl From<i64> for Digits {
 
 impl fmt::Display for Digits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scale = usize::try_from(self.scale).unwrap_or(0);
-        let digits = self.value.magnitude().to_str_radix(10);
-        // One digit is always before the point.
-        let digits = "0".repeat((scale + 1).saturating_sub(digits.len())) + &digits;
-        let (before, after) = digits.split_at(digits.len() - scale);
-        let sign = if self.value.is_negative() { "-" } else { "" };
-        write!(f, "{sign}{before}")?;
-        if scale > 0 {
-            write!(f, ".{after}")?;
-        }
-        Ok(())
+        let mut text = String::new();
+        write_decimal(&BigDecimal::new(self.value.clone(), self.scale), &mut text);
+        f.write_str(&text)
     }
 }
 

@@ -179,7 +179,7 @@ pub enum Literal {
 }
 
 /// `+` or `OPERATOR(schema.+)`. The name of `!=` is `<>`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Operator {
     pub schema: Option<String>,
     pub name: String,
@@ -261,7 +261,7 @@ impl ValueFunction {
 }
 
 /// A call of a function, an aggregate, a window function or a procedure.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Call {
     pub name: QualifiedName,
     pub arguments: Vec<Argument>,
@@ -301,14 +301,7 @@ impl Call {
                 .into_iter()
                 .map(|value| Argument { name: None, value })
                 .collect(),
-            star: false,
-            distinct: false,
-            variadic: false,
-            order_by: Vec::new(),
-            within_group: false,
-            filter: None,
-            over: None,
-            sql_syntax: false,
+            ..Self::default()
         }
     }
 }

@@ -58,7 +58,7 @@ impl Display for Ident {
 }
 
 /// `[[database.]schema.]name`. `Display` quotes the parts where necessary.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct QualifiedName {
     pub database: Option<String>,
     pub schema: Option<String>,
@@ -125,7 +125,7 @@ pub struct Alias {
 
 /// The name of a type. The standard's spellings become names in `pg_catalog`: `integer` is
 /// `pg_catalog.int4`, `float(10)` is `pg_catalog.float4`, and `char` is `pg_catalog.bpchar(1)`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct TypeName {
     pub name: QualifiedName,
     /// The type modifiers in parentheses. For an interval, the precision of its seconds.
@@ -141,10 +141,7 @@ impl TypeName {
     pub fn new(name: QualifiedName) -> Self {
         Self {
             name,
-            modifiers: Vec::new(),
-            interval_fields: None,
-            array_bounds: Vec::new(),
-            setof: false,
+            ..Self::default()
         }
     }
 }

@@ -45,7 +45,7 @@ pub enum NotationName {
     Cast(TypeName, TypeName),
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct CreateOperator {
     pub name: Operator,
     pub left: Option<TypeName>,

@@ -111,7 +111,7 @@ pub struct CreateRoutine {
     pub standard_body: Option<StandardBody>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct CreateAggregate {
     pub name: QualifiedName,
     pub or_replace: bool,

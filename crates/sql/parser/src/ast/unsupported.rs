@@ -18,11 +18,10 @@ impl Unsupported {
         else {
             return Err(SqlError::unsupported(&self.tag));
         };
-        let (code, name) = match *kind {
-            "operator" => (state::UNDEFINED_FUNCTION, name.clone()),
-            "cast" => (state::UNDEFINED_OBJECT, name.clone()),
-            "foreign table" => (state::UNDEFINED_TABLE, format!("\"{name}\"")),
-            _ => (state::UNDEFINED_OBJECT, format!("\"{name}\"")),
+        let name = format!("\"{name}\"");
+        let code = match *kind {
+            "foreign table" => state::UNDEFINED_TABLE,
+            _ => state::UNDEFINED_OBJECT,
         };
         if self.tag.starts_with("CREATE") {
             let error = SqlError::unsupported(format!("the {kind} {name}"));

@@ -25,15 +25,7 @@ impl Parser<'_> {
         self.expect("operator")?;
         let mut create = CreateOperator {
             name: self.operator_name()?,
-            left: None,
-            right: None,
-            function: None,
-            commutator: None,
-            negator: None,
-            estimators: Vec::new(),
-            hashes: false,
-            merges: false,
-            unknown: Vec::new(),
+            ..CreateOperator::default()
         };
         self.expect("(")?;
         loop {

@@ -62,14 +62,7 @@ impl Parser<'_> {
         let mut create = CreateAggregate {
             name: self.function_name()?,
             or_replace,
-            parameters: Vec::new(),
-            state_type: None,
-            transition: None,
-            finish: None,
-            combine: None,
-            initial: None,
-            finish_takes_arguments: false,
-            options: Vec::new(),
+            ..CreateAggregate::default()
         };
         self.expect("(")?;
         // The old form has only options, among them BASETYPE.

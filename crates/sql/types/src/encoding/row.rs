@@ -73,19 +73,10 @@ pub fn encode(values: &[(u32, &Datum)], out: &mut Vec<u8>) {
 
 /// Reads a row: all columns that are not NULL, in the order in which they were written.
 pub fn decode(bytes: &[u8]) -> SqlResult<Vec<(u32, Datum)>> {
-    decode_columns(bytes, |_| true)
-}
-
-/// Reads the columns of a row that `is_wanted` names, and skips the others.
-pub fn decode_columns(bytes: &[u8], is_wanted: impl Fn(u32) -> bool) -> SqlResult<Vec<(u32, Datum)>> {
     let mut values = Vec::new();
     let mut reader = Reader::new(bytes)?;
     while let Some(column) = reader.column() {
-        if is_wanted(column) {
-            values.push((column, reader.take()?));
-        } else {
-            reader.skip()?;
-        }
+        values.push((column, reader.take()?));
     }
     Ok(values)
 }

@@ -45,11 +45,8 @@ pub fn parse(text: &str, ty: Type, context: &Context) -> SqlResult<Datum> {
             .map_err(|fault| fault.error(text, ty))??;
         return Ok(round_to(Datum::Interval(interval), ty.modifier));
     }
-    let moment = match ty.oid {
-        Oid::TIME | Oid::TIMETZ => read::time_only(text, context),
-        _ => read::date_time(text, context),
-    }
-    .map_err(|fault| fault.error(text, ty))?;
+    let moment = read::read(text, context, matches!(ty.oid, Oid::TIME | Oid::TIMETZ))
+        .map_err(|fault| fault.error(text, ty))?;
     let value = match ty.oid {
         Oid::DATE => date(moment),
         Oid::TIME | Oid::TIMETZ => time(moment, ty.oid),

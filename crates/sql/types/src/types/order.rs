@@ -91,27 +91,20 @@ fn compare_all(a: &[Datum], b: &[Datum], is_padded: impl Fn(usize) -> bool) -> O
 
 /// The elements decide first, then their number, then the dimensions.
 fn compare_arrays(a: &Array, b: &Array) -> Ordering {
-    let lengths = |array: &Array| {
-        array
-            .dimensions
-            .iter()
-            .map(|(_, length)| *length)
-            .collect::<Vec<_>>()
-    };
-    let lowers = |array: &Array| {
-        array
-            .dimensions
-            .iter()
-            .map(|(lower, _)| *lower)
-            .collect::<Vec<_>>()
-    };
+    let length = |(_, length): &(i32, usize)| *length;
     compare_all(&a.values, &b.values, |_| {
         a.element == Oid::BPCHAR || b.element == Oid::BPCHAR
     })
     .then_with(|| a.values.len().cmp(&b.values.len()))
     .then_with(|| a.dimensions.len().cmp(&b.dimensions.len()))
-    .then_with(|| lengths(a).cmp(&lengths(b)))
-    .then_with(|| lowers(a).cmp(&lowers(b)))
+    .then_with(|| {
+        a.dimensions
+            .iter()
+            .map(length)
+            .cmp(b.dimensions.iter().map(length))
+    })
+    // The lengths are equal, so the lower bounds decide.
+    .then_with(|| a.dimensions.cmp(&b.dimensions))
 }
 
 /// Hashes a value so that equal values have equal hashes, even integers of different sizes.

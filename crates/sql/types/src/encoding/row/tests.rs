@@ -3,6 +3,20 @@ use proptest::prelude::*;
 use super::*;
 use crate::encoding::samples::{ENUM, types, value, values};
 
+/// Reads the columns of a row that `is_wanted` names, and skips the others.
+fn decode_columns(bytes: &[u8], is_wanted: impl Fn(u32) -> bool) -> SqlResult<Vec<(u32, Datum)>> {
+    let mut values = Vec::new();
+    let mut reader = Reader::new(bytes)?;
+    while let Some(column) = reader.column() {
+        if is_wanted(column) {
+            values.push((column, reader.take()?));
+        } else {
+            reader.skip()?;
+        }
+    }
+    Ok(values)
+}
+
 proptest! {
     #[test]
     fn rows_are_read_as_written(

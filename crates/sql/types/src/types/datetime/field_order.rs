@@ -1,7 +1,5 @@
 //! The part of the setting DateStyle that says how ambiguous dates are read.
 
-use crate::Context;
-
 /// The order of day, month and year in a date such as `03/04/05`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FieldOrder {
@@ -23,10 +21,5 @@ impl FieldOrder {
             "YMD" => Some(Self::Ymd),
             _ => None,
         }
-    }
-
-    /// The order of a session.
-    pub fn of(context: &Context) -> Self {
-        context.date_style.order
     }
 }

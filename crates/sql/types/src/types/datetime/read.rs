@@ -86,18 +86,9 @@ struct Reader<'a> {
     special: Option<Moment>,
 }
 
-/// Reads a date with or without time, as for date, timestamp and timestamptz.
-pub fn date_time(text: &str, context: &Context) -> Result<Moment, Fault> {
-    read(text, context, false)
-}
-
-/// Reads a time with or without a zone and a date, as for time and timetz. The days in the result
-/// mean nothing.
-pub fn time_only(text: &str, context: &Context) -> Result<Moment, Fault> {
-    read(text, context, true)
-}
-
-fn read(text: &str, context: &Context, is_time: bool) -> Result<Moment, Fault> {
+/// Reads a date with an optional time, or if `is_time` a time with an optional date.
+/// The days of a time mean nothing.
+pub fn read(text: &str, context: &Context, is_time: bool) -> Result<Moment, Fault> {
     const MAX_BYTES: usize = 153;
     let tokens = split(text, MAX_BYTES)?;
     let mut reader = Reader {

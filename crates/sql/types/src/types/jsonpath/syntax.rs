@@ -24,6 +24,7 @@ const MAX_STEPS: usize = 100;
 /// The maximum nesting depth of expressions.
 const MAX_DEPTH: usize = 32;
 
+#[derive(Default)]
 struct Parser<'a> {
     text: &'a str,
     tokens: Vec<(Token, Range<usize>)>,
@@ -47,12 +48,7 @@ pub fn parse(text: &str) -> SqlResult<Path> {
     let mut parser = Parser {
         text,
         tokens,
-        at: 0,
-        depth: 0,
-        steps: 0,
-        filters: 0,
-        subscripts: 0,
-        patterns: Vec::new(),
+        ..Parser::default()
     };
     let is_strict = parser.take_word("strict");
     if !is_strict {

@@ -132,11 +132,11 @@ impl Reader<'_> {
         const NAMED_MONTH: Fields = MONTH;
         const YEAR_MONTH: Fields = YEAR | MONTH;
         const MONTH_DAY: Fields = MONTH | DAY_OF_MONTH;
-        let order = || FieldOrder::of(self.context);
-        let may_be_year = || text.len() >= 3 || order() == FieldOrder::Ymd;
+        let order = self.context.date_style.order;
+        let may_be_year = || text.len() >= 3 || order == FieldOrder::Ymd;
         let field = match date {
             0 if may_be_year() => YEAR,
-            0 if order() == FieldOrder::Dmy => DAY_OF_MONTH,
+            0 if order == FieldOrder::Dmy => DAY_OF_MONTH,
             0 | YEAR | DAY_OF_MONTH => MONTH,
             NAMED_MONTH if self.has_month_name && may_be_year() => YEAR,
             YEAR_MONTH if self.has_month_name && text.len() >= 3 && self.has_short_year => {

@@ -198,8 +198,8 @@ impl TrimCandidates {
         fits && !is_split && self.used_bytes() >= 2 * copied + self.min_garbage_bytes()
     }
 
-    /// Less garbage than this is not worth an early roll. The lower bound exceeds the headers of the
-    /// files, which no trimming frees.
+    /// Less garbage than this is not worth an early roll. The lower bound exceeds the headers of
+    /// the files, which no trimming frees.
     fn min_garbage_bytes(&self) -> u64 {
         (self.segment_bytes / 4).clamp(4 << 10, 256 << 10)
     }

@@ -5,8 +5,8 @@
 //! second node                └─ hedge ──> the first answer counts
 //! ```
 //!
-//! Once a node has been silent for the length of an attempt, all other holders stand in. Its silence
-//! is timed across reads, so it is also noticed if each client gives up earlier.
+//! Once a node has been silent for the length of an attempt, all other holders stand in. Its
+//! silence is timed across reads, so it is also noticed if each client gives up earlier.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;

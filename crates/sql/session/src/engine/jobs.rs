@@ -68,8 +68,9 @@ impl Engines {
         self.first.liveness.renew().await
     }
 
-    /// For a node whose jobs have stopped: releases what its ended sessions have left. Returns whether
-    /// its lease has ended. A claim that still has a holder stays, because that may be acting on it.
+    /// For a node whose jobs have stopped: releases what its ended sessions have left. Returns
+    /// whether its lease has ended. A claim that still has a holder stays, because that may be
+    /// acting on it.
     pub fn end_lease(&self) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async move {
             let mut result = self.publish_role_sessions().await;

@@ -31,6 +31,9 @@ pub(crate) struct Snapshot {
     pub(crate) timestamp: Option<u64>,
     /// Whether the cluster version has layers, and storage validates.
     pub(crate) has_layers: bool,
+    /// Whether the cluster version had the catalog's guard key at the first read. A resumed
+    /// transaction reports a later version for the same snapshot.
+    pub(crate) has_catalog_guard: bool,
     pub(crate) layers: Vec<Layer>,
     /// Those of the layers that were read.
     runs: Mutex<Vec<(u32, Arc<Run>)>>,
@@ -91,6 +94,7 @@ impl Snapshot {
         let timestamp = validation.and_then(Validation::snapshot);
         Ok(Arc::new(Self {
             has_layers: timestamp.is_some() && Feature::LargeTransactions.is_enabled(&*txn),
+            has_catalog_guard: Feature::CatalogGuard.is_enabled(&*txn),
             txn,
             timestamp,
             layers,

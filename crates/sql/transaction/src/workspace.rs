@@ -207,6 +207,12 @@ impl Workspace {
         self.state().snapshot.has_layers
     }
 
+    /// Whether every change of a permanent object since the snapshot has deleted the catalog's
+    /// guard key. An imported snapshot may be older than the cluster version.
+    pub fn has_catalog_guard(&self) -> bool {
+        self.state().snapshot.has_catalog_guard && self.begin.at.is_none()
+    }
+
     /// The present snapshot without the transaction's own writes. Its reads do not join the read
     /// set.
     pub fn committed(self: &Arc<Self>) -> impl Transaction + use<> {

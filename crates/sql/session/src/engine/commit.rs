@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
@@ -210,7 +209,7 @@ impl TransactionState {
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
             // Nothing records which views, routines and system tables it has used.
-            return match Feature::CatalogGuard.is_enabled(&*self.txn) {
+            return match self.workspace.has_catalog_guard() {
                 true => vec![keys::catalog_guard()],
                 false => vec![keys::catalog_version()],
             };

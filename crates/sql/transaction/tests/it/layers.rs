@@ -335,3 +335,19 @@ async fn rows_that_are_loaded_after_the_end_of_their_lease_are_garbage() {
     let error = txn.commit().await.unwrap_err();
     assert_eq!(error.code, state::OBJECT_NOT_IN_PREREQUISITE_STATE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_from_before_the_raise_does_not_rely_on_the_guard_of_the_catalog() {
+    let (store, transactions) = cluster();
+    let old = begin(&transactions).await;
+    store.state().has_catalog_guard = true;
+    assert!(!old.has_catalog_guard());
+    let import = Begin {
+        at: old.snapshot(),
+        ..Default::default()
+    };
+    let imported = transactions.begin(import, Vec::new()).await.unwrap();
+    assert!(!imported.has_catalog_guard());
+    old.refresh(0).await.unwrap();
+    assert!(old.has_catalog_guard());
+}

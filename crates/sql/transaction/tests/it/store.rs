@@ -46,6 +46,7 @@ pub struct State {
     pub commits: usize,
     pub has_old_version: bool,
     pub has_liveness: bool,
+    pub has_catalog_guard: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
 }
@@ -333,6 +334,7 @@ impl Validation for Txn {
         let state = self.store.state();
         match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_catalog_guard => ClusterVersion::CATALOG_GUARD,
             false if state.has_liveness => ClusterVersion::NODE_LIVENESS,
             false => ClusterVersion::LARGE_TRANSACTIONS,
         }

@@ -66,8 +66,6 @@ mod sets;
 mod subqueries;
 mod subscripts;
 mod table_functions;
-#[cfg(test)]
-mod tests;
 mod triggers;
 mod type_names;
 mod values;

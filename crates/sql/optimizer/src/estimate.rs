@@ -19,6 +19,7 @@ use meridian_sql_ir::logical::{CteId, Plan};
 use meridian_sql_types::Datum;
 
 pub use self::assumptions::Assumptions;
+pub use self::distribution::Distribution;
 use self::tables::Tables;
 pub(crate) use self::tables::{IndexInfo, IndexKey, ScanInfo};
 use crate::Metadata;

@@ -46,8 +46,9 @@ use meridian_sql_types::interrupt::{self, spend};
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 pub use self::cost::estimate_operator;
-pub use self::estimate::Assumptions;
 use self::estimate::Estimator;
+pub use self::estimate::{Assumptions, Distribution};
+pub use self::restriction::{like_prefix, regex_prefix};
 
 /// What the optimizer knows of a table beyond its descriptor.
 pub trait Metadata {

@@ -10,6 +10,7 @@ use meridian_sql_ir::logical::{ColumnId, visit_deep};
 use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
+pub use self::patterns::{like_prefix, regex_prefix};
 use crate::properties::{comparison, has_subquery, is_volatile, widened};
 
 /// Whether a column belongs to the rows that are restricted.

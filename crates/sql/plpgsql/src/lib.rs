@@ -44,6 +44,7 @@ pub use self::body::{CachedBody, anonymous, check};
 pub use self::inspection::{Defect, Describe, inspect, unchecked};
 use self::locals::Locals;
 use self::machine::Machine;
+pub use self::machine::catches;
 use self::results::Results;
 pub use self::spi::{Collected, Fetched, Frame, Spi, Statement};
 pub use self::trace::CallStack;

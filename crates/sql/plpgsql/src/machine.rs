@@ -240,7 +240,7 @@ impl<'a, S: Spi> Machine<'a, S> {
 }
 
 /// Whether a handler for a SQLSTATE, for a class, or for OTHERS takes an error.
-fn catches(condition: Option<&str>, error: &SqlError) -> bool {
+pub fn catches(condition: Option<&str>, error: &SqlError) -> bool {
     // These say that the transaction or the store has failed, not the statement. Going on could
     // commit a result that is due to an outage.
     let is_beyond_statement = matches!(error.code.get(..2), Some("08" | "57" | "58" | "72"))
@@ -251,23 +251,5 @@ fn catches(condition: Option<&str>, error: &SqlError) -> bool {
         Some(code) => error
             .code
             .starts_with(code.get(..2).filter(|_| code.ends_with("000")).unwrap_or(code)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_handler_hides_a_conflict_or_an_outage() {
-        for code in [
-            state::SERIALIZATION_FAILURE,
-            state::CONNECTION_FAILURE,
-            state::SNAPSHOT_TOO_OLD,
-        ] {
-            let error = SqlError::new(code, "from the store");
-            assert!(!catches(None, &error) && !catches(Some(code), &error), "{code}");
-        }
-        assert!(catches(None, &SqlError::new(state::DEADLOCK_DETECTED, "")));
     }
 }

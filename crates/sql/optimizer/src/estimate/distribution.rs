@@ -12,8 +12,9 @@ use crate::cost::count;
 /// The fraction of NULLs in a column without statistics.
 const DEFAULT_NULLS: f64 = 0.005;
 
+/// How the values of a column are distributed.
 #[derive(Clone, Copy)]
-pub(super) struct Distribution<'a> {
+pub struct Distribution<'a> {
     statistics: Option<&'a ColumnStatistics>,
     pub(super) rows: f64,
     pub(super) distinct: f64,
@@ -27,7 +28,8 @@ impl Default for Distribution<'_> {
 }
 
 impl<'a> Distribution<'a> {
-    pub(super) fn new(
+    /// The distribution of `distinct` values over `rows` rows.
+    pub fn new(
         statistics: Option<&'a ColumnStatistics>,
         rows: f64,
         distinct: f64,
@@ -53,7 +55,7 @@ impl<'a> Distribution<'a> {
     }
 
     /// The selectivity of equality with a value, which may be unknown.
-    pub(super) fn equal(&self, value: Option<&Datum>) -> f64 {
+    pub fn equal(&self, value: Option<&Datum>) -> f64 {
         let Some(value) = value else {
             return (1.0 - self.nulls) / self.distinct;
         };
@@ -66,7 +68,7 @@ impl<'a> Distribution<'a> {
     }
 
     /// The selectivity of equality with one of these values.
-    pub(super) fn any(&self, values: &[Datum]) -> f64 {
+    pub fn any(&self, values: &[Datum]) -> f64 {
         // A long list is estimated from some of its elements.
         let tried = values.iter().step_by(values.len() / 32 + 1);
         let scale = count(values.len()) / count(tried.len().max(1));
@@ -74,7 +76,7 @@ impl<'a> Distribution<'a> {
     }
 
     /// The selectivity of `<` or `<=` with a value. `None`: unknown.
-    pub(super) fn below(&self, value: &Datum, is_included: bool) -> Option<f64> {
+    pub fn below(&self, value: &Datum, is_included: bool) -> Option<f64> {
         let histogram = &self.statistics?.histogram;
         let is_below = |known: &Datum| match order::compare(known, value) {
             Ordering::Equal => is_included,
@@ -147,46 +149,4 @@ fn scalar(value: &Datum, shared: usize) -> Option<f64> {
         }
         _ => value.as_int()? as f64,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A tenth is NULL, half is 7, and the rest is spread evenly from 0 to 400.
-    fn statistics() -> ColumnStatistics {
-        ColumnStatistics {
-            null_fraction: 0.1,
-            distinct: 401.0,
-            common: vec![(Datum::Int4(7), 0.5)],
-            histogram: [0, 100, 200, 300, 400].map(Datum::Int4).into(),
-            ..ColumnStatistics::default()
-        }
-    }
-
-    fn assert_near(found: f64, expected: f64) {
-        assert!((found - expected).abs() < 1e-9, "{found} is not {expected}");
-    }
-
-    #[test]
-    fn common_values_have_their_own_fraction() {
-        let statistics = statistics();
-        let column = Distribution::new(Some(&statistics), 10_000.0, 401.0, true);
-        assert_near(column.equal(Some(&Datum::Int8(7))), 0.5);
-        assert_near(column.equal(Some(&Datum::Int4(8))), 0.001);
-        assert_near(column.equal(Some(&Datum::Null)), 0.0);
-        assert_near(column.any(&[Datum::Int4(7), Datum::Int4(8)]), 0.501);
-    }
-
-    #[test]
-    fn ranges_interpolate_within_a_bucket() {
-        let statistics = statistics();
-        let column = Distribution::new(Some(&statistics), 10_000.0, 401.0, true);
-        let below = |value, is_included| column.below(&Datum::Int4(value), is_included).unwrap();
-        assert_near(below(-1, true), 0.0);
-        assert_near(below(7, false), 0.007);
-        assert_near(below(7, true), 0.507);
-        assert_near(below(250, false), 0.75);
-        assert_near(below(999, false), 0.9);
-    }
 }

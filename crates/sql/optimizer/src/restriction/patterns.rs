@@ -42,7 +42,8 @@ pub(super) fn bytewise(condition: &Expr) -> Option<(Comparison, &Expr, &Expr)> {
     Some((Comparison::of_symbol(symbol)?, a, b))
 }
 
-fn like_prefix(pattern: &str) -> String {
+/// What every text that matches a pattern of LIKE begins with.
+pub fn like_prefix(pattern: &str) -> String {
     let (mut prefix, mut characters) = (String::new(), pattern.chars());
     loop {
         match characters.next() {
@@ -53,7 +54,8 @@ fn like_prefix(pattern: &str) -> String {
     }
 }
 
-fn regex_prefix(pattern: &str) -> String {
+/// What every text that matches a regular expression begins with.
+pub fn regex_prefix(pattern: &str) -> String {
     let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
         return String::new();
     };
@@ -67,31 +69,4 @@ fn regex_prefix(pattern: &str) -> String {
         prefix.pop();
     }
     prefix
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prefix_ends_before_the_first_wildcard() {
-        for (pattern, prefix) in [
-            ("ab%c", "ab"),
-            ("a_", "a"),
-            ("a\\%b_", "a%b"),
-            ("%a", ""),
-            ("a\\", "a"),
-        ] {
-            assert_eq!(like_prefix(pattern), prefix, "{pattern}");
-        }
-        for (pattern, prefix) in [
-            ("^ab.", "ab"),
-            ("^ab*", "a"),
-            ("^ab+", "ab"),
-            ("^a|b", ""),
-            ("ab", ""),
-        ] {
-            assert_eq!(regex_prefix(pattern), prefix, "{pattern}");
-        }
-    }
 }

@@ -9,12 +9,16 @@
 //! | `store` | a store in memory for the engine |
 //! | `plans` | recorded plans, on the same store |
 //! | `spilling` | temporary files, their limits, and top-N sorts |
+//! | `binder`, `optimizer`, `plpgsql` | the tests of these crates, so that each compiles once |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
+mod binder;
 mod evaluate;
 mod generate;
 mod interrupts;
+mod optimizer;
 mod plans;
+mod plpgsql;
 mod query;
 mod spilling;
 mod store;

@@ -69,14 +69,10 @@ fn rest_patterns(source: &str) -> Vec<usize> {
 
 #[test]
 fn the_binder_destructures_nodes_completely() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../binder/src");
     let (mut pending, mut found) = (vec![root.clone()], Vec::new());
     while let Some(path) = pending.pop() {
-        if INSPECTING
-            .iter()
-            .chain(&["tests"])
-            .any(|exempt| path == root.join(exempt))
-        {
+        if INSPECTING.iter().any(|exempt| path == root.join(exempt)) {
             continue;
         }
         if path.is_dir() {

@@ -4,14 +4,13 @@ mod patterns;
 
 use std::sync::{Arc, LazyLock};
 
+use meridian_sql_binder::Binder;
 use meridian_sql_ir::catalog::{Catalog, Column, Index, IndexColumn, Object, PUBLIC, Table, View};
 use meridian_sql_ir::function::Registry;
 use meridian_sql_ir::logical::{Plan, Query};
 use meridian_sql_ir::system::Builtins;
 use meridian_sql_parser::ast::Statement;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-
-use crate::Binder;
 
 static BUILTINS: LazyLock<Builtins> = LazyLock::new(|| {
     Builtins::new(Registry::new(Vec::new()), &[], |_, text, _| {

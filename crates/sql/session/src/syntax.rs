@@ -9,7 +9,7 @@ pub use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_parser::{Fingerprint, Options, Parsed, without_passwords};
 use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
-use meridian_sql_types::session::{Statement, StatementKind};
+use meridian_sql_types::session::{Prepared, Statement, StatementKind};
 
 use crate::engine::CachedPlan;
 
@@ -34,6 +34,15 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     Ok(parsed
         .map(|parsed| Arc::new(of_parsed(shared.clone(), parsed, Options::default())))
         .collect())
+}
+
+/// Prepares a statement that has no parameters, and whose columns no client is told.
+pub(crate) fn undescribed(statement: Arc<Statement>) -> Arc<Prepared> {
+    Arc::new(Prepared {
+        statement,
+        parameters: Vec::new(),
+        columns: None,
+    })
 }
 
 /// The syntax tree of a statement, unless it is empty.

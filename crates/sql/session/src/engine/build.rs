@@ -42,6 +42,7 @@ use meridian_sql_types::{Oid, SqlResult};
 
 use self::step::{Step, Work};
 use super::Engine;
+use super::locks::rows_of;
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
@@ -122,21 +123,17 @@ impl Engine {
                     }
                 }
                 Ok(Step::Busy) => self.store.wait().await,
-                Err(error) if error.is_refusal() => {
+                Err(error)
+                    if error.is_refusal()
+                        || error.code == state::PROGRAM_LIMIT_EXCEEDED && pace.rows != 1 =>
+                {
                     pace = pace.refused();
                     begin = Begin::after(&error);
                 }
-                Err(error) if error.code == state::DISK_FULL => {
+                // A single row exceeds a limit if a value is too long for an index.
+                Err(error) if matches!(error.code, state::DISK_FULL | state::PROGRAM_LIMIT_EXCEEDED) => {
                     self.end_building(index, Some(&error)).await?
                 }
-                Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => match pace.rows {
-                    // A value is too long for an index.
-                    1 => self.end_building(index, Some(&error)).await?,
-                    _ => {
-                        pace = pace.refused();
-                        begin = Begin::after(&error);
-                    }
-                },
                 Err(error) => {
                     failures += 1;
                     if failures > ATTEMPTS {
@@ -159,14 +156,10 @@ impl Engine {
     /// How many rows a table has, if the store can count them.
     async fn count_rows(&self, table: Oid) -> SqlResult<u64> {
         let open = self.open(Begin::default()).await?;
-        let Some((table, primary)) = open
-            .catalog
-            .table(table)
-            .and_then(|table| Some((table, table.primary()?)))
-        else {
+        let Some(table) = open.catalog.table(table) else {
             return Ok(0);
         };
-        let (start, end) = keys::entries(table.storage, primary.id);
+        let (start, end) = rows_of(table);
         Ok(open.txn.count(start, end).await?.unwrap_or(0))
     }
 

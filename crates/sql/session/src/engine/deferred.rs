@@ -1,10 +1,7 @@
 //! Fires deferred triggers as a statement of their own.
 
-use std::sync::Arc;
-
 use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::session::Prepared;
 
 use super::client::EngineSession;
 use crate::syntax;
@@ -21,11 +18,7 @@ impl EngineSession {
         let Some(statement) = syntax::parse("SET CONSTRAINTS ALL IMMEDIATE")?.pop() else {
             return Ok(());
         };
-        let prepared = Arc::new(Prepared {
-            statement,
-            parameters: Vec::new(),
-            columns: None,
-        });
+        let prepared = syntax::undescribed(statement);
         self.follow_privileges().await?;
         let mut earlier = Effects::default();
         // Otherwise the commit finds the conflict. A restart could replay the transaction, whose

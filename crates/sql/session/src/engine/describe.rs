@@ -8,7 +8,7 @@ use meridian_sql_ir::expr::Fields;
 use meridian_sql_ir::plan::QueryColumn;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_types::session::{Prepared, ResultColumn, Statement};
-use meridian_sql_types::{Context, Oid, SqlResult, settings};
+use meridian_sql_types::{Context, Oid, SqlResult, Type, settings};
 
 use super::client::EngineSession;
 use super::cursor::Cursors;
@@ -88,10 +88,10 @@ pub(super) fn utility_columns(
             let setting = settings::find(&name.to_ascii_lowercase());
             Some(vec![text_column(setting.map_or(name, |setting| setting.name))])
         }
-        Tree::Explain(explain) => Some(vec![ResultColumn {
-            ty: explain::result_type(explain)?.into(),
-            ..text_column("QUERY PLAN")
-        }]),
+        Tree::Explain(explain) => Some(vec![computed_column(
+            "QUERY PLAN",
+            explain::result_type(explain)?.into(),
+        )]),
         Tree::Execute(execute) => context.objects.statement(&execute.name.value)?.columns.clone(),
         Tree::Fetch {
             cursor,
@@ -163,9 +163,14 @@ pub(super) fn analyzed_part(tree: &Tree) -> Option<Plannable<'_>> {
 }
 
 fn text_column(name: &str) -> ResultColumn {
+    computed_column(name, Oid::TEXT.into())
+}
+
+/// A column that comes from no table.
+pub(super) fn computed_column(name: &str, ty: Type) -> ResultColumn {
     ResultColumn {
         name: name.to_owned(),
-        ty: Oid::TEXT.into(),
+        ty,
         source: (Oid(0), 0),
     }
 }

@@ -7,18 +7,19 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use meridian_sql_binder::{Binder, Clause, Variables};
+use meridian_sql_binder::{Binder, Clause, Variables, names_objects};
 use meridian_sql_ddl::{self as ddl, NestedQuery};
 use meridian_sql_executor::{ExecutionContext, Measures, Rows, produce};
 use meridian_sql_ir::catalog::{Catalog, Routine, View};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::system::Lookup;
 use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
@@ -66,6 +67,21 @@ impl Frame {
             .as_deref()
             .map(|captured| captured as &dyn Variables);
         binder
+    }
+
+    /// Reads the text form of a value, which may name an object.
+    pub(super) fn read_text(&self, text: &str, ty: Type) -> SqlResult<Datum> {
+        let env = &self.env;
+        if !names_objects(ty.oid) {
+            return env.catalog.read_text(text, ty, &env.context);
+        }
+        let lookup = Lookup {
+            catalog: &env.catalog,
+            context: &env.context,
+            search_path: &self.search_path,
+            checks_usage: true,
+        };
+        (crate::builtins().read_identifier)(&lookup, text, ty.oid)
     }
 
     /// The frame of a statement inside this one, which inherits everything.

@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{self, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
+use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::{Begin, KeyValue, Transaction, read_range};
 use meridian_sql_transaction::{CommitPhase, Workspace};
 use meridian_sql_types::progress::{self, Activity, Progress, Sessions, Shown, Source};
@@ -21,6 +22,7 @@ use meridian_sql_types::{Context, Oid, SqlResult};
 use parking_lot::Mutex;
 
 use super::Engine;
+use super::transaction::only_reading;
 
 /// Statements that have run for so long are shown to other processes.
 const LONG_MICROS: i64 = 1_000_000;
@@ -203,9 +205,8 @@ impl Engine {
                     None => txn.delete(key).await?,
                 }
             }
-            match txn.commit().await {
-                Err(error) if error.is_refusal() => return Ok(false),
-                result => result?,
+            if !try_commit(&*txn).await? {
+                return Ok(false);
             }
         }
         Ok(true)
@@ -214,11 +215,7 @@ impl Engine {
     /// Drops the temporary tables of processes that have died, and deletes their records.
     pub fn drop_abandoned(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let begin = Begin {
-                read_only: true,
-                ..Begin::default()
-            };
-            let txn = self.store.begin(begin).await?;
+            let txn = self.store.begin(only_reading()).await?;
             let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
             self.learn(&catalog);
             let reports = read_prefix(&*txn, keys::progress()).await?;

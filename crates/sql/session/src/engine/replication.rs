@@ -15,7 +15,7 @@ use meridian_sql_replication::walsender::command::{self, Command, Snapshot};
 use meridian_sql_replication::walsender::{Output, Sender};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Reply, ResultColumn};
+use meridian_sql_types::session::Reply;
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
@@ -23,6 +23,7 @@ use meridian_types::{LockRequest, LockWait, LockerId};
 pub use self::upkeep::SlotHold;
 use super::block::BlockState;
 use super::client::EngineSession;
+use super::describe::computed_column;
 
 /// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
 pub(super) struct Export {
@@ -31,14 +32,7 @@ pub(super) struct Export {
 }
 
 fn one_row(tag: &'static str, fields: [(&str, Oid, Datum); 4]) -> Reply {
-    let column = |(name, ty, value): (&str, Oid, Datum)| {
-        let column = ResultColumn {
-            name: name.to_owned(),
-            ty: ty.into(),
-            source: (Oid(0), 0),
-        };
-        (column, value)
-    };
+    let column = |(name, ty, value): (&str, Oid, Datum)| (computed_column(name, ty.into()), value);
     let (columns, row) = fields.into_iter().map(column).unzip();
     Reply::Row(tag, columns, row)
 }

@@ -144,11 +144,7 @@ impl EngineSession {
 
     async fn run_internal(&mut self, statements: Vec<Arc<Statement>>) -> SqlResult<()> {
         for statement in statements {
-            let prepared = Arc::new(Prepared {
-                statement,
-                parameters: Vec::new(),
-                columns: None,
-            });
+            let prepared = syntax::undescribed(statement);
             let recorded = self.open.as_ref().map_or(0, |open| open.changes.len());
             let notices = self.notices.len();
             self.run_change(&prepared).await?;

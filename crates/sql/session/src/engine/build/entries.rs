@@ -41,12 +41,7 @@ impl Engine {
             roles: self.directory.0.roles(),
             ..(*binding).clone()
         };
-        let env = Env {
-            context: Arc::new(context),
-            catalog: open.catalog.clone(),
-            params: Arc::new([]),
-            outer: Vec::new(),
-        };
+        let env = Env::new(Arc::new(context), open.catalog.clone());
         let env = Acting::restricted_owner(table, &env);
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());

@@ -212,9 +212,8 @@ impl Engine {
                 .await?;
             catalog::touch_for(txn, table.oid).await?;
             // Unlike `catalog::store`, this leaves the locked version key of the table alone.
-            let descriptor = serde_json::to_vec(&Object::Table(without(table, index)))
-                .map_err(|error| SqlError::internal(error.to_string()))?;
-            txn.put(keys::descriptor(table.oid), descriptor.into()).await?;
+            let descriptor = catalog::encode_descriptor(&Object::Table(without(table, index)))?;
+            txn.put(keys::descriptor(table.oid), descriptor).await?;
         }
         let Some(mut job) = Job::load(txn, index).await? else {
             return Ok(());

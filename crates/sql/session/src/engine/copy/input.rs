@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_binder::names_objects;
+use bytes::Buf;
 use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_ir::system::Lookup;
 use meridian_sql_parser::ast::Expr;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
@@ -224,7 +223,7 @@ impl CopyIn {
         fields::force(&mut fields, &self.format);
         let value = |(field, ty): (Option<String>, &Type)| match field {
             None => Ok(Datum::Null),
-            Some(field) => self.value(&field, *ty),
+            Some(field) => self.frame.read_text(&field, *ty),
         };
         let explain = |error: SqlError| match cause.flatten() {
             Some(cause) => error.hint(cause),
@@ -238,34 +237,13 @@ impl CopyIn {
         }
     }
 
-    fn value(&self, text: &str, ty: Type) -> SqlResult<Datum> {
-        let env = &self.frame.env;
-        if !names_objects(ty.oid) {
-            return env.catalog.read_text(text, ty, &env.context);
-        }
-        let lookup = Lookup {
-            catalog: &env.catalog,
-            context: &env.context,
-            search_path: &self.frame.search_path,
-            checks_usage: true,
-        };
-        (crate::builtins().read_identifier)(&lookup, text, ty.oid)
-    }
-
     /// Returns how many bytes it has used.
     fn read_binary(&mut self, data: &[u8], is_last: bool) -> SqlResult<usize> {
         let mut start = 0;
         if !self.has_begun {
-            let Some(length) = data
-                .get(15..19)
-                .and_then(|bytes| bytes.try_into().ok())
-                .map(i32::from_be_bytes)
-            else {
-                return if is_last {
-                    Err(malformed("COPY file signature not recognized"))
-                } else {
-                    Ok(0)
-                };
+            let incomplete = |what: &str| if is_last { Err(malformed(what)) } else { Ok(0) };
+            let Ok(length) = data.get(15..).unwrap_or_default().try_get_i32() else {
+                return incomplete("COPY file signature not recognized");
             };
             if !data.starts_with(SIGNATURE) {
                 return Err(malformed("COPY file signature not recognized"));
@@ -276,11 +254,7 @@ impl CopyIn {
             }
             start = 19 + usize::try_from(length).map_err(|_| malformed("invalid COPY file header"))?;
             if data.len() < start {
-                return if is_last {
-                    Err(malformed("invalid COPY file header"))
-                } else {
-                    Ok(0)
-                };
+                return incomplete("invalid COPY file header");
             }
             self.has_begun = true;
         }
@@ -310,16 +284,8 @@ impl CopyIn {
     /// The row at this position, and where the next one begins. `None`: it is not complete. No row:
     /// the end.
     fn binary_row(&self, data: &[u8], start: usize) -> SqlResult<Option<(Option<Row>, usize)>> {
-        let mut at = start;
-        let mut take = |count: usize| {
-            let bytes = data.get(at..at + count);
-            at += count;
-            bytes
-        };
-        let Some(count) = take(2)
-            .and_then(|bytes| bytes.try_into().ok())
-            .map(i16::from_be_bytes)
-        else {
+        let mut rest = data.get(start..).unwrap_or_default();
+        let Ok(count) = rest.try_get_i16() else {
             return Ok(None);
         };
         if count == -1 {
@@ -334,10 +300,7 @@ impl CopyIn {
         // A long row arrives in many parts, so nothing is decoded before the last one.
         let mut fields = Vec::with_capacity(self.types.len());
         for _ in &self.types {
-            let Some(length) = take(4)
-                .and_then(|bytes| bytes.try_into().ok())
-                .map(i32::from_be_bytes)
-            else {
+            let Ok(length) = rest.try_get_i32() else {
                 return Ok(None);
             };
             if length == -1 {
@@ -346,7 +309,7 @@ impl CopyIn {
             }
             let length = usize::try_from(length).ok().filter(|length| *length <= MAX_ROW);
             let length = length.ok_or_else(|| malformed("invalid field size"))?;
-            let Some(bytes) = take(length) else {
+            let Some(bytes) = rest.split_off(..length) else {
                 return Ok(None);
             };
             fields.push(Some(bytes));
@@ -365,6 +328,6 @@ impl CopyIn {
             .zip(&self.types)
             .map(value)
             .collect::<SqlResult<_>>()?;
-        Ok(Some((Some(row), at)))
+        Ok(Some((Some(row), data.len() - rest.len())))
     }
 }

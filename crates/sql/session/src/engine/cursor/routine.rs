@@ -12,11 +12,12 @@ use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CursorDeclaration, Prepared, ResultColumn};
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::session::{CursorDeclaration, Prepared};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::plan::check_declaration;
 use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
+use crate::engine::describe::computed_column;
 use crate::engine::replay::NoReplay;
 use crate::engine::routines::{CursorResult, Embedded, RoutineStatement, Spi};
 
@@ -145,11 +146,7 @@ impl Spi {
             keeping: Keeping::All,
             width: plan.fields.len(),
         };
-        let column = |(name, ty): &(String, _)| ResultColumn {
-            name: name.clone(),
-            ty: *ty,
-            source: (Oid(0), 0),
-        };
+        let column = |(name, ty): &(String, _)| computed_column(name, *ty);
         let query = CursorQuery {
             declaration,
             columns: plan.fields.iter().map(column).collect(),

@@ -136,10 +136,7 @@ impl Describer<'_> {
         let appended = |columns: Vec<String>| [row.to_vec(), columns].concat();
         match plan {
             Plan::Values(rows) => self.numbered("*VALUES*", rows.first().map_or(0, Vec::len)),
-            Plan::Scan(scan) => self.columns(
-                &scan.table.name,
-                scan.table.columns.iter().map(|column| &*column.name),
-            ),
+            Plan::Scan(scan) => self.scanned(scan),
             Plan::System(scan) => {
                 let relation = scan.relation;
                 self.columns(relation.name, relation.columns.iter().map(|(name, _)| *name))
@@ -200,12 +197,8 @@ impl Describer<'_> {
         match plan {
             Plan::Scan(scan) => self.scan_details(scan, node),
             Plan::PartialAggregate(partial) => {
-                let scan = &partial.scan;
-                node.output = self.columns(
-                    &scan.table.name,
-                    scan.table.columns.iter().map(|column| &*column.name),
-                );
-                self.scan_details(scan, node);
+                node.output = self.scanned(&partial.scan);
+                self.scan_details(&partial.scan, node);
                 node.output = self.aggregated(&partial.keys, &partial.aggregates, &node.output);
             }
             Plan::System(scan) => {
@@ -327,6 +320,11 @@ impl Describer<'_> {
         columns
             .map(|column| format!("{name}.{}", quoted(column)))
             .collect()
+    }
+
+    fn scanned(&mut self, scan: &TableScan) -> Vec<String> {
+        let names = scan.table.columns.iter().map(|column| &*column.name);
+        self.columns(&scan.table.name, names)
     }
 
     fn numbered(&mut self, relation: &str, width: usize) -> Vec<String> {

@@ -85,11 +85,7 @@ impl plpgsql::Statement for Embedded {
 impl Embedded {
     fn of(statement: Arc<Statement>) -> Self {
         Self {
-            prepared: Arc::new(Prepared {
-                statement,
-                parameters: Vec::new(),
-                columns: None,
-            }),
+            prepared: syntax::undescribed(statement),
             is_for_cursor: AtomicBool::new(false),
             planned: Mutex::default(),
         }

@@ -19,6 +19,7 @@ use super::spi::apply_settings;
 use super::statements::Reading;
 use super::{Embedded, Spi};
 use crate::engine::client::search_path_of;
+use crate::engine::describe::fields_of;
 use crate::engine::plans::Plannable;
 
 /// How a row of the last statement becomes a result.
@@ -31,16 +32,13 @@ enum Form {
 }
 
 pub(super) fn statements(routine: &Routine) -> SqlResult<Vec<Embedded>> {
-    let all = match &routine.standard_body {
-        None => Embedded::parse(&routine.body)?,
-        Some(body) => {
-            let each = body.statements.iter().map(|(text, _)| Embedded::parse(text));
-            each.collect::<SqlResult<Vec<_>>>()?
-                .into_iter()
-                .flatten()
-                .collect()
-        }
+    let Some(body) = &routine.standard_body else {
+        return Embedded::parse(&routine.body);
     };
+    let mut all = Vec::new();
+    for (text, _) in &body.statements {
+        all.extend(Embedded::parse(text)?);
+    }
     Ok(all)
 }
 
@@ -69,12 +67,7 @@ pub(crate) fn check(routine: &Arc<Routine>, catalog: &Catalog, context: &Context
                 Some(Tree::Dml(dml)) => matches!(dml, Dml::Query(_)) || !results.is_empty(),
                 _ => false,
             };
-            columns = has_rows.then(|| {
-                results
-                    .into_iter()
-                    .map(|column| (column.name, column.ty))
-                    .collect()
-            });
+            columns = has_rows.then(|| fields_of(&results));
         }
     }
     let binder = binder("");

@@ -9,12 +9,13 @@ use meridian_sql_executor::ExecutionContext;
 use meridian_sql_executor::sample::{Limits, REQUEST_COST, draw};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Scan, Transaction};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_monitor::database::Range;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::size_cache::Size;
+use crate::engine::outbox::first_keys;
 
 const PAGE_BYTES: i64 = 8_192;
 /// How many ranges are measured concurrently.
@@ -54,7 +55,9 @@ pub(super) async fn committed_size(
     let mut ranges = vec![(descriptor(0), descriptor(u32::MAX))];
     // Table by table: one estimate for all would be poor if one of many has most rows.
     let (mut start, end) = tables.clone();
-    while let Some(key) = first_key(&*txn, (start, end.clone())).await? {
+    while start < end
+        && let Some((key, _)) = first_keys(&*txn, start, end.clone(), 1).await?.pop()
+    {
         let table = key.slice(..end.len().min(key.len()));
         start = keys::prefix_end(&table);
         ranges.push((table, start.clone()));
@@ -66,20 +69,6 @@ pub(super) async fn committed_size(
     let total = Size { cost, ..total? };
     statistics.keep_size(tables, total, changed);
     Ok(total.bytes)
-}
-
-async fn first_key(txn: &dyn Transaction, (start, end): Range) -> SqlResult<Option<Bytes>> {
-    if start >= end {
-        return Ok(None);
-    }
-    let scan = Scan {
-        start,
-        end,
-        limit: 1,
-        ..Scan::default()
-    };
-    let mut page = txn.scan(scan).await?.next().await?;
-    Ok(page.pop().map(|(key, _)| key))
 }
 
 impl Statistics {

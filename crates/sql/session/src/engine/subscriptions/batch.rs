@@ -6,18 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_sql_binder::names_objects;
 use meridian_sql_executor::{Replica, RowChange, Tuple};
 use meridian_sql_ir::catalog::{Catalog, Table};
-use meridian_sql_ir::system::Lookup;
 use meridian_sql_replication::subscriber::pgoutput::{Change, Relation, Value, violation};
 use meridian_sql_replication::subscriber::source::quoted;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Prepared, Session, Statement};
+use meridian_sql_types::session::{Session, Statement};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::engine::Frame;
 use crate::engine::client::EngineSession;
+use crate::syntax;
 
 /// A change that is not written yet.
 pub(super) struct Pending {
@@ -107,11 +106,7 @@ impl Batch {
         if self.changes.is_empty() {
             return Ok(());
         }
-        let prepared = Arc::new(Prepared {
-            statement: Arc::new(Statement::empty("")),
-            parameters: Vec::new(),
-            columns: None,
-        });
+        let prepared = syntax::undescribed(Arc::new(Statement::empty("")));
         session.begin_statement().await?;
         let frame = session.frame(&prepared, Vec::new()).await?;
         // The texts, and the values that are made of them.
@@ -252,20 +247,10 @@ impl Target {
         if values.len() != self.types.len() {
             return Err(violation("a row has another number of columns than its relation"));
         }
-        let env = &frame.env;
-        let lookup = Lookup {
-            catalog: &env.catalog,
-            context: &env.context,
-            search_path: &frame.search_path,
-            checks_usage: true,
-        };
         let read = |(value, ty): (Value, &Type)| match value {
             Value::Unchanged => Ok(None),
             Value::Null => Ok(Some(Datum::Null)),
-            Value::Text(text) if names_objects(ty.oid) => {
-                (crate::builtins().read_identifier)(&lookup, &text, ty.oid).map(Some)
-            }
-            Value::Text(text) => env.catalog.read_text(&text, *ty, &env.context).map(Some),
+            Value::Text(text) => frame.read_text(&text, *ty).map(Some),
         };
         let typed = values.into_iter().zip(&self.types);
         typed

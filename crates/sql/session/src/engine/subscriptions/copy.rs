@@ -1,13 +1,11 @@
 //! The initial copy of tables: the publisher's COPY TO feeds an ordinary COPY FROM.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use meridian_sql_ir::catalog::subscriptions::Copied;
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::records::{encode, load};
 use meridian_sql_replication::subscriber::source::{Source, failed, quoted};
-use meridian_sql_types::session::{Prepared, Session};
+use meridian_sql_types::session::Session;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::worker::{Worker, overtaken};
@@ -51,12 +49,7 @@ fn qualified(catalog: &Catalog, table: &Table) -> String {
 
 async fn run(session: &mut EngineSession, text: &str) -> SqlResult<()> {
     for statement in syntax::parse(text)? {
-        let prepared = Prepared {
-            statement,
-            parameters: Vec::new(),
-            columns: None,
-        };
-        Box::pin(session.run_statement(Arc::new(prepared), Vec::new(), 0)).await?;
+        Box::pin(session.run_statement(syntax::undescribed(statement), Vec::new(), 0)).await?;
     }
     Ok(())
 }
@@ -93,19 +86,18 @@ async fn copy_table(
             run(session, &format!("INSERT INTO {name} DEFAULT VALUES")).await?;
             copied.rows += 1;
         }
-        txn.put(key, encode(&copied)?).await?;
-        return Box::pin(session.commit()).await;
+    } else {
+        run(session, &format!("COPY {name} ({columns}) FROM STDIN")).await?;
+        while let Some(row) = next_row(source).await? {
+            session.copy_data(row).await?;
+            session.take_notices();
+            copied.rows += 1;
+            let mut status = worker.status.lock();
+            status.copying = Some((copied.table, copied.rows));
+            status.failure.take_if(|failure| failure.code.starts_with("08"));
+        }
+        Box::pin(session.copy_finish(None)).await?;
     }
-    run(session, &format!("COPY {name} ({columns}) FROM STDIN")).await?;
-    while let Some(row) = next_row(source).await? {
-        session.copy_data(row).await?;
-        session.take_notices();
-        copied.rows += 1;
-        let mut status = worker.status.lock();
-        status.copying = Some((copied.table, copied.rows));
-        status.failure.take_if(|failure| failure.code.starts_with("08"));
-    }
-    Box::pin(session.copy_finish(None)).await?;
     txn.put(key, encode(&copied)?).await?;
     Box::pin(session.commit()).await
 }

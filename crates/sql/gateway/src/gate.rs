@@ -76,7 +76,7 @@ impl Gate for ClusterGate {
 
     fn login_ended(&self, user: &str, address: IpAddr, is_right: bool) -> Duration {
         if !is_right {
-            self.engines.count_failed_login();
+            self.engines.monitor().count_failed_login();
         }
         self.users().map_or(Duration::ZERO, |access| {
             access.record_login(user, address, "with a password, for SQL", is_right)
@@ -94,7 +94,7 @@ impl Gate for ClusterGate {
     }
 
     fn refused(&self, why: Refusal) {
-        self.engines.count_refusal(why);
+        self.engines.monitor().count_refusal(why);
     }
 
     fn open(

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql::engine::Engines;
+use meridian_sql::engine::{Engines, Monitor};
 use tokio::sync::Semaphore;
 
 /// How many answers a server computes concurrently.
@@ -38,14 +38,14 @@ impl Responder {
         let (engines, turns) = (self.engines.get().and_then(Weak::upgrade), self.turns.clone());
         Box::pin(async move {
             let engines = engines.ok_or_else(|| "its SQL server is not running".to_owned())?;
-            if Engines::is_urgent(&question) {
-                return Ok(engines.answer(&question));
+            if Monitor::is_urgent(&question) {
+                return Ok(engines.monitor().answer(&question));
             }
             let turn = turns.acquire_owned().await;
             // Megabytes of statistics must not block the statements of this thread.
             let answer = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
-                engines.answer(&question)
+                engines.monitor().answer(&question)
             });
             answer
                 .await

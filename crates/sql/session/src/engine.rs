@@ -32,7 +32,6 @@
 //! | `build` | online index builds and their backfill |
 //! | `garbage` | garbage collection of dropped tables |
 //! | `presence` | shows progress to other processes; finds temporary tables of dead ones |
-//! | `monitoring` | passes the questions of other nodes and of the server to the monitor |
 //! | `tracking` | counts and logs statements |
 //! | `retained` | counts the memory that a session keeps between statements |
 //! | `databases`, `admission` | an engine for each database; who may connect to it |
@@ -71,7 +70,6 @@ mod lock_table;
 mod locks;
 mod maintenance;
 mod modes;
-mod monitoring;
 mod newest_privileges;
 mod notifications;
 mod outbox;
@@ -108,7 +106,7 @@ use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
 use meridian_sql_jobs::Kind;
-use meridian_sql_monitor::Monitor;
+pub use meridian_sql_monitor::Monitor;
 pub use meridian_sql_transaction::Clock;
 use meridian_sql_transaction::{Resources, Thresholds, Transactions};
 use meridian_sql_types::memory::Budget;
@@ -210,20 +208,10 @@ pub struct Engine {
 impl Engine {
     /// An engine over a store, for a cluster without users.
     pub fn new(store: Arc<dyn Store>, clock: Clock, options: Options) -> Arc<Self> {
-        Self::with_users(store, clock, options, SharedDirectory::default())
+        Self::with_budget(store, clock, options, SharedDirectory::default(), Arc::default())
     }
 
-    /// An engine over a store, for a cluster with these users.
-    pub fn with_users(
-        store: Arc<dyn Store>,
-        clock: Clock,
-        options: Options,
-        directory: SharedDirectory,
-    ) -> Arc<Self> {
-        Self::with_budget(store, clock, options, directory, Arc::default())
-    }
-
-    /// The same, but all sessions together stay within a budget of memory, which engines can share.
+    /// The same with these users. All sessions stay within a budget of memory, which engines can share.
     pub fn with_budget(
         store: Arc<dyn Store>,
         clock: Clock,
@@ -313,23 +301,8 @@ impl Engine {
 
     /// A session for a user. `settings`: those that the client sent when it connected.
     pub fn session(self: &Arc<Self>, user: &str, settings: &[(String, String)]) -> SqlResult<EngineSession> {
-        self.session_from(user, "", settings)
-    }
-
-    /// Like [`Self::session`], with the address of the client for the audit log.
-    pub fn session_from(
-        self: &Arc<Self>,
-        user: &str,
-        address: &str,
-        settings: &[(String, String)],
-    ) -> SqlResult<EngineSession> {
-        EngineSession::new(
-            self.clone(),
-            &self.known_catalog().database,
-            user,
-            address,
-            &startup::Startup::of_client(self, &[], settings),
-        )
+        let startup = startup::Startup::of_client(self, &[], settings);
+        EngineSession::new(self.clone(), &self.known_catalog().database, user, "", &startup)
     }
 
     /// How many sessions are open.

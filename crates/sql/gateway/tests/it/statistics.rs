@@ -72,7 +72,7 @@ impl Cluster {
         let store = ClientStore::new(self.store.client_with(Builder::default().changes_tables()));
         let micros = self.micros.clone();
         let clock = Arc::new(move || micros.fetch_add(1, Relaxed));
-        Engine::with_users(Arc::new(store), clock, Options::default(), users)
+        Engine::with_budget(Arc::new(store), clock, Options::default(), users, Arc::default())
     }
 
     fn session(&mut self, name: &str) -> &mut EngineSession {

@@ -412,6 +412,13 @@ impl EngineSession {
         }
     }
 
+    pub(super) fn refuse_explicit_block(&self, what: &str) -> SqlResult<()> {
+        match self.block.is_explicit() {
+            true => self.refuse_block(what),
+            false => Ok(()),
+        }
+    }
+
     fn needs_explicit_block(&self, what: &str) -> SqlResult<()> {
         match self.block.status() {
             TransactionStatus::Idle => Err(outside_block(what)),

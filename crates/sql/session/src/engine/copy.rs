@@ -384,7 +384,7 @@ impl EngineSession {
     }
 
     /// Reads data, and writes the rows if there are enough.
-    async fn copy_read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
+    pub(super) async fn copy_read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
         let copy = self.copy.as_mut().ok_or_else(no_copy)?;
         copy.refusal.take().map_or(Ok(()), Err)?;
         let known = copy.rows.len();
@@ -409,10 +409,6 @@ impl EngineSession {
             Some(copy) if is_large || is_last => copy.write().await,
             _ => Ok(()),
         }
-    }
-
-    pub(super) async fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        self.copy_read(&data, false).await
     }
 
     pub(super) async fn copy_finish(&mut self, failure: Option<String>) -> SqlResult<String> {

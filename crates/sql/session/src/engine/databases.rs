@@ -23,7 +23,7 @@ use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::transaction::only_reading;
-use super::{Engine, Options};
+use super::{Engine, Monitor, Options};
 use crate::session::{Notice, Statement};
 use crate::syntax::redacted;
 
@@ -45,6 +45,16 @@ impl Engines {
             first,
             others: Mutex::default(),
         }
+    }
+
+    /// The monitor of the node. Its answers check no privileges, so only nodes may ask for them.
+    pub fn monitor(&self) -> &Monitor {
+        &self.first.monitor
+    }
+
+    /// See [`Monitor::figures`].
+    pub fn figures(&self) -> Vec<(String, u64)> {
+        self.monitor().figures(self.first.options.temp_space.as_deref())
     }
 
     /// Those that are in use.
@@ -198,7 +208,7 @@ impl EngineSession {
         create: &ast::CreateDatabase,
         statement: &Statement,
     ) -> SqlResult<()> {
-        self.check_database_change("CREATE DATABASE")?;
+        self.refuse_explicit_block("CREATE DATABASE")?;
         self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
         require_createdb(&context, "create database")?;
@@ -227,7 +237,7 @@ impl EngineSession {
             force,
         } = drop;
         let (name, if_exists) = (name.value.as_str(), *if_exists);
-        self.check_database_change("DROP DATABASE")?;
+        self.refuse_explicit_block("DROP DATABASE")?;
         self.refresh_roles().await?;
         let (engine, context) = (self.engine.clone(), self.context.clone());
         let change = Change::Drop {
@@ -243,14 +253,6 @@ impl EngineSession {
         if !existed {
             let error = SqlError::new("00000", format!("{}, skipping", unknown(name).message));
             self.notices.push(Notice::new(error));
-        }
-        Ok(())
-    }
-
-    fn check_database_change(&self, what: &str) -> SqlResult<()> {
-        if self.block.is_explicit() {
-            let what = format!("{what} cannot run inside a transaction block");
-            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
         }
         Ok(())
     }

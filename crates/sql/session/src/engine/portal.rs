@@ -247,12 +247,6 @@ impl EngineSession {
     /// Reads rows for the client, which gets their text one at a time.
     pub(super) async fn read_to_send(&mut self, portal: Portal, limit: usize) -> SqlResult<Batch> {
         self.sending.clear();
-        let batch = self.read(portal, limit).await?;
-        self.sending.set(sending_bytes(&batch.rows))?;
-        Ok(batch)
-    }
-
-    pub(super) async fn read(&mut self, portal: Portal, limit: usize) -> SqlResult<Batch> {
         let Some(open) = self.portals.get_mut(&portal.0) else {
             return Err(SqlError::new(
                 state::INVALID_CURSOR_NAME,
@@ -263,7 +257,9 @@ impl EngineSession {
         let batch = open.read(limit).await?;
         let ending = batch.done.as_ref().and_then(|tag| open.ending(tag));
         self.reading = None;
-        self.after_reading(batch.done.is_some(), ending).map(|()| batch)
+        self.after_reading(batch.done.is_some(), ending)?;
+        self.sending.set(sending_bytes(&batch.rows))?;
+        Ok(batch)
     }
 
     /// Takes over what computing some rows of a portal has done.

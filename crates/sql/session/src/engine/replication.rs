@@ -168,10 +168,7 @@ impl EngineSession {
     }
 
     async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
-        if self.block.is_explicit() {
-            let what = "START_REPLICATION cannot run inside a transaction block";
-            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
-        }
+        self.refuse_explicit_block("START_REPLICATION")?;
         let (engine, locks, context) = (self.engine.clone(), self.locks.clone(), self.context.clone());
         let (txn, _) = slots::present(&*engine.store).await?;
         let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;

@@ -67,7 +67,8 @@ use super::transaction::TransactionState;
 pub(crate) struct RoutineRuntime {
     pub(super) workspace: Arc<Workspace>,
     pub(super) statistics: Arc<TransactionStatistics>,
-    numbers: Arc<Numbers>,
+    /// The OIDs for new objects, which the transactions of the process share.
+    pub(super) numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,

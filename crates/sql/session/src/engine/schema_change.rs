@@ -50,7 +50,7 @@ impl Issuer<'_> {
             session.forbid_replay(NoReplay::Used("CREATE TABLE AS EXECUTE"));
         }
         let before = session.open.as_ref().map(|open| open.catalog.clone());
-        let execution = session.run_change_with(prepared, params).await?;
+        let execution = session.run_change(prepared, params).await?;
         if let Some(before) = before
             && let Some(open) = &session.open
         {
@@ -61,12 +61,7 @@ impl Issuer<'_> {
 }
 
 impl EngineSession {
-    /// Runs DDL without parameters.
-    pub(super) async fn run_change(&mut self, prepared: &Arc<Prepared>) -> SqlResult<Execution> {
-        self.run_change_with(prepared, Vec::new()).await
-    }
-
-    async fn run_change_with(
+    pub(super) async fn run_change(
         &mut self,
         prepared: &Arc<Prepared>,
         params: Vec<Datum>,
@@ -147,7 +142,7 @@ impl EngineSession {
             let prepared = syntax::undescribed(statement);
             let recorded = self.open.as_ref().map_or(0, |open| open.changes.len());
             let notices = self.notices.len();
-            self.run_change(&prepared).await?;
+            self.run_change(&prepared, Vec::new()).await?;
             self.notices.truncate(notices);
             let open = self.transaction().await?;
             open.changes.truncate(recorded);
@@ -222,7 +217,7 @@ impl TransactionState {
             ..Activity::default()
         });
         let changing = self.host.begin_change();
-        let mut done = Box::pin(Ddl::run(frame, &self.numbers, statement, tree, may_build)).await?;
+        let mut done = Box::pin(Ddl::run(frame, &self.host.numbers, statement, tree, may_build)).await?;
         drop(changing);
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));

@@ -63,8 +63,6 @@ pub(super) struct TransactionState {
     /// The committed catalog of its snapshot.
     pub(super) before: Arc<Catalog>,
     pub(super) followed: Followed,
-    /// The OIDs for new objects, which the transactions of the process share.
-    pub(super) numbers: Arc<meridian_sql_ddl::Numbers>,
     /// What its statements share: locks, deferred checks, written tables.
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,
@@ -207,7 +205,6 @@ impl Engine {
             begin,
             before: catalog.clone(),
             followed: Followed::new(self),
-            numbers: self.numbers.clone(),
             catalog,
             scope: Arc::new(TransactionScope::new(held)),
             statistics,

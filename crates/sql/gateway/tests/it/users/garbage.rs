@@ -36,7 +36,7 @@ async fn with_garbage(cluster: &FakeCluster) -> Arc<Engine> {
     let store = Arc::new(ClientStore::new(
         cluster.client_with(Builder::default().changes_tables()),
     ));
-    let engine = Engine::with_users(store, Arc::new(|| 0), Options::default(), users);
+    let engine = Engine::with_budget(store, Arc::new(|| 0), Options::default(), users, Arc::default());
     let mut session = engine.session("alice", &[]).unwrap();
     let text = "CREATE TEMP TABLE x (a int); INSERT INTO x VALUES (1);
         CREATE TABLE t (a int); INSERT INTO t VALUES (1), (2); DROP TABLE t";

@@ -53,7 +53,7 @@ impl EngineSession {
                 let waiting = self.engine.store.begin(Begin::after(&error)).await?;
                 waiting.get(vec![keys::catalog_version()], false).await?;
                 waiting.rollback().await;
-                return Box::pin(self.run_change(prepared)).await;
+                return Box::pin(self.run_change(prepared, Vec::new())).await;
             }
             Err(error) => return Err(error),
         }

@@ -192,7 +192,7 @@ impl Session for EngineSession {
 
     fn copy_in(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         async move {
-            let result = self.copy_data(data).await;
+            let result = self.copy_read(&data, false).await;
             self.finish(result).await
         }
         .boxed()

@@ -237,11 +237,6 @@ impl Spi {
         })
     }
 
-    /// What has been set since the call or the client's statement began.
-    pub(crate) fn requests(&self) -> &Mutex<Vec<SettingRequest>> {
-        &self.base.requests
-    }
-
     /// Converts a value by an assignment cast, or else through its text.
     pub(crate) async fn cast(&self, value: Datum, from: Type, to: Type) -> SqlResult<Datum> {
         let is_same = from == to || from.oid == to.oid && to.modifier < 0;

@@ -96,11 +96,6 @@ impl Opened {
         self
     }
 
-    /// A statement without rows.
-    pub(super) fn done() -> Self {
-        Self::listed(None, Vec::new())
-    }
-
     /// A statement whose rows are computed already.
     pub(in crate::engine) fn listed(columns: Option<Fields>, rows: Vec<Row>) -> Self {
         Self {

@@ -31,7 +31,7 @@ impl Spi {
         Ok(Subtransaction {
             mark,
             pending: level.host.pending.lock().clone(),
-            requests: self.requests().lock().clone(),
+            requests: self.base.requests.lock().clone(),
             constraints: scope.constraints.lock().clone(),
             next_lock: scope.held.mark(),
         })
@@ -66,7 +66,7 @@ impl Spi {
         .await?;
         level.host.workspace.release(&mark.id)?;
         *level.host.pending.lock() = pending;
-        *self.requests().lock() = requests;
+        *self.base.requests.lock() = requests;
         *scope.constraints.lock() = constraints;
         // A statement that runs again needs its locks, or it could be outdated for ever.
         match scope.held.take_outdated() {

@@ -39,7 +39,7 @@ pub(in crate::engine) struct RoutineStatement<'a> {
 impl Spi {
     pub(super) async fn utility(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Opened> {
         let Some(tree) = statement.tree() else {
-            return Ok(Opened::done());
+            return Ok(Opened::listed(None, Vec::new()));
         };
         let word = syntax::source(&statement.prepared.statement)
             .split_whitespace()
@@ -78,7 +78,7 @@ impl Spi {
             }
             host.cursors.forbid_replay(NoReplay::Used(reason));
         }
-        let mut result = Opened::done();
+        let mut result = Opened::listed(None, Vec::new());
         let issued = RoutineStatement {
             spi: self,
             host,

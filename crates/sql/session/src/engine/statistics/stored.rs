@@ -43,13 +43,7 @@ pub(super) async fn distributions(
 }
 
 impl Statistics {
-    /// Brings what is stored for a table into the cache, unless that has it.
-    pub(super) async fn load(&self, txn: &dyn Transaction, table: &Table) -> SqlResult<()> {
-        let summary = summaries(txn, &[table]).await?.pop().flatten();
-        self.follow(txn, table, summary).await
-    }
-
-    /// The same, after the summary was read.
+    /// Brings the sample of a stored summary into the cache, unless that has it.
     pub(super) async fn follow(
         &self,
         txn: &dyn Transaction,

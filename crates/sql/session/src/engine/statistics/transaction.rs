@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::analyze::{Effort, analyze};
 use super::cache::Known;
-use super::stored::Sampled;
+use super::stored::{Sampled, distributions, summaries};
 use super::{Statistics, policy, record};
 use crate::engine::Frame;
 
@@ -34,11 +34,6 @@ struct OwnSample {
     known: Known,
     /// For a sample of ANALYZE: what to store, and which changes of the transaction it reflects.
     analyzed: Option<(Sampled, Changes)>,
-}
-
-/// What a transaction has done with the rows of a table.
-fn changes(scope: &TransactionScope, table: &Table) -> Changes {
-    scope.changes.of(table)
 }
 
 /// What a plan lacks.
@@ -91,7 +86,8 @@ impl Statistics {
         }
         let start = self.cache().entry(table).total;
         let txn = self.snapshot().await?;
-        self.load(&*txn, table).await?;
+        let summary = summaries(&*txn, &[table]).await?.pop().flatten();
+        self.follow(&*txn, table, summary).await?;
         let Some(lack) = lack() else { return Ok(()) };
         let roles = frame.env.context.roles.clone();
         let quick = analyze(&*txn, table, catalog, roles, Effort::Quick, &frame.run.memory).await?;
@@ -136,7 +132,7 @@ impl TransactionStatistics {
         scope: &TransactionScope,
         read: impl FnOnce(&mut Known, f64) -> T,
     ) -> Option<T> {
-        let added = changes(scope, table).added;
+        let added = scope.changes.of(table).added;
         let (mut own, mut cache) = (self.own.lock(), self.shared.cache());
         let (known, committed) = match own.0.get_mut(&table.storage) {
             Some(own) => (&mut own.known, 0),
@@ -150,7 +146,7 @@ impl TransactionStatistics {
     fn privacy(&self, table: &Table, scope: &TransactionScope) -> (bool, bool) {
         let catalog = self.shared.catalog();
         let committed = catalog.table(table.oid);
-        let is_own = committed != Some(table) || changes(scope, table).changed > 0;
+        let is_own = committed != Some(table) || scope.changes.of(table).changed > 0;
         let is_shared = committed.is_some_and(|committed| committed.storage == table.storage);
         (is_own, is_own && !(self.is_serializable && is_shared))
     }
@@ -193,7 +189,7 @@ impl TransactionStatistics {
             &run.memory,
         )
         .await?;
-        let added = changes(&run.transaction, table).added;
+        let added = run.transaction.changes.of(table).added;
         let before = self.with_known(table, &run.transaction, |known, rows| {
             Known::new(known.scaled(rows), added)
         });
@@ -216,7 +212,7 @@ impl TransactionStatistics {
         let (time, start) = ((shared.clock)(), shared.cache().entry(table).total);
         let snapshot = shared.snapshot().await?;
         let (txn, seen) = match reads_own {
-            true => (&*run.txn, changes(&run.transaction, table)),
+            true => (&*run.txn, run.transaction.changes.of(table)),
             false => (&*snapshot, Changes::default()),
         };
         let target = env.context.settings.integer("default_statistics_target");
@@ -225,14 +221,9 @@ impl TransactionStatistics {
         let mut statistics = analyze(txn, table, &env.catalog, roles, effort, &run.memory).await?;
         let mut changed = 0;
         if !columns.is_empty() {
-            let summary = super::stored::summaries(&*snapshot, &[table])
-                .await?
-                .pop()
-                .flatten();
+            let summary = summaries(&*snapshot, &[table]).await?.pop().flatten();
             let stored = match &summary {
-                Some(summary) => {
-                    super::stored::distributions(&*snapshot, table, summary, &env.catalog).await?
-                }
+                Some(summary) => distributions(&*snapshot, table, summary, &env.catalog).await?,
                 None => None,
             };
             let older = self.analyzed(table).or(stored.map(Arc::new)).unwrap_or_default();
@@ -283,7 +274,7 @@ impl TransactionStatistics {
         let samples = std::mem::take(&mut *self.own.lock());
         for (storage, own) in samples.0 {
             if let Some((table, (sampled, seen))) = catalog.table_stored_at(storage).zip(own.analyzed) {
-                let later = changes(scope, table) - seen;
+                let later = scope.changes.of(table) - seen;
                 let start = self.shared.cache().entry(table).total - later;
                 // The transaction is committed, so it cannot fail. The background task catches up.
                 if let Err(error) = self.shared.publish(table, sampled, start, true).await {

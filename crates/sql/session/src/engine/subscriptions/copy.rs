@@ -89,7 +89,7 @@ async fn copy_table(
     } else {
         run(session, &format!("COPY {name} ({columns}) FROM STDIN")).await?;
         while let Some(row) = next_row(source).await? {
-            session.copy_data(row).await?;
+            session.copy_read(&row, false).await?;
             session.take_notices();
             copied.rows += 1;
             let mut status = worker.status.lock();

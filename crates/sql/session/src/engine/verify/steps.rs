@@ -166,7 +166,7 @@ impl Engines {
                 {
                     continue;
                 }
-                let open = engine.open_to_verify().await?;
+                let open = engine.open(only_reading()).await?;
                 open.txn.rollback().await;
                 let env = engine.verify_env(&open);
                 for ((key, value), place) in stored.iter().zip(&mut places) {
@@ -228,10 +228,6 @@ impl Engine {
         self.known_catalog().database.number
     }
 
-    async fn open_to_verify(&self) -> SqlResult<TransactionState> {
-        self.open(only_reading()).await
-    }
-
     /// For binding definitions and showing keys. No function of a user runs in it.
     fn verify_env(&self, open: &TransactionState) -> Env {
         let context = Context {
@@ -243,7 +239,7 @@ impl Engine {
     }
 
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {
-        let open = self.open_to_verify().await?;
+        let open = self.open(only_reading()).await?;
         let env = self.verify_env(&open);
         let is_due =
             |table: &&Table| table.oid.0 >= from.table && !env.catalog.is_temporary_schema(table.schema);

@@ -211,7 +211,7 @@ impl Engine {
         Self::with_budget(store, clock, options, SharedDirectory::default(), Arc::default())
     }
 
-    /// The same with these users. All sessions stay within a budget of memory, which engines can share.
+    /// The same with these users, and a memory budget for all sessions, which engines can share.
     pub fn with_budget(
         store: Arc<dyn Store>,
         clock: Clock,

@@ -219,11 +219,8 @@ impl EngineSession {
         self.end_running(None);
     }
 
-    pub(super) fn fail_call(&mut self, code: &'static str) {
-        self.end_running(Some(code));
-    }
-
-    fn end_running(&mut self, failure: Option<&str>) {
+    /// `failure`: the SQLSTATE of the running statement.
+    pub(super) fn end_running(&mut self, failure: Option<&str>) {
         self.tracker.unused_time = None;
         if let Some(mut call) = self.tracker.running.take() {
             let now = (self.engine.clock)();

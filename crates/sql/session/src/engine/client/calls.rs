@@ -52,7 +52,7 @@ impl EngineSession {
         // Before the end of the transaction undoes SET LOCAL.
         self.filter_notices();
         if let Err(error) = &result {
-            self.fail_call(error.code);
+            self.end_running(Some(error.code));
             self.fail().await;
         }
         result
@@ -249,7 +249,7 @@ impl Session for EngineSession {
     }
 
     fn abort(&mut self) {
-        self.fail_call(state::QUERY_CANCELED);
+        self.end_running(Some(state::QUERY_CANCELED));
         // Dropping the transaction rolls it back.
         if let Some(open) = self.interrupt() {
             open.scope.held.abandon();

@@ -18,6 +18,11 @@ use crate::engine::Frame;
 use crate::engine::client::EngineSession;
 use crate::syntax;
 
+/// So many changes, or messages with so many bytes, are written as one batch, and then committed at
+/// the next end of a transaction. With a few indexes they still fit into one commit of the store.
+const BATCH_CHANGES: usize = 1_000;
+const BATCH_BYTES: usize = 2 << 20;
+
 /// A change that is not written yet.
 pub(super) struct Pending {
     pub(super) relation: Arc<Relation>,
@@ -81,12 +86,8 @@ impl Batch {
         self.bytes += bytes;
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.changes.len()
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn is_full(&self) -> bool {
+        self.changes.len() >= BATCH_CHANGES || self.bytes >= BATCH_BYTES
     }
 
     /// The table of a relation, unless it is not subscribed, or its copy has this commit already.

@@ -26,10 +26,6 @@ use super::batch::{Batch, Pending};
 use super::worker::{Worker, overtaken};
 use crate::engine::client::EngineSession;
 
-/// So many changes, or messages with so many bytes, are written as one batch, and then committed at
-/// the next end of a transaction. With a few indexes they still fit into one commit of the store.
-const BATCH_CHANGES: usize = 1_000;
-const BATCH_BYTES: usize = 2 << 20;
 /// How often at most the position is committed while nothing is published.
 const IDLE_MICROS: i64 = 500_000;
 
@@ -174,7 +170,7 @@ impl Stream<'_> {
                     },
                     bytes,
                 );
-                if self.batch.len() >= BATCH_CHANGES || self.batch.bytes() >= BATCH_BYTES {
+                if self.batch.is_full() {
                     self.write().await?;
                 }
             }

@@ -15,7 +15,7 @@ use meridian_sql_replication::walsender::command::{self, Command, Snapshot};
 use meridian_sql_replication::walsender::{Output, Sender};
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Reply, ResultColumn};
+use meridian_sql_types::session::Reply;
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
@@ -23,6 +23,7 @@ use meridian_types::{LockRequest, LockWait, LockerId};
 pub use self::upkeep::SlotHold;
 use super::block::BlockState;
 use super::client::EngineSession;
+use super::describe::computed_column;
 
 /// Keeps a snapshot that CREATE_REPLICATION_SLOT has exported, and the proof of that.
 pub(super) struct Export {
@@ -31,14 +32,7 @@ pub(super) struct Export {
 }
 
 fn one_row(tag: &'static str, fields: [(&str, Oid, Datum); 4]) -> Reply {
-    let column = |(name, ty, value): (&str, Oid, Datum)| {
-        let column = ResultColumn {
-            name: name.to_owned(),
-            ty: ty.into(),
-            source: (Oid(0), 0),
-        };
-        (column, value)
-    };
+    let column = |(name, ty, value): (&str, Oid, Datum)| (computed_column(name, ty.into()), value);
     let (columns, row) = fields.into_iter().map(column).unzip();
     Reply::Row(tag, columns, row)
 }
@@ -174,10 +168,7 @@ impl EngineSession {
     }
 
     async fn start_replication(&mut self, name: &str, from: u64, output: Output) -> SqlResult<Reply> {
-        if self.block.is_explicit() {
-            let what = "START_REPLICATION cannot run inside a transaction block";
-            return Err(SqlError::new(state::ACTIVE_SQL_TRANSACTION, what));
-        }
+        self.refuse_explicit_block("START_REPLICATION")?;
         let (engine, locks, context) = (self.engine.clone(), self.locks.clone(), self.context.clone());
         let (txn, _) = slots::present(&*engine.store).await?;
         let catalog = engine.load_catalog(&*txn, &engine.known_catalog()).await?;

@@ -9,7 +9,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn comment(&mut self, comment: &ast::Comment) -> SqlResult<&'static str> {
+    pub(super) async fn comment(&mut self, comment: &ast::Comment) -> SqlResult<()> {
         let ast::Comment { target, text } = comment;
         let text = text.clone().filter(|text| !text.is_empty());
         match target {
@@ -50,7 +50,7 @@ impl Ddl<'_> {
                 self.comment_on_part(table, oid, true, text);
             }
         }
-        Ok("COMMENT")
+        Ok(())
     }
 
     async fn comment_on_object(

@@ -66,7 +66,7 @@ impl Ddl<'_> {
         self.put_database(database).await
     }
 
-    pub(super) async fn alter_database(&mut self, alter: &ast::AlterDatabase) -> SqlResult<&'static str> {
+    pub(super) async fn alter_database(&mut self, alter: &ast::AlterDatabase) -> SqlResult<()> {
         let ast::AlterDatabase { name, action } = alter;
         let mut database = self.owned_database(&name.value).await?;
         match action {
@@ -87,7 +87,6 @@ impl Ddl<'_> {
                 self.notice(SqlError::new("00000", "version has not changed"))
             }
         }
-        self.put_database(database).await?;
-        Ok("ALTER DATABASE")
+        self.put_database(database).await
     }
 }

@@ -12,10 +12,7 @@ use super::Ddl;
 use super::grant::{class_of, invalid};
 
 impl Ddl<'_> {
-    pub(super) fn alter_default_privileges(
-        &mut self,
-        alter: &ast::AlterDefaultPrivileges,
-    ) -> SqlResult<&'static str> {
+    pub(super) fn alter_default_privileges(&mut self, alter: &ast::AlterDefaultPrivileges) -> SqlResult<()> {
         let ast::AlterDefaultPrivileges {
             roles,
             schemas,
@@ -69,7 +66,7 @@ impl Ddl<'_> {
             }
             self.put(Object::Schema(schema));
         }
-        Ok("ALTER DEFAULT PRIVILEGES")
+        Ok(())
     }
 
     /// Gives a new object the privileges that its owner grants by default.

@@ -13,7 +13,7 @@ use self::cascade::Cascade;
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn drop(&mut self, statement: &ast::DropObjects) -> SqlResult<&'static str> {
+    pub(super) async fn drop(&mut self, statement: &ast::DropObjects) -> SqlResult<()> {
         let ast::DropObjects {
             kind,
             names,
@@ -39,19 +39,7 @@ impl Ddl<'_> {
                 Err(error) => self.skip_missing(error, *if_exists)?,
             }
         }
-        self.drop_all(&targets, *cascade).await?;
-        Ok(match kind {
-            ObjectKind::Table => "DROP TABLE",
-            ObjectKind::View => "DROP VIEW",
-            ObjectKind::MaterializedView => "DROP MATERIALIZED VIEW",
-            ObjectKind::Index => "DROP INDEX",
-            ObjectKind::Schema => "DROP SCHEMA",
-            ObjectKind::Sequence => "DROP SEQUENCE",
-            ObjectKind::Type => "DROP TYPE",
-            ObjectKind::Domain => "DROP DOMAIN",
-            ObjectKind::Extension => "DROP EXTENSION",
-            ObjectKind::Database => "DROP DATABASE",
-        })
+        self.drop_all(&targets, *cascade).await
     }
 
     /// What DROP names, if the user may drop it.

@@ -12,7 +12,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<&'static str> {
+    pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<()> {
         let ast::CreateEnum { name, labels } = create;
         let (schema, name, is_temporary) = self.placed(name, false).await?;
         self.check_type_name(schema, &name)?;
@@ -45,10 +45,10 @@ impl Ddl<'_> {
             comment: None,
             uncommitted: Vec::new(),
         }));
-        Ok("CREATE TYPE")
+        Ok(())
     }
 
-    pub(super) fn alter_enum(&mut self, alter: &ast::AlterEnum) -> SqlResult<&'static str> {
+    pub(super) fn alter_enum(&mut self, alter: &ast::AlterEnum) -> SqlResult<()> {
         let ast::AlterEnum { name, action } = alter;
         let found = self.catalog.enum_type(self.owned_enum(name)?).cloned();
         let mut found = found.ok_or_else(|| SqlError::internal("an enum type is missing"))?;
@@ -60,9 +60,7 @@ impl Ddl<'_> {
             } => {
                 check_label(label)?;
                 if index_of(&found, label).is_ok() {
-                    return self
-                        .skip_duplicate(duplicate(label), *if_not_exists)
-                        .map(|()| "ALTER TYPE");
+                    return self.skip_duplicate(duplicate(label), *if_not_exists);
                 }
                 let index = match position {
                     None => found.labels.len(),
@@ -85,7 +83,7 @@ impl Ddl<'_> {
             }
         }
         self.put(Object::Enum(found));
-        Ok("ALTER TYPE")
+        Ok(())
     }
 }
 

@@ -14,10 +14,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn create_extension(
-        &mut self,
-        create: &ast::CreateExtension,
-    ) -> SqlResult<&'static str> {
+    pub(super) async fn create_extension(&mut self, create: &ast::CreateExtension) -> SqlResult<()> {
         // CASCADE installs required extensions, and none requires another.
         let ast::CreateExtension {
             name,
@@ -32,9 +29,7 @@ impl Ddl<'_> {
                 state::DUPLICATE_OBJECT,
                 format!("extension \"{name}\" already exists"),
             );
-            return self
-                .skip_duplicate(error, *if_not_exists)
-                .map(|()| "CREATE EXTENSION");
+            return self.skip_duplicate(error, *if_not_exists);
         }
         let available = available(name, version.as_deref())?;
         let schema = match schema {
@@ -53,18 +48,18 @@ impl Ddl<'_> {
         }
         let extension = available.install(self.oid().await?, &self.context.user);
         self.put_extension(schema, extension);
-        Ok("CREATE EXTENSION")
+        Ok(())
     }
 
     /// There is one version of each extension.
-    pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<&'static str> {
+    pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<()> {
         self.owned_extension(name)?;
         let version = available(name, version)?.version;
         self.notice(SqlError::new(
             "00000",
             format!("version \"{version}\" of extension \"{name}\" is already installed"),
         ));
-        Ok("ALTER EXTENSION")
+        Ok(())
     }
 
     pub(super) fn move_extension(&mut self, name: &str, schema: &str) -> SqlResult<()> {

@@ -88,7 +88,7 @@ pub(super) fn invalid(what: impl Into<String>) -> SqlError {
 }
 
 impl Ddl<'_> {
-    pub(super) async fn grant(&mut self, grant: &ast::Grant) -> SqlResult<&'static str> {
+    pub(super) async fn grant(&mut self, grant: &ast::Grant) -> SqlResult<()> {
         let ast::Grant {
             change,
             target,
@@ -170,7 +170,7 @@ impl Ddl<'_> {
                 }
             }
         }
-        Ok(if change.is_grant { "GRANT" } else { "REVOKE" })
+        Ok(())
     }
 
     /// The objects that `ALL … IN SCHEMA` means.

@@ -73,6 +73,8 @@ pub struct Ddl<'a> {
     pub(crate) context: &'a Arc<Context>,
     pub(crate) search_path: &'a [Oid],
     pub(crate) text: &'a str,
+    /// The command tag: the name of the statement, or `SELECT` if it stores the result of a query.
+    tag: &'a str,
     pub(crate) notices: Vec<Notice>,
     /// Temporary relations that were created, and whether they end with the transaction.
     temporary: Vec<(Oid, bool)>,
@@ -122,6 +124,7 @@ impl<'a> Ddl<'a> {
             context: &frame.env().context,
             search_path: frame.search_path(),
             text,
+            tag: "",
             notices: Vec::new(),
             temporary: Vec::new(),
             may_build: false,
@@ -143,15 +146,17 @@ impl<'a> Ddl<'a> {
         numbers: &'a Numbers,
         statement: &'a Statement,
         tree: &ast::Ddl,
+        command: &'a str,
         may_build: bool,
     ) -> SqlResult<Done> {
         let mut ddl = Self {
             may_build,
+            tag: command,
             ..Self::new(frame, numbers, &statement.text, frame.env().catalog.clone())
         };
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
-        let tag = Box::pin(ddl.statement(tree)).await?;
+        Box::pin(ddl.statement(tree)).await?;
         // New databases would lack what is meant for them.
         if ddl.context.is_template && !ddl.changed.is_empty() {
             return Err(SqlError::unsupported("changing objects in template1")
@@ -161,10 +166,10 @@ impl<'a> Ddl<'a> {
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
         ddl.store().await?;
-        ddl.note_locks(tree, tag, named?);
+        ddl.note_locks(tree, named?);
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
-            tag: tag.to_owned(),
+            tag: ddl.tag.to_owned(),
             catalog: Arc::new(ddl.catalog),
             notices: ddl.notices,
             temporary: ddl.temporary,
@@ -174,8 +179,7 @@ impl<'a> Ddl<'a> {
         })
     }
 
-    /// Runs a statement, and returns its tag.
-    async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<&'static str> {
+    async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<()> {
         match statement {
             ast::Ddl::CreateTable(create) => self.create_table(create).await,
             ast::Ddl::CreateTableAs(create) => self.create_table_as(create).await,

@@ -15,8 +15,8 @@ use meridian_sql_types::{Oid, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    /// Tells the transaction which locks the statement with this tag needs. It has run already.
-    pub(super) fn note_locks(&self, statement: &ast::Ddl, tag: &str, named: Vec<(Oid, LockMode)>) {
+    /// Tells the transaction which locks the statement needs. It has run already.
+    pub(super) fn note_locks(&self, statement: &ast::Ddl, named: Vec<(Oid, LockMode)>) {
         let mut locks = BTreeMap::new();
         let mut need = |(relation, mode): (Oid, LockMode)| {
             let known = locks.entry(relation).or_insert(mode);
@@ -32,7 +32,7 @@ impl Ddl<'_> {
             if new.is_none_or(|new| is_replaced(old, new)) {
                 need((old.oid(), AccessExclusive));
             }
-            if let Some(mode) = mode_of_changed(statement, tag) {
+            if let Some(mode) = mode_of_changed(statement, self.tag) {
                 need((old.oid(), mode));
             }
         }

@@ -14,7 +14,7 @@ use super::Ddl;
 use super::drop::Target;
 
 impl Ddl<'_> {
-    pub(super) async fn drop_owned(&mut self, named: &[Role], cascade: bool) -> SqlResult<&'static str> {
+    pub(super) async fn drop_owned(&mut self, named: &[Role], cascade: bool) -> SqlResult<()> {
         let (roles, databases) = self.owners_named(named, "drop").await?;
         // The sequence of a column goes with its table.
         let is_part = |object: &Object| object.as_sequence().is_some_and(|found| found.owned_by.is_some());
@@ -35,11 +35,10 @@ impl Ddl<'_> {
         let publications: BTreeSet<_> = publications.map(|found| found.oid).collect();
         self.drop_all(&targets, cascade).await?;
         self.drop_publications(&publications).await?;
-        self.give_up(&roles, None, &databases).await?;
-        Ok("DROP OWNED")
+        self.give_up(&roles, None, &databases).await
     }
 
-    pub(super) async fn reassign_owned(&mut self, named: &[Role], to: &Role) -> SqlResult<&'static str> {
+    pub(super) async fn reassign_owned(&mut self, named: &[Role], to: &Role) -> SqlResult<()> {
         let (roles, databases) = self.owners_named(named, "reassign").await?;
         let heir = self.role_named(to)?;
         self.require_privileges_of(&heir, "reassign")?;
@@ -52,7 +51,7 @@ impl Ddl<'_> {
             }
             self.has_changed_database |= had_any;
         }
-        Ok("REASSIGN OWNED")
+        Ok(())
     }
 
     /// The roles, for which the user must be able to act, and all databases.

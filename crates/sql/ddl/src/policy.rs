@@ -14,12 +14,12 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<&'static str> {
+    pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<()> {
         let ast::PolicyStatement { name, table, action } = statement;
         let (name, if_exists) = (&name.value, *action == PolicyAction::Drop { if_exists: true });
         let mut table = match self.owned_table(table) {
             Ok(table) => (*table).clone(),
-            Err(error) => return self.skip_missing(error, if_exists).map(|()| statement.tag()),
+            Err(error) => return self.skip_missing(error, if_exists),
         };
         self.require_kind(table.oid, &table.name, ast::ObjectKind::Table)?;
         let policies = &mut table.row_security.policies;
@@ -51,7 +51,7 @@ impl Ddl<'_> {
                 let kind = if if_exists { "relation" } else { "table" };
                 let what = format!("policy \"{name}\" for {kind} \"{}\" does not exist", table.name);
                 let error = SqlError::new(state::UNDEFINED_OBJECT, what);
-                return self.skip_missing(error, if_exists).map(|()| statement.tag());
+                return self.skip_missing(error, if_exists);
             }
             (PolicyAction::Alter(clauses), Some(old)) => Some(self.with_clauses(old, clauses, &table)?),
             (PolicyAction::Rename(new), Some(old)) => {
@@ -72,7 +72,7 @@ impl Ddl<'_> {
         policies.extend(policy);
         policies.sort_by(|one, other| one.name.cmp(&other.name));
         self.put(Object::Table(table));
-        Ok(statement.tag())
+        Ok(())
     }
 
     /// The policy with the clauses that a statement has. It keeps the others.

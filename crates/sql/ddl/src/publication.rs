@@ -20,7 +20,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn publication(&mut self, statement: &PublicationStatement) -> SqlResult<&'static str> {
+    pub(super) async fn publication(&mut self, statement: &PublicationStatement) -> SqlResult<()> {
         match statement {
             PublicationStatement::Create {
                 name,
@@ -57,7 +57,7 @@ impl Ddl<'_> {
                 self.put_publication(publication).await?;
             }
         }
-        Ok(statement.tag())
+        Ok(())
     }
 
     async fn new_publication(&mut self, name: &str, has_all_tables: bool) -> SqlResult<Publication> {

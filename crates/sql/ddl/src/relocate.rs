@@ -9,34 +9,22 @@ use super::Ddl;
 use super::table::require_unused_constraint;
 
 impl Ddl<'_> {
-    pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<&'static str> {
+    pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<()> {
         let ast::AlterObject {
             kind,
             name,
             if_exists,
             action,
         } = alter;
-        let tag = match kind {
-            ObjectKind::Table => "ALTER TABLE",
-            ObjectKind::Index => "ALTER INDEX",
-            ObjectKind::View => "ALTER VIEW",
-            ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
-            ObjectKind::Sequence => "ALTER SEQUENCE",
-            ObjectKind::Type => "ALTER TYPE",
-            ObjectKind::Domain => "ALTER DOMAIN",
-            ObjectKind::Schema => "ALTER SCHEMA",
-            ObjectKind::Database => "ALTER DATABASE",
-            ObjectKind::Extension => "ALTER EXTENSION",
-        };
         let oid = match (kind, action) {
             (ObjectKind::Database, ObjectAction::Owner(role)) => {
-                return self.give_database(&name.name, role).await.map(|()| tag);
+                return self.give_database(&name.name, role).await;
             }
             (ObjectKind::Extension, ObjectAction::SetSchema(schema)) => {
-                return self.move_extension(&name.name, &schema.value).map(|()| tag);
+                return self.move_extension(&name.name, &schema.value);
             }
             (ObjectKind::Database | ObjectKind::Extension, _) => {
-                return Err(SqlError::unsupported(format!("{tag} … RENAME")));
+                return Err(SqlError::unsupported(format!("{} … RENAME", self.tag)));
             }
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
             (ObjectKind::Type | ObjectKind::Domain, _) => self.owned_type(name, *kind)?,
@@ -49,7 +37,7 @@ impl Ddl<'_> {
                 _,
             ) => {
                 let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
-                    return Ok(tag);
+                    return Ok(());
                 };
                 self.refuse_composite(oid)?;
                 // These two forms accept every kind of relation.
@@ -91,7 +79,7 @@ impl Ddl<'_> {
                 }
             }
         }
-        Ok(tag)
+        Ok(())
     }
 
     pub(super) fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {

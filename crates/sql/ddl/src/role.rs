@@ -28,7 +28,7 @@ use self::edit::Edit;
 use super::Ddl;
 
 impl<'a> Ddl<'a> {
-    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<&'static str> {
+    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<()> {
         self.run
             .require_feature(Feature::RoleStatements, statement.tag())?;
         let (record, stored) = self.role_record().await?;
@@ -55,7 +55,7 @@ impl<'a> Ddl<'a> {
         }
         self.notices.append(&mut edit.notices);
         if edit.roles.all().eq(before.all()) {
-            return Ok(statement.tag());
+            return Ok(());
         }
         for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
             if edit
@@ -85,7 +85,7 @@ impl<'a> Ddl<'a> {
         let committed = self.context.roles.committed().unwrap_or(&before).clone();
         self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
         self.has_changed_database = true;
-        Ok(statement.tag())
+        Ok(())
     }
 
     /// The record of the roles, with its value. The commit fails if others change it.

@@ -36,7 +36,7 @@ fn without_position(mut error: SqlError) -> SqlError {
 }
 
 impl Ddl<'_> {
-    pub(super) async fn routine(&mut self, statement: &RoutineStatement) -> SqlResult<&'static str> {
+    pub(super) async fn routine(&mut self, statement: &RoutineStatement) -> SqlResult<()> {
         match statement {
             RoutineStatement::Create(create) => self.create_routine(create).await?,
             RoutineStatement::CreateAggregate(create) => self.create_aggregate(create).await?,
@@ -98,7 +98,7 @@ impl Ddl<'_> {
                 });
             }
         }
-        Ok(statement.tag())
+        Ok(())
     }
 
     fn owned_routine(&self, kind: RoutineKind, signature: &ast::Signature) -> SqlResult<Arc<Routine>> {

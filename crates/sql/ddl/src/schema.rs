@@ -12,7 +12,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn create_schema(&mut self, create: &ast::CreateSchema) -> SqlResult<&'static str> {
+    pub(super) async fn create_schema(&mut self, create: &ast::CreateSchema) -> SqlResult<()> {
         let ast::CreateSchema {
             name,
             if_not_exists,
@@ -29,14 +29,13 @@ impl Ddl<'_> {
         require_member(self.context, &owner)?;
         if let Err(error) = self.check_schema_name(name) {
             let is_skipped = *if_not_exists && error.code == state::DUPLICATE_SCHEMA;
-            return self.skip_duplicate(error, is_skipped).map(|()| "CREATE SCHEMA");
+            return self.skip_duplicate(error, is_skipped);
         }
         let elements = ordered_elements(elements, name)?;
         let oid = self.oid().await?;
         self.put(Object::Schema(Schema::new(oid, name.to_owned(), owner.clone())));
         self.store().await?;
-        self.create_elements(oid, owner, &elements).await?;
-        Ok("CREATE SCHEMA")
+        self.create_elements(oid, owner, &elements).await
     }
 
     /// Runs each element as a statement of the owner, with the schema first in the search path.

@@ -9,7 +9,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn create_sequence(&mut self, create: &ast::CreateSequence) -> SqlResult<&'static str> {
+    pub(super) async fn create_sequence(&mut self, create: &ast::CreateSequence) -> SqlResult<()> {
         let ast::CreateSequence {
             name,
             persistence,
@@ -33,7 +33,7 @@ impl Ddl<'_> {
                 ..sequence
             }));
         }
-        Ok("CREATE SEQUENCE")
+        Ok(())
     }
 
     /// The descriptor of a new sequence with these options.
@@ -71,7 +71,7 @@ impl Ddl<'_> {
         Ok(sequence)
     }
 
-    pub(super) async fn alter_sequence(&mut self, alter: &ast::AlterSequence) -> SqlResult<&'static str> {
+    pub(super) async fn alter_sequence(&mut self, alter: &ast::AlterSequence) -> SqlResult<()> {
         let ast::AlterSequence {
             name,
             if_exists,
@@ -83,7 +83,7 @@ impl Ddl<'_> {
                 self.change_sequence(old, options).await?;
             }
         }
-        Ok("ALTER SEQUENCE")
+        Ok(())
     }
 
     /// Gives a sequence other options.

@@ -30,7 +30,7 @@ fn duplicate_trigger(name: &str, relation: &str, predicate: &str) -> SqlError {
 }
 
 impl Ddl<'_> {
-    pub(super) async fn create_trigger(&mut self, create: &ast::CreateTrigger) -> SqlResult<&'static str> {
+    pub(super) async fn create_trigger(&mut self, create: &ast::CreateTrigger) -> SqlResult<()> {
         let ast::CreateTrigger {
             or_replace,
             name,
@@ -98,7 +98,7 @@ impl Ddl<'_> {
                 all.push(trigger);
             })
         });
-        Ok("CREATE TRIGGER")
+        Ok(())
     }
 
     /// The table, or what stands for the view, to which the user may add a trigger.
@@ -201,7 +201,7 @@ impl Ddl<'_> {
         });
     }
 
-    pub(super) fn rename_trigger(&mut self, trigger: &TriggerName, to: &str) -> SqlResult<&'static str> {
+    pub(super) fn rename_trigger(&mut self, trigger: &TriggerName, to: &str) -> SqlResult<()> {
         self.owned_oid(&trigger.table)?;
         let (relation, oid) = self.owned_trigger(trigger)?;
         let all = self
@@ -212,7 +212,7 @@ impl Ddl<'_> {
             return Err(duplicate_trigger(to, &trigger.table.name, "already exists"));
         }
         self.change_trigger((relation, oid), |trigger| to.clone_into(&mut trigger.name));
-        Ok("ALTER TRIGGER")
+        Ok(())
     }
 
     pub(super) fn comment_on_trigger(
@@ -230,7 +230,7 @@ impl Ddl<'_> {
         trigger: &TriggerName,
         if_exists: bool,
         cascade: bool,
-    ) -> SqlResult<&'static str> {
+    ) -> SqlResult<()> {
         match self.owned_trigger(trigger) {
             Ok((relation, oid)) => self.drop_all(&[Target::Trigger(relation, oid)], cascade).await?,
             Err(mut error) => {
@@ -241,6 +241,6 @@ impl Ddl<'_> {
                 self.skip_missing(error, if_exists)?;
             }
         }
-        Ok("DROP TRIGGER")
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn truncate(&mut self, truncate: &ast::Truncate) -> SqlResult<&'static str> {
+    pub(super) async fn truncate(&mut self, truncate: &ast::Truncate) -> SqlResult<()> {
         let ast::Truncate {
             tables: names,
             restart_identity,
@@ -61,8 +61,7 @@ impl Ddl<'_> {
         for sequence in sequences {
             self.restart(sequence, None).await?;
         }
-        self.fire_truncate(&triggered, Timing::After).await?;
-        Ok("TRUNCATE TABLE")
+        self.fire_truncate(&triggered, Timing::After).await
     }
 
     /// Fires the triggers of tables, which see the statement's changes so far.

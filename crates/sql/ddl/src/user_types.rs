@@ -21,7 +21,7 @@ use super::Ddl;
 const MAX_NESTING: usize = 100;
 
 impl Ddl<'_> {
-    pub(super) async fn type_statement(&mut self, statement: &TypeStatement) -> SqlResult<&'static str> {
+    pub(super) async fn type_statement(&mut self, statement: &TypeStatement) -> SqlResult<()> {
         let TypeStatement { name, action } = statement;
         self.run
             .require_feature(Feature::UserTypes, statement.command())?;
@@ -32,7 +32,7 @@ impl Ddl<'_> {
             TypeAction::AlterComposite(actions) => self.alter_composite(name, actions).await?,
             TypeAction::AlterDomain(action) => self.alter_domain(name, action).await?,
         }
-        Ok(statement.command())
+        Ok(())
     }
 
     /// A type with a free name and a new OID, which the caller adds.

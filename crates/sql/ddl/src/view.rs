@@ -26,7 +26,7 @@ pub(super) struct Resolved {
 }
 
 impl Ddl<'_> {
-    pub(super) async fn create_view(&mut self, create: &ast::CreateView) -> SqlResult<&'static str> {
+    pub(super) async fn create_view(&mut self, create: &ast::CreateView) -> SqlResult<()> {
         let ast::CreateView {
             name,
             or_replace,
@@ -91,8 +91,7 @@ impl Ddl<'_> {
         };
         self.set_view_options(&mut view, parameters)?;
         self.put(Object::View(view));
-        self.check_view(oid, &bound)?;
-        Ok("CREATE VIEW")
+        self.check_view(oid, &bound)
     }
 
     pub(super) fn resolve_view(&self, query: &ast::Query, names: &[ast::Ident]) -> SqlResult<Resolved> {

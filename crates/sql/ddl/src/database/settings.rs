@@ -12,7 +12,7 @@ use meridian_sql_types::{SqlError, SqlResult, settings};
 use crate::{Ddl, setting_text, zone_of_interval};
 
 impl Ddl<'_> {
-    pub(crate) async fn alter_role(&mut self, alter: &ast::AlterRole) -> SqlResult<&'static str> {
+    pub(crate) async fn alter_role(&mut self, alter: &ast::AlterRole) -> SqlResult<()> {
         let ast::AlterRole {
             role,
             database,
@@ -22,7 +22,7 @@ impl Ddl<'_> {
             let mut database = self.owned_database(&name.value).await?;
             self.change_settings(&mut database.properties.settings, change, |_| true)?;
             self.put_database(database).await?;
-            return Ok("ALTER ROLE");
+            return Ok(());
         }
         let (txn, roles) = (&*self.run.txn, &self.current_roles().await?);
         let role = self.configurable_role(role.as_ref())?;
@@ -46,7 +46,7 @@ impl Ddl<'_> {
         record.in_database.retain(|number, _| exists(*number));
         record.store(txn).await?;
         self.has_changed_database = true;
-        Ok("ALTER ROLE")
+        Ok(())
     }
 
     /// The name of a role whose settings the user may change. `None`: all roles.

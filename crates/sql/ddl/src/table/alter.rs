@@ -60,7 +60,7 @@ impl Pass {
 
 impl Ddl<'_> {
     /// ALTER TABLE, and the same actions for other kinds of relations.
-    pub(crate) async fn alter_table(&mut self, alter: &ast::AlterTable) -> SqlResult<&'static str> {
+    pub(crate) async fn alter_table(&mut self, alter: &ast::AlterTable) -> SqlResult<()> {
         let ast::AlterTable {
             kind,
             // No table has descendants.
@@ -69,15 +69,8 @@ impl Ddl<'_> {
             is_async,
             actions,
         } = alter;
-        let tag = match kind {
-            ObjectKind::Index => "ALTER INDEX",
-            ObjectKind::View => "ALTER VIEW",
-            ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
-            ObjectKind::Sequence => "ALTER SEQUENCE",
-            _ => "ALTER TABLE",
-        };
         let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
-            return Ok(tag);
+            return Ok(());
         };
         self.refuse_composite(oid)?;
         // These two take any kind of relation.
@@ -100,7 +93,7 @@ impl Ddl<'_> {
         if let (true, [TableAction::ValidateConstraint(name)]) = (is_async, actions.as_slice()) {
             self.record_validation(oid, &name.value).await?;
         }
-        Ok(tag)
+        Ok(())
     }
 
     pub(super) async fn run_passes(&mut self, old: Table, actions: &[TableAction]) -> SqlResult<()> {

@@ -12,7 +12,7 @@ use super::parameters::{self, Subject};
 use crate::Ddl;
 
 impl Ddl<'_> {
-    pub(crate) async fn create_table(&mut self, create: &ast::CreateTable) -> SqlResult<&'static str> {
+    pub(crate) async fn create_table(&mut self, create: &ast::CreateTable) -> SqlResult<()> {
         let ast::CreateTable {
             name,
             persistence,
@@ -36,7 +36,7 @@ impl Ddl<'_> {
             table.of_type = of_type.as_ref().map(|name| self.table_type(name)).transpose()?;
             self.define_table(table, elements).await?;
         }
-        Ok("CREATE TABLE")
+        Ok(())
     }
 
     /// The descriptor of a new table, without columns. `None` if IF NOT EXISTS skips it.

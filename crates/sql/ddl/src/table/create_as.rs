@@ -14,7 +14,7 @@ use super::columns::stored_collation;
 use crate::{Ddl, NestedQuery};
 
 impl Ddl<'_> {
-    pub(crate) async fn create_table_as(&mut self, create: &ast::CreateTableAs) -> SqlResult<&'static str> {
+    pub(crate) async fn create_table_as(&mut self, create: &ast::CreateTableAs) -> SqlResult<()> {
         let ast::CreateTableAs {
             name,
             persistence,
@@ -31,13 +31,14 @@ impl Ddl<'_> {
             if let TableSource::Query(query) = source {
                 self.result_columns(query)?;
             }
-            return Ok("CREATE TABLE AS");
+            return Ok(());
         };
-        let (columns, query, tag) = match source {
-            TableSource::Query(query) if !with_data => (self.result_columns(query)?, None, "CREATE TABLE AS"),
+        let (columns, query) = match source {
+            TableSource::Query(query) if !with_data => (self.result_columns(query)?, None),
             TableSource::Query(_) | TableSource::Execute(_) => {
                 let query = self.frame.plan_source(self.text, source).await?;
-                (query.columns.clone(), with_data.then_some(query), "SELECT")
+                self.tag = "SELECT";
+                (query.columns.clone(), with_data.then_some(query))
             }
         };
         self.add_result_columns(&mut table, &columns, names)?;
@@ -49,7 +50,7 @@ impl Ddl<'_> {
             }
             None => self.put_table(table),
         }
-        Ok(tag)
+        Ok(())
     }
 
     /// Binds a query that does not run, and so needs no privileges on its tables.

@@ -15,7 +15,7 @@ use super::{SYSTEM_COLUMNS, find_column};
 use crate::Ddl;
 
 impl Ddl<'_> {
-    pub(crate) async fn create_index(&mut self, create: &ast::CreateIndex) -> SqlResult<&'static str> {
+    pub(crate) async fn create_index(&mut self, create: &ast::CreateIndex) -> SqlResult<()> {
         let ast::CreateIndex {
             name,
             unique,
@@ -58,7 +58,7 @@ impl Ddl<'_> {
             index.included.push(included_column(&table, element)?);
         }
         if name.is_some() && self.exists(table.schema, &index.name, *if_not_exists)? {
-            return Ok("CREATE INDEX");
+            return Ok(());
         }
         let first = table.indexes.len();
         self.attach_index(&mut table, index).await?;
@@ -67,7 +67,7 @@ impl Ddl<'_> {
             false => self.backfill_indexes(&mut table, first).await?,
         }
         self.put_table(table);
-        Ok("CREATE INDEX")
+        Ok(())
     }
 
     pub(super) fn index_column(

@@ -17,13 +17,8 @@ use meridian_sql_types::{SqlError, SqlResult};
 use crate::Ddl;
 use crate::view::Resolved;
 
-const CREATE: &str = "CREATE MATERIALIZED VIEW";
-
 impl Ddl<'_> {
-    pub(crate) async fn create_materialized_view(
-        &mut self,
-        create: &ast::CreateTableAs,
-    ) -> SqlResult<&'static str> {
+    pub(crate) async fn create_materialized_view(&mut self, create: &ast::CreateTableAs) -> SqlResult<()> {
         let ast::CreateTableAs {
             name,
             persistence,
@@ -33,7 +28,7 @@ impl Ddl<'_> {
             source,
             with_data,
         } = create;
-        self.run.require_feature(Feature::MaterializedViews, CREATE)?;
+        self.run.require_feature(Feature::MaterializedViews, self.tag)?;
         let TableSource::Query(query) = source else {
             return Err(SqlError::internal("a materialized view has no query"));
         };
@@ -57,7 +52,7 @@ impl Ddl<'_> {
             .new_table(name, *persistence, *if_not_exists, options)
             .await?
         else {
-            return Ok(CREATE);
+            return Ok(());
         };
         self.add_result_columns(&mut table, &bound.columns, names)?;
         self.add_hidden_key(&mut table).await?;
@@ -70,12 +65,13 @@ impl Ddl<'_> {
         self.put_table(table.clone());
         self.check_view(table.oid, &bound)?;
         if !with_data {
-            return Ok(CREATE);
+            return Ok(());
         }
-        self.populate(table).await.map(|()| "SELECT")
+        self.tag = "SELECT";
+        self.populate(table).await
     }
 
-    pub(crate) async fn refresh(&mut self, refresh: &ast::Refresh) -> SqlResult<&'static str> {
+    pub(crate) async fn refresh(&mut self, refresh: &ast::Refresh) -> SqlResult<()> {
         let ast::Refresh {
             name,
             concurrently,
@@ -103,7 +99,7 @@ impl Ddl<'_> {
             true => self.populate(table).await.map_err(as_failed_build)?,
             false => self.put_table(table),
         }
-        Ok("REFRESH MATERIALIZED VIEW")
+        Ok(())
     }
 
     fn check_concurrent_refresh(&self, table: &Table, with_data: bool) -> SqlResult<()> {

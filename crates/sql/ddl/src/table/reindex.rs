@@ -17,7 +17,7 @@ use super::names;
 use crate::Ddl;
 
 impl Ddl<'_> {
-    pub(crate) async fn reindex(&mut self, reindex: &ast::Reindex) -> SqlResult<&'static str> {
+    pub(crate) async fn reindex(&mut self, reindex: &ast::Reindex) -> SqlResult<()> {
         let ast::Reindex {
             target,
             name,
@@ -44,7 +44,7 @@ impl Ddl<'_> {
         }
         // System relations are computed, and have no indexes.
         if is_system_table && self.context.roles.is_superuser(&self.context.user) {
-            return Ok("REINDEX");
+            return Ok(());
         }
         let (tables, only) = self.reindex_targets(*target, name)?;
         let named = only.and_then(|oid| self.catalog.index(oid));
@@ -56,7 +56,7 @@ impl Ddl<'_> {
         for table in tables {
             self.rebuild(table, only, is_verbose).await?;
         }
-        Ok("REINDEX")
+        Ok(())
     }
 
     /// CONCURRENTLY and VERBOSE.

@@ -219,14 +219,23 @@ impl TransactionState {
         let Some(ast::Statement::Ddl(tree)) = syntax::tree(statement) else {
             return Err(SqlError::internal("the statement is not DDL"));
         };
+        let command = command_name(tree);
         let _shown = frame.env.context.progress.begin(Activity {
-            command: command_name(tree).into(),
+            command: command.clone().into(),
             phase: "changing the schema".into(),
             began: frame.env.context.statement_time,
             ..Activity::default()
         });
         let changing = self.host.begin_change();
-        let mut done = Box::pin(Ddl::run(frame, &self.numbers, statement, tree, may_build)).await?;
+        let mut done = Box::pin(Ddl::run(
+            frame,
+            &self.numbers,
+            statement,
+            tree,
+            &command,
+            may_build,
+        ))
+        .await?;
         drop(changing);
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
@@ -319,7 +328,7 @@ fn nontransactional(ddl: &ast::Ddl) -> SqlResult<Option<&'static str>> {
     })
 }
 
-/// The name of a statement in errors.
+/// The name of a statement in errors, and its command tag.
 pub(super) fn command_name(ddl: &ast::Ddl) -> String {
     let name = match ddl {
         ast::Ddl::AlterTable(ast::AlterTable { kind, .. })

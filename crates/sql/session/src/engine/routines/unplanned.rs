@@ -120,7 +120,7 @@ impl<'a> RoutineStatement<'a> {
             )));
         }
         let changing = host.begin_change();
-        let done = Ddl::run(frame, &host.numbers, statement, tree, false).await?;
+        let done = Ddl::run(frame, &host.numbers, statement, tree, name, false).await?;
         drop(changing);
         let cursors = &host.cursors;
         if let Err(error) = cursors.check_tables(tree, &frame.env.catalog, &done.catalog, name) {

@@ -116,10 +116,7 @@ impl Ddl<'_> {
     }
 
     pub(super) fn remove_extension(&mut self, oid: Oid) {
-        if let Some((schema, found)) = extensions::installed(&self.catalog)
-            .into_iter()
-            .find(|(_, found)| found.oid == oid)
-        {
+        if let Some((schema, found)) = extensions::find(&self.catalog, oid) {
             self.put_extension(
                 schema,
                 Extension {

@@ -198,7 +198,7 @@ impl Ddl<'_> {
                 self.check_type_name(schema, &range.multirange)?;
             }
             let table = moved.as_table();
-            for index in table.into_iter().flat_map(meridian_sql_pg_catalog::shown_indexes) {
+            for index in table.into_iter().flat_map(|table| table.shown_indexes()) {
                 self.exists(schema, &index.name, false)?;
             }
             self.change(oid, |object| match object {

@@ -13,7 +13,6 @@ use meridian_sql_ir::privileges::inquiry::role_oid;
 use meridian_sql_ir::privileges::{Privilege, context_may};
 use meridian_sql_ir::system::{MERIDIAN, Relation};
 use meridian_sql_pg_catalog::declare::relation;
-use meridian_sql_pg_catalog::shown_indexes;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -187,7 +186,7 @@ fn statements<'a>(
 /// `None` also if the table was truncated or rewritten since: the key may have other types now.
 fn index_of<'a>(table: &'a Table, key: &[u8]) -> Option<&'a Index> {
     let id = keys::index_of(key).filter(|_| keys::storage(key) == Some(table.storage))?;
-    shown_indexes(table).find(|index| index.id == id)
+    table.shown_indexes().find(|index| index.id == id)
 }
 
 fn key_text(row: &ContendedRow, table: Option<&Table>, env: &Env) -> Option<String> {

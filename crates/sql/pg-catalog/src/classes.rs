@@ -16,7 +16,7 @@ use crate::arguments::{int_at, is_true_at, oid_at, text_or_null};
 use crate::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::keys;
 use crate::roles::shown_owner;
-use crate::{acl, built_in_acl, builtins, dependencies, names, shown_indexes, views};
+use crate::{acl, built_in_acl, builtins, dependencies, names, views};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -237,7 +237,7 @@ pub(super) enum Source<'a> {
 pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = Entry<'a>> {
     let stored = scope.objects(&env.catalog).flat_map(|object| {
         let indexes = object.as_table().into_iter().flat_map(|table| {
-            shown_indexes(table).map(move |index| Entry {
+            table.shown_indexes().map(move |index| Entry {
                 oid: index.oid,
                 schema: table.schema,
                 name: &index.name,
@@ -377,7 +377,7 @@ impl<'a> Entry<'a> {
 
     fn has_indexes(&self) -> bool {
         self.table()
-            .is_some_and(|table| shown_indexes(table).next().is_some())
+            .is_some_and(|table| table.shown_indexes().next().is_some())
     }
 
     /// Tools look for foreign keys only on tables with triggers, which enforce them in PostgreSQL.

@@ -78,11 +78,7 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     for check in object.as_type().into_iter().flat_map(|found| found.checks()) {
         add(Target::Constraint(oid, check.oid), check.comment.as_deref());
     }
-    for policy in object
-        .as_table()
-        .into_iter()
-        .flat_map(|table| &table.row_security.policies)
-    {
+    for policy in object.policies() {
         add(Target::Policy(oid, policy.oid), policy.comment.as_deref());
     }
     let extensions = object
@@ -91,11 +87,7 @@ fn within(env: &Env, object: &Object) -> Vec<((Oid, Oid, u32), String)> {
     for (_, extension) in extensions.iter().flatten().filter(|(schema, _)| *schema == oid) {
         add(Target::Extension(extension.oid), extension.comment.as_deref());
     }
-    for publication in object
-        .as_schema()
-        .into_iter()
-        .flat_map(|schema| &schema.publications)
-    {
+    for publication in object.publications() {
         let address = (PG_PUBLICATION, publication.oid, 0);
         all.extend(publication.comment.clone().map(|text| (address, text)));
     }

@@ -19,7 +19,7 @@ pub(super) use self::target::{PG_CLASS, part_oid, part_owners};
 use crate::arguments::{int_at, oid_at, text_or_null};
 use crate::declare::relation;
 use crate::keys;
-use crate::{builtins, expressions, shown_indexes, views};
+use crate::{builtins, expressions, extensions, views};
 
 pub(super) static RELATIONS: &[Relation] = &[relation! {
     PG_CATALOG.pg_depend = 2608,
@@ -135,9 +135,7 @@ fn describe_object(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
 /// The objects whose descriptors hold what an object and its parts depend on.
 pub fn needed_objects(env: &Env, object: &Object) -> Vec<Oid> {
     let holder = |found: Dependency| match found.referenced {
-        Target::Extension(oid) => super::extensions::installed(&env.catalog)
-            .into_iter()
-            .find_map(|(schema, extension)| (extension.oid == oid).then_some(schema)),
+        Target::Extension(oid) => Some(extensions::find(&env.catalog, oid)?.0),
         target => target.object(&env.catalog),
     };
     of_object(env, object).into_iter().filter_map(holder).collect()
@@ -166,7 +164,7 @@ fn of_object(env: &Env, object: &Object) -> Vec<Dependency> {
             }
         }
         Object::Table(table) => {
-            shown_indexes(table).for_each(|index| found.index(table, index));
+            table.shown_indexes().for_each(|index| found.index(table, index));
             table.of_type.into_iter().for_each(|ty| found.uses_type(own, ty));
             found.constraints(table);
             found.policies(table);
@@ -233,12 +231,7 @@ impl Collector<'_> {
                 0 => match self.env.catalog.index(oid) {
                     Some((table, index)) if index.is_constraint => Target::Constraint(table.oid, oid),
                     Some(_) => Target::Index(oid),
-                    None if super::extensions::installed(&self.env.catalog)
-                        .iter()
-                        .any(|(_, found)| found.oid == oid) =>
-                    {
-                        Target::Extension(oid)
-                    }
+                    None if extensions::find(&self.env.catalog, oid).is_some() => Target::Extension(oid),
                     None => continue,
                 },
                 _ => Target::Column(oid, id),

@@ -177,3 +177,8 @@ pub fn installed(catalog: &Catalog) -> Vec<(Oid, Extension)> {
     all.retain(|(_, found)| !found.version.is_empty());
     all
 }
+
+/// The installed extension with this OID, and its schema.
+pub fn find(catalog: &Catalog, oid: Oid) -> Option<(Oid, Extension)> {
+    installed(catalog).into_iter().find(|(_, found)| found.oid == oid)
+}

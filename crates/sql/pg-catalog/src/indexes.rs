@@ -14,7 +14,7 @@ use crate::collations::collation_of;
 use crate::declare::{NO_OID, NULL, relation};
 use crate::keys;
 use crate::names::quoted;
-use crate::{expressions, names, shown_indexes};
+use crate::{expressions, names};
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -75,7 +75,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 pub fn all<'a>(env: &'a Env, scope: &Scope) -> impl Iterator<Item = (&'a Table, &'a Index)> {
     scope
         .tables(&env.catalog)
-        .flat_map(|table| shown_indexes(table).map(move |index| (table, index)))
+        .flat_map(|table| table.shown_indexes().map(move |index| (table, index)))
 }
 
 fn each_key<T>(index: &Index, value: impl Fn(&IndexColumn) -> T) -> Vec<T> {

@@ -52,7 +52,7 @@ pub mod views;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_binder::Binder;
-use meridian_sql_ir::catalog::{Catalog, Index, Table};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Builtins, Relation};
@@ -184,10 +184,4 @@ fn search_path(env: &Env) -> Vec<Oid> {
         path.insert(0, schema);
     }
     path
-}
-
-/// The indexes that users know of: not that of a hidden primary key.
-pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
-    let is_hidden = table.columns.iter().any(|column| column.is_hidden);
-    table.indexes.iter().skip(usize::from(is_hidden))
 }

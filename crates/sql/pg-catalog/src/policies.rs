@@ -58,6 +58,15 @@ fn all<'a>(env: &'a Env, scope: &Scope) -> Vec<(&'a Table, &'a Policy)> {
     tables.flat_map(of_table).collect()
 }
 
+/// The table that has the policy with this OID, and the policy.
+pub(super) fn find(catalog: &Catalog, oid: Oid) -> Option<(Oid, &Policy)> {
+    let table = catalog.holders(oid).find(|holder| holder.as_table().is_some())?;
+    Some((
+        table.oid(),
+        table.policies().iter().find(|policy| policy.oid == oid)?,
+    ))
+}
+
 /// Its letter and its name.
 fn command(policy: &Policy) -> (&'static str, &'static str) {
     match policy.command {

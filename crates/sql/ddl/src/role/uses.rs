@@ -82,10 +82,7 @@ impl Ddl<'_> {
                     "{how} default privileges on new {kind}s belonging to role {owner}"
                 ));
             }
-            let policies = object
-                .as_table()
-                .into_iter()
-                .flat_map(|table| &table.row_security.policies);
+            let policies = object.policies().iter();
             let policies = policies.filter(|policy| policy.roles.iter().any(|role| role == name));
             let policies: Vec<_> = policies
                 .map(|policy| format!("target of policy {} on {described}", policy.name))
@@ -103,10 +100,7 @@ impl Ddl<'_> {
                 columns.map(|column| format!("privileges for column {} of {described}", column.name)),
             );
             lines.extend(policies);
-            let publications = object
-                .as_schema()
-                .into_iter()
-                .flat_map(|schema| &schema.publications);
+            let publications = object.publications().iter();
             let own = publications.filter(|found| found.owner == name);
             lines.extend(own.map(|found| format!("owner of publication {}", found.name)));
             let built_in = object

@@ -20,7 +20,6 @@ impl Template {
     pub(super) fn indexes_for(&self, table: &Table) -> Vec<Index> {
         let source = &self.0;
         let primary = source.primary_key().map(|index| index.oid);
-        let has_hidden_key = source.columns.iter().any(|column| column.is_hidden);
         let copy = |index: &Index| {
             let mut copy = Index {
                 name: String::new(),
@@ -46,9 +45,7 @@ impl Template {
             copy
         };
         source
-            .indexes
-            .iter()
-            .skip(has_hidden_key.into())
+            .shown_indexes()
             .filter(|index| !index.is_building)
             .map(copy)
             .collect()

@@ -241,11 +241,6 @@ impl Database {
         all.iter().map(|(key, value)| Self::read(key, value)).collect()
     }
 
-    /// Creates a database.
-    pub async fn create(txn: &dyn Transaction, name: &str, owner: &str) -> SqlResult<()> {
-        Self::new(name, owner).add(txn).await
-    }
-
     /// Creates this database, with the next number.
     pub async fn add(mut self, txn: &dyn Transaction) -> SqlResult<()> {
         if Self::named(txn, &self.name, true).await?.is_some() {

@@ -104,8 +104,7 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
     let range = object.as_type().and_then(|found| found.multirange());
     all.extend(range.map(|(schema, name)| Claim::Name(schema, name)));
     if let Object::Table(table) = object {
-        let is_hidden = table.columns.iter().any(|column| column.is_hidden);
-        let named = table.indexes.iter().skip(is_hidden.into());
+        let named = table.shown_indexes();
         all.extend(named.map(|index| Claim::Name(table.schema, &index.name)));
     }
     all

@@ -6,7 +6,9 @@ use meridian_sql_types::Oid;
 use serde::{Deserialize, Serialize};
 
 use super::stored::is_false;
-use super::{Column, FIRST_AHEAD, Publication, Routine, Sequence, Table, TypeDefinition, UserType, View};
+use super::{
+    Column, FIRST_AHEAD, Policy, Publication, Routine, Sequence, Table, TypeDefinition, UserType, View,
+};
 use crate::acl::{Acl, DefaultGrant, Protected};
 use crate::privileges::built_in::BuiltInGrants;
 
@@ -125,6 +127,27 @@ impl EnumType {
     pub const GAP: i64 = 1 << 32;
 }
 
+/// Borrows a field that all descriptors have. With `mut`, a shared routine is copied first.
+macro_rules! field {
+    (mut $object:ident.$field:ident) => {
+        field!($object, $field, Arc::make_mut, &mut)
+    };
+    ($object:ident.$field:ident) => {
+        field!($object, $field, Arc::as_ref, &)
+    };
+    ($object:ident, $field:ident, $routine:expr, $($borrow:tt)+) => {
+        match $object {
+            Object::Schema(found) => $($borrow)+ found.$field,
+            Object::Routine(found) => $($borrow)+ $routine(found).$field,
+            Object::Table(found) => $($borrow)+ found.$field,
+            Object::View(found) => $($borrow)+ found.$field,
+            Object::Sequence(found) => $($borrow)+ found.$field,
+            Object::Enum(found) => $($borrow)+ found.$field,
+            Object::Type(found) => $($borrow)+ found.$field,
+        }
+    };
+}
+
 impl Object {
     /// The storage id under which a table is locked. A view has its OID, which no table gets.
     pub fn lock_id(&self) -> Option<u32> {
@@ -150,28 +173,12 @@ impl Object {
 
     /// Gives it another name.
     pub fn set_name(&mut self, name: String) {
-        match self {
-            Self::Schema(found) => found.name = name,
-            Self::Routine(found) => Arc::make_mut(found).name = name,
-            Self::Table(found) => found.name = name,
-            Self::View(found) => found.name = name,
-            Self::Sequence(found) => found.name = name,
-            Self::Enum(found) => found.name = name,
-            Self::Type(found) => found.name = name,
-        }
+        *field!(mut self.name) = name;
     }
 
     /// The user who owns it.
     pub fn owner(&self) -> &str {
-        match self {
-            Self::Schema(found) => &found.owner,
-            Self::Routine(found) => &found.owner,
-            Self::Table(found) => &found.owner,
-            Self::View(found) => &found.owner,
-            Self::Sequence(found) => &found.owner,
-            Self::Enum(found) => &found.owner,
-            Self::Type(found) => &found.owner,
-        }
+        field!(self.owner)
     }
 
     /// Gives it to another user, together with what the old owner has and has granted.
@@ -179,67 +186,27 @@ impl Object {
         let old = self.owner().to_owned();
         self.replace_in_columns(&old, &owner);
         *self.acl_mut() = Protected::object(self).given_to(&owner);
-        match self {
-            Self::Schema(found) => found.owner = owner,
-            Self::Routine(found) => Arc::make_mut(found).owner = owner,
-            Self::Table(found) => found.owner = owner,
-            Self::View(found) => found.owner = owner,
-            Self::Sequence(found) => found.owner = owner,
-            Self::Enum(found) => found.owner = owner,
-            Self::Type(found) => found.owner = owner,
-        }
+        *field!(mut self.owner) = owner;
     }
 
     /// What was granted to others.
     pub fn acl(&self) -> &Acl {
-        match self {
-            Self::Schema(found) => &found.acl,
-            Self::Routine(found) => &found.acl,
-            Self::Table(found) => &found.acl,
-            Self::View(found) => &found.acl,
-            Self::Sequence(found) => &found.acl,
-            Self::Enum(found) => &found.acl,
-            Self::Type(found) => &found.acl,
-        }
+        field!(self.acl)
     }
 
     /// As [`Self::acl`], to change it.
     pub fn acl_mut(&mut self) -> &mut Acl {
-        match self {
-            Self::Schema(found) => &mut found.acl,
-            Self::Routine(found) => &mut Arc::make_mut(found).acl,
-            Self::Table(found) => &mut found.acl,
-            Self::View(found) => &mut found.acl,
-            Self::Sequence(found) => &mut found.acl,
-            Self::Enum(found) => &mut found.acl,
-            Self::Type(found) => &mut found.acl,
-        }
+        field!(mut self.acl)
     }
 
     /// Sets or removes its comment.
     pub fn set_comment(&mut self, comment: Option<String>) {
-        match self {
-            Self::Schema(found) => found.comment = comment,
-            Self::Routine(found) => Arc::make_mut(found).comment = comment,
-            Self::Table(found) => found.comment = comment,
-            Self::View(found) => found.comment = comment,
-            Self::Sequence(found) => found.comment = comment,
-            Self::Enum(found) => found.comment = comment,
-            Self::Type(found) => found.comment = comment,
-        }
+        *field!(mut self.comment) = comment;
     }
 
     /// Its OID.
     pub fn oid(&self) -> Oid {
-        match self {
-            Self::Schema(found) => found.oid,
-            Self::Routine(found) => found.oid,
-            Self::Table(found) => found.oid,
-            Self::View(found) => found.oid,
-            Self::Sequence(found) => found.oid,
-            Self::Enum(found) => found.oid,
-            Self::Type(found) => found.oid,
-        }
+        *field!(self.oid)
     }
 
     /// The OIDs that it and its parts have taken from the counter.
@@ -273,15 +240,7 @@ impl Object {
 
     /// Its name.
     pub fn name(&self) -> &str {
-        match self {
-            Self::Schema(found) => &found.name,
-            Self::Routine(found) => &found.name,
-            Self::Table(found) => &found.name,
-            Self::View(found) => &found.name,
-            Self::Sequence(found) => &found.name,
-            Self::Enum(found) => &found.name,
-            Self::Type(found) => &found.name,
-        }
+        field!(self.name)
     }
 
     /// Its schema; for a schema, itself.
@@ -299,15 +258,7 @@ impl Object {
 
     /// The text of COMMENT ON.
     pub fn comment(&self) -> Option<&str> {
-        match self {
-            Self::Schema(found) => found.comment.as_deref(),
-            Self::Routine(found) => found.comment.as_deref(),
-            Self::Table(found) => found.comment.as_deref(),
-            Self::View(found) => found.comment.as_deref(),
-            Self::Sequence(found) => found.comment.as_deref(),
-            Self::Enum(found) => found.comment.as_deref(),
-            Self::Type(found) => found.comment.as_deref(),
-        }
+        field!(self.comment).as_deref()
     }
 
     /// The columns of a table or view, hidden ones too, or the attributes of a composite type.
@@ -338,6 +289,16 @@ impl Object {
             },
             Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => None,
         }
+    }
+
+    /// The policies of a table.
+    pub fn policies(&self) -> &[Policy] {
+        self.as_table().map_or(&[], |table| &table.row_security.policies)
+    }
+
+    /// The publications that a schema holds.
+    pub fn publications(&self) -> &[Publication] {
+        self.as_schema().map_or(&[], |schema| &schema.publications)
     }
 
     /// The schema, if it is one.

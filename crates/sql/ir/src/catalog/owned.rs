@@ -117,14 +117,8 @@ pub trait Owned: Clone + PartialEq {
 impl Owned for Object {
     fn roles_of_parts(&self) -> Vec<&str> {
         let entries = self.columns().flat_map(|column| &column.acl.0);
-        let policies = self
-            .as_table()
-            .into_iter()
-            .flat_map(|table| &table.row_security.policies);
-        let publications = self
-            .as_schema()
-            .into_iter()
-            .flat_map(|schema| &schema.publications);
+        let policies = self.policies().iter();
+        let publications = self.publications().iter();
         let named = entries.flat_map(|entry| [&entry.to, &entry.by]);
         let built_in = self
             .as_schema()

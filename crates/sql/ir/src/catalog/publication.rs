@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
 
@@ -69,19 +68,14 @@ impl Publication {
 
 /// The error for a name that no publication has.
 pub fn unknown_publication(name: &str) -> SqlError {
-    SqlError::new(
-        state::UNDEFINED_OBJECT,
-        format!("publication \"{name}\" does not exist"),
-    )
+    SqlError::undefined_object("publication", name)
 }
 
 impl Catalog {
     /// All publications, the oldest first.
     pub fn publications(&self) -> &[Publication] {
-        match self.object(PG_CATALOG).and_then(|object| object.as_schema()) {
-            Some(schema) => &schema.publications,
-            None => &[],
-        }
+        self.object(PG_CATALOG)
+            .map_or(&[], |schema| schema.publications())
     }
 
     /// The publication with this name.

@@ -157,6 +157,12 @@ impl Table {
         self.columns.iter().filter(|column| !column.is_hidden)
     }
 
+    /// The indexes that users know of: not that of a hidden primary key.
+    pub fn shown_indexes(&self) -> impl Iterator<Item = &Index> {
+        let is_hidden = self.columns.iter().any(|column| column.is_hidden);
+        self.indexes.iter().skip(is_hidden.into())
+    }
+
     /// The index under which the rows are stored.
     pub fn primary(&self) -> Option<&Index> {
         self.indexes.first()

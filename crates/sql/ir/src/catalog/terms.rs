@@ -84,9 +84,7 @@ pub(super) fn entries(object: &Object) -> BTreeSet<(Term, Oid)> {
             uses.extend(routine.supports());
         }
         Object::Table(table) => {
-            // The index of a hidden key has no name that statements could use.
-            let is_hidden = table.columns.iter().any(|column| column.is_hidden);
-            for index in table.indexes.iter().skip(is_hidden.into()) {
+            for index in table.shown_indexes() {
                 entries.insert((Term::Relation(index.name.clone(), schema), index.oid));
             }
             terms.extend([Term::Relation(name, schema), Term::Storage(table.storage)]);

@@ -204,14 +204,16 @@ impl Catalog {
             .as_domain()
     }
 
-    /// The table over whose row the conditions of a domain are bound.
+    /// A table whose one column is `VALUE`, so that a domain's conditions bind like a table's.
     pub fn value_table(&self, of: &UserType) -> Option<Table> {
         let over = of.as_domain()?.over;
         let value = Column {
             collation: self.domain(over.oid).and_then(|found| found.collation.clone()),
             ..Column::new(1, "value".to_owned(), self.base_type(over))
         };
-        Some(Domain::value_table(of, value))
+        let mut table = Table::new(Domain::VALUE_TABLE, of.schema, String::new(), of.owner.clone());
+        table.columns.push(value);
+        Some(table)
     }
 
     /// The type that values of a domain have, or those of an array of one. Other types stay.

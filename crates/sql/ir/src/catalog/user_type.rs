@@ -3,9 +3,9 @@
 use meridian_sql_types::{Oid, Type};
 use serde::{Deserialize, Serialize};
 
+use super::Column;
 use super::routine::Support;
 use super::stored::{is_false, type_as_numbers};
-use super::{Column, Table};
 use crate::acl::Acl;
 
 /// A user-defined type other than an enum.
@@ -164,13 +164,6 @@ impl UserType {
 impl Domain {
     /// The OID of the table that [`Catalog::value_table`](super::Catalog::value_table) makes.
     pub const VALUE_TABLE: Oid = Oid(0);
-
-    /// A table whose one column is `VALUE`, so that conditions are bound like those of tables.
-    pub(super) fn value_table(of: &UserType, value: Column) -> Table {
-        let mut table = Table::new(Self::VALUE_TABLE, of.schema, String::new(), of.owner.clone());
-        table.columns.push(value);
-        table
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::system::{Relation, Scope};
 use meridian_sql_pg_catalog::classes::{self, Entry};
 use meridian_sql_pg_catalog::declare::{NULL, relation};
-use meridian_sql_pg_catalog::{indexes, keys, shown_indexes};
+use meridian_sql_pg_catalog::{indexes, keys};
 use meridian_sql_types::tally::RelationCounts;
 
 use super::time;
@@ -24,7 +24,7 @@ fn tables<'a>(
     };
     let shown = classes::all(env, scope).filter(|class| class.is_stored() && is_shown(class.table()));
     let rows = shown.map(|class| {
-        let indexes = class.table().into_iter().flat_map(shown_indexes);
+        let indexes = class.table().into_iter().flat_map(|table| table.shown_indexes());
         let sums = indexes.map(|index| all.of(index.oid).totals.counts).reduce(add);
         let figures = all.of(class.oid);
         (class, figures, sums)

@@ -4,8 +4,7 @@ use meridian_sql_ir::catalog::{Catalog, FIRST_OID, Object};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::Oid;
 
-use crate::extensions::installed;
-use crate::{builtins, names, operators, routines, triggers};
+use crate::{builtins, extensions, names, operators, policies, routines, triggers};
 
 pub(crate) const PG_TYPE: Oid = Oid(1247);
 const PG_PROC: Oid = Oid(1255);
@@ -147,15 +146,7 @@ impl Target {
                     oid,
                 )
             }
-            (PG_POLICY, _) => catalog
-                .holders(oid)
-                .filter_map(Object::as_table)
-                .find_map(|table| {
-                    let mut policies = table.row_security.policies.iter();
-                    policies
-                        .any(|policy| policy.oid == oid)
-                        .then_some(Self::Policy(table.oid, oid))
-                })?,
+            (PG_POLICY, _) => Self::Policy(policies::find(catalog, oid)?.0, oid),
             (PG_ATTRDEF, _) => part_owners(catalog, oid).find_map(|owner| {
                 let object = catalog.object(owner)?;
                 let column = object
@@ -163,10 +154,7 @@ impl Target {
                     .find(|column| part_oid(object.oid(), column.id) == oid)?;
                 Some(Self::Default(object.oid(), column.id))
             })?,
-            (PG_EXTENSION, _) => installed(catalog)
-                .iter()
-                .any(|(_, found)| found.oid == oid)
-                .then_some(Self::Extension(oid))?,
+            (PG_EXTENSION, _) => Self::Extension(extensions::find(catalog, oid)?.1.oid),
             (PG_REWRITE, object) => Self::Query(object?.any_view()?.oid),
             (_, Some(_)) if id == 0 => Self::Object(oid),
             (_, Some(object)) => Self::Column(oid, object.columns().find(|column| column.id == id)?.id),
@@ -202,10 +190,7 @@ impl Target {
                     .catalog
                     .object(oid)
                     .and_then(|object| object.columns().find(|column| column.id == id));
-                let is_type = env
-                    .catalog
-                    .object(oid)
-                    .is_some_and(|object| object.as_type().is_some());
+                let is_type = env.catalog.user_type(oid).is_some();
                 format!(
                     "column {} of {}{}",
                     column.map_or("", |column| &column.name),
@@ -230,23 +215,12 @@ impl Target {
                 format!("trigger {name} on {}", whole(relation))
             }
             Self::Policy(table, oid) => {
-                let mut all = env
-                    .catalog
-                    .table(table)
-                    .into_iter()
-                    .flat_map(|table| &table.row_security.policies);
-                let found = all.find(|policy| policy.oid == oid);
-                format!(
-                    "policy {} on {}",
-                    found.map_or("", |policy| &policy.name),
-                    whole(table)
-                )
+                let name = policies::find(&env.catalog, oid).map_or("", |(_, policy)| &policy.name);
+                format!("policy {name} on {}", whole(table))
             }
             Self::Query(oid) => format!("rule _RETURN on {}", whole(oid)),
             Self::Extension(oid) => {
-                let found = installed(&env.catalog)
-                    .into_iter()
-                    .find(|(_, found)| found.oid == oid);
+                let found = extensions::find(&env.catalog, oid);
                 format!(
                     "extension {}",
                     found.map(|(_, found)| found.name).unwrap_or_default()

@@ -26,7 +26,7 @@ pub(super) static RELATIONS: &[Relation] = &[relation! {
     defaclnamespace: oid = if schema.oid == PG_CATALOG { NO_OID } else { schema.oid },
     defaclobjtype: char = letter,
     defaclacl: aclitem_array =
-        items(&renamed(schema.default_acl(class, owner), owner, shown_owner(env, owner))),
+        items(&schema.default_acl(class, owner).renamed(owner, shown_owner(env, owner)).0),
 }];
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[
@@ -50,22 +50,19 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     ),
 ];
 
-/// The entries of an ACL, with the name under which its owner is shown.
-pub(super) fn renamed(acl: Acl, owner: &str, shown: &str) -> Vec<Granted> {
-    acl.renamed(owner, shown).0
+/// A complete ACL as text, with the name under which its owner is shown.
+pub(super) fn shown(object: Protected<'_>, owner: &str) -> Vec<String> {
+    items(&object.listed().renamed(object.owner, owner).0)
 }
 
-pub(super) fn items(entries: &[Granted]) -> Vec<String> {
+fn items(entries: &[Granted]) -> Vec<String> {
     entries.iter().map(ToString::to_string).collect()
 }
 
 /// The complete ACL of an object.
 pub(super) fn entries(env: &Env, object: &Object) -> Vec<Granted> {
-    renamed(
-        Protected::object(object).listed(),
-        object.owner(),
-        shown_owner(env, object.owner()),
-    )
+    let (acl, owner) = (Protected::object(object).listed(), object.owner());
+    acl.renamed(owner, shown_owner(env, owner)).0
 }
 
 /// The ACL of an object, unless it is the default.
@@ -77,11 +74,8 @@ pub(super) fn of_object(env: &Env, object: &Object) -> Option<Vec<String>> {
 
 /// The ACL of a column of a relation.
 pub(super) fn column_entries(env: &Env, relation: &Object, column: &Column) -> Vec<Granted> {
-    renamed(
-        column.acl.clone(),
-        relation.owner(),
-        shown_owner(env, relation.owner()),
-    )
+    let owner = relation.owner();
+    column.acl.clone().renamed(owner, shown_owner(env, owner)).0
 }
 
 /// The same as text, unless it is empty.
@@ -93,13 +87,7 @@ pub(super) fn of_column(env: &Env, relation: Oid, column: &Column) -> Option<Vec
 /// The same for a database.
 pub(super) fn of_database(env: &Env, database: &Database) -> Option<Vec<String>> {
     let found = Protected::database(database);
-    (!found.is_default()).then(|| {
-        items(&renamed(
-            found.listed(),
-            found.owner,
-            super::databases::owner(env, database),
-        ))
-    })
+    (!found.is_default()).then(|| shown(found, super::databases::owner(env, database)))
 }
 
 /// The rows of `pg_default_acl`: a schema, an owner, a class and its letter; and their OIDs.

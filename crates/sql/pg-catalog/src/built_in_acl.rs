@@ -14,10 +14,11 @@ use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::system::Relation;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
+use crate::acl::shown;
 use crate::arguments::oid_at;
 use crate::classes::schema_owner;
 use crate::declare::relation;
-use crate::{acl, builtins, procedures};
+use crate::{builtins, procedures};
 
 const PG_PROC: Oid = Oid(1255);
 const PG_CLASS: Oid = Oid(1259);
@@ -45,22 +46,13 @@ fn require_execute(env: &Env, args: &[Datum]) -> SqlResult<Datum> {
     Ok(Datum::Bool(true))
 }
 
-/// The built-in functions that `pg_proc` has in `pg_catalog`.
-pub fn listed_functions() -> impl Iterator<Item = &'static Descriptor> {
-    procedures::all()
-}
-
 /// The built-in function with this OID.
 pub(super) fn function(oid: Oid) -> Option<BuiltIn<'static>> {
     let registry = &builtins().functions;
     let found = registry
         .get(FunctionId(oid.0))
-        .or_else(|| listed_functions().find(|found| found.id.0 == oid.0));
+        .or_else(|| procedures::all().find(|found| found.id.0 == oid.0));
     found.map(|found| BuiltIn::function(registry, found))
-}
-
-fn shown(object: Protected<'_>, owner: &str) -> Vec<String> {
-    acl::items(&acl::renamed(object.listed(), object.owner, owner))
 }
 
 fn changed(env: &Env, object: BuiltIn<'_>) -> Option<Vec<String>> {
@@ -117,7 +109,7 @@ fn initial_lists(env: &Env) -> Vec<(Oid, Oid, Vec<String>)> {
     if env.catalog.built_in_grants().is_none() {
         return all;
     }
-    let functions = listed_functions().map(|found| (PG_PROC, Oid(found.id.0), BuiltIn::Function(found)));
+    let functions = procedures::all().map(|found| (PG_PROC, Oid(found.id.0), BuiltIn::Function(found)));
     let relations = builtins()
         .relations()
         .map(|found| (PG_CLASS, Oid(found.oid), BuiltIn::Relation(found)));

@@ -207,11 +207,6 @@ impl<'a> Constraint<'a> {
         }
     }
 
-    fn condition(&self, env: &Env, is_pretty: bool) -> Option<String> {
-        self.check()
-            .map(|check| expressions::shown(env, Some(self.table), &check.condition, None, is_pretty))
-    }
-
     /// Its definition after the keywords.
     pub(super) fn clauses(&self, env: &Env, is_pretty: bool) -> String {
         let mut text = match self.source {
@@ -232,10 +227,8 @@ impl<'a> Constraint<'a> {
             }
             Source::Check(check) => {
                 let inherit = if check.is_no_inherit { " NO INHERIT" } else { "" };
-                format!(
-                    "({}){inherit}",
-                    self.condition(env, is_pretty).unwrap_or_default()
-                )
+                let condition = expressions::shown(env, Some(self.table), &check.condition, None, is_pretty);
+                format!("({condition}){inherit}")
             }
             Source::ForeignKey(key) => references(env, self.table, key),
             Source::Trigger => String::new(),

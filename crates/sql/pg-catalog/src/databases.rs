@@ -11,6 +11,7 @@ use meridian_sql_types::Oid;
 use crate::acl;
 use crate::declare::{NO_OID, NO_XID, NULL, relation};
 use crate::roles::shown_owner;
+use crate::routines::setting_name;
 
 pub(super) static RELATIONS: &[Relation] = &[
     relation! {
@@ -95,11 +96,6 @@ fn stored_settings(env: &Env) -> Vec<(Oid, Oid, &Assignments)> {
 /// Settings in the form `name=value`.
 pub(super) fn assignments(settings: &Assignments) -> Vec<String> {
     let all = settings.iter();
-    all.map(|(name, value)| {
-        format!(
-            "{}={value}",
-            meridian_sql_types::settings::find(name).map_or(name.as_str(), |found| found.name)
-        )
-    })
-    .collect()
+    all.map(|(name, value)| format!("{}={value}", setting_name(name)))
+        .collect()
 }

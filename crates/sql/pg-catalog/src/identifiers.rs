@@ -27,33 +27,15 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
         Ok(write(env, args.first().unwrap_or(&Datum::Null), oid_at(args, 1)))
     })
     .internal(),
-    Descriptor::catalog("to_regclass", &[Oid::TEXT], Oid::REGCLASS, |env, args| {
-        find(env, args, Oid::REGCLASS)
-    }),
-    Descriptor::catalog("to_regtype", &[Oid::TEXT], Oid::REGTYPE, |env, args| {
-        find(env, args, Oid::REGTYPE)
-    }),
-    Descriptor::catalog("to_regnamespace", &[Oid::TEXT], Oid::REGNAMESPACE, |env, args| {
-        find(env, args, Oid::REGNAMESPACE)
-    }),
-    Descriptor::catalog("to_regcollation", &[Oid::TEXT], Oid::REGCOLLATION, |env, args| {
-        find(env, args, Oid::REGCOLLATION)
-    }),
-    Descriptor::catalog("to_regrole", &[Oid::TEXT], Oid::REGROLE, |env, args| {
-        find(env, args, Oid::REGROLE)
-    }),
-    Descriptor::catalog("to_regproc", &[Oid::TEXT], Oid::REGPROC, |env, args| {
-        find(env, args, Oid::REGPROC)
-    }),
-    Descriptor::catalog("to_regprocedure", &[Oid::TEXT], Oid::REGPROCEDURE, |env, args| {
-        find(env, args, Oid::REGPROCEDURE)
-    }),
-    Descriptor::catalog("to_regoper", &[Oid::TEXT], Oid::REGOPER, |env, args| {
-        find(env, args, Oid::REGOPER)
-    }),
-    Descriptor::catalog("to_regoperator", &[Oid::TEXT], Oid::REGOPERATOR, |env, args| {
-        find(env, args, Oid::REGOPERATOR)
-    }),
+    finder::<{ Oid::REGCLASS.0 }>("to_regclass"),
+    finder::<{ Oid::REGTYPE.0 }>("to_regtype"),
+    finder::<{ Oid::REGNAMESPACE.0 }>("to_regnamespace"),
+    finder::<{ Oid::REGCOLLATION.0 }>("to_regcollation"),
+    finder::<{ Oid::REGROLE.0 }>("to_regrole"),
+    finder::<{ Oid::REGPROC.0 }>("to_regproc"),
+    finder::<{ Oid::REGPROCEDURE.0 }>("to_regprocedure"),
+    finder::<{ Oid::REGOPER.0 }>("to_regoper"),
+    finder::<{ Oid::REGOPERATOR.0 }>("to_regoperator"),
 ];
 
 /// Reads a value of an object identifier type, or an array of them.
@@ -74,6 +56,12 @@ pub fn read(lookup: &Lookup<'_>, text: &str, ty: Oid) -> SqlResult<Datum> {
 
 pub(super) fn read_in(env: &Env, text: &str, ty: Oid) -> SqlResult<Datum> {
     read(&names::lookup(env, &search_path(env)), text, ty)
+}
+
+const fn finder<const TYPE: u32>(name: &'static str) -> Descriptor {
+    Descriptor::catalog(name, &[Oid::TEXT], Oid(TYPE), |env, args| {
+        find(env, args, Oid(TYPE))
+    })
 }
 
 /// `to_regclass` and its relatives: NULL if there is no such object.

@@ -119,7 +119,7 @@ fn key_column(env: &Env, table: &Table, key: &IndexColumn) -> Column {
 }
 
 /// The columns of an index as a relation.
-pub(super) fn columns_of(env: &Env, table: &Table, index: &Index) -> Vec<Column> {
+pub fn columns_of(env: &Env, table: &Table, index: &Index) -> Vec<Column> {
     let mut all: Vec<Column> = Vec::new();
     for (key, id) in parts(index).zip(1..) {
         let column = key_column(env, table, &key);
@@ -185,13 +185,6 @@ fn options_list(env: &Env, options: &[(String, String)]) -> Option<String> {
 pub(super) fn key_expressions(index: &Index, text: impl Fn(&str) -> String) -> Option<String> {
     let stored = index.columns.iter().filter_map(|key| key.expression.as_deref());
     stored.map(text).reduce(|all, next| all + ", " + &next)
-}
-
-fn predicate(env: &Env, table: &Table, index: &Index, is_pretty: bool) -> Option<String> {
-    index
-        .predicate
-        .as_ref()
-        .map(|text| expressions::shown(env, Some(table), text, None, is_pretty))
 }
 
 fn key_text(env: &Env, table: &Table, key: &IndexColumn, is_pretty: bool) -> String {
@@ -273,12 +266,13 @@ pub(super) fn clauses(
     text += &include_clause(env, table, index);
     text.extend(index.nulls_not_distinct.then_some(" NULLS NOT DISTINCT"));
     text.extend(options_list(env, &index.options).map(|all| format!(" WITH ({all})")));
-    text.extend(
-        predicate(env, table, index, is_pretty).map(|condition| match operators {
+    if let Some(stored) = &index.predicate {
+        let condition = expressions::shown(env, Some(table), stored, None, is_pretty);
+        text += &match operators {
             [] => format!(" WHERE {condition}"),
             _ => format!(" WHERE ({condition})"),
-        }),
-    );
+        };
+    }
     text
 }
 

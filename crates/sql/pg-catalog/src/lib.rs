@@ -59,9 +59,9 @@ use meridian_sql_ir::system::{Builtins, Relation};
 use meridian_sql_types::{Context, Oid};
 
 pub use self::access_methods::family_name;
-pub use self::built_in_acl::listed_functions;
 pub use self::expressions::bound_text;
 pub use self::identifiers::read as read_identifier;
+pub use self::procedures::all as listed_functions;
 pub use self::sequences::{is_identity_of, named_relations};
 
 static BUILTINS: OnceLock<Builtins> = OnceLock::new();

@@ -53,10 +53,7 @@ pub(super) fn binder<'a>(lookup: &Lookup<'a>) -> Binder<'a> {
 
 /// A binder for stored definitions, which are only inspected.
 pub(super) fn inspector(env: &Env) -> Binder<'_> {
-    binder(&Lookup {
-        checks_usage: false,
-        ..lookup(env, &[])
-    })
+    crate::views::inspector(&env.catalog, &env.context, &[])
 }
 
 /// The parts of a dotted name in a string. Unlike in a statement, keywords need no quotes.
@@ -143,10 +140,6 @@ pub(super) fn relation_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<
     system.or_else(|| catalog.relation_in(schema, name))
 }
 
-pub(super) fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
-    catalog.find_type(schema, name)
-}
-
 /// The table, view, sequence, index or system relation with this name.
 pub fn relation(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     // To DDL and `to_regclass`, a user's schema `meridian` has only what the user has created.
@@ -177,7 +170,7 @@ pub(super) fn relation_of(env: &Env, argument: Option<&Datum>) -> SqlResult<Oid>
 pub fn named_type(lookup: &Lookup<'_>, name: &QualifiedName) -> SqlResult<Oid> {
     let found = schemas(lookup, name)?
         .into_iter()
-        .find_map(|schema| type_in(lookup.catalog, schema, &name.name));
+        .find_map(|schema| lookup.catalog.find_type(schema, &name.name));
     found.ok_or_else(|| SqlError::undefined_object("type", name.dotted()))
 }
 

@@ -176,7 +176,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
 pub(super) const LANGUAGES: &[(Oid, &str)] = &[INTERNAL, SQL, PLPGSQL];
 
 /// The functions in `pg_catalog`. Dumps would try to create those of other schemas.
-pub(super) fn all() -> impl Iterator<Item = &'static Descriptor> {
+pub fn all() -> impl Iterator<Item = &'static Descriptor> {
     let registered = builtins().functions.all().iter();
     let listed =
         registered.filter(|found| !found.is_operator && !found.is_internal && found.schema == "pg_catalog");
@@ -281,11 +281,7 @@ fn defaults(env: &Env, function: &Listed<'_>) -> Option<String> {
 }
 
 fn settings(routine: &Routine) -> Option<Vec<String>> {
-    let all = routine
-        .settings
-        .iter()
-        .map(|(name, value)| format!("{}={value}", routines::setting_name(name)));
-    (!routine.settings.is_empty()).then(|| all.collect())
+    (!routine.settings.is_empty()).then(|| super::databases::assignments(&routine.settings))
 }
 
 /// A field of all parameters, if one of them makes the list necessary.

@@ -51,32 +51,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         rolconfig: text_array = settings(env, &role.name),
         oid: oid = role_oid(&env.context, &role.name),
     },
-    relation! {
-        PG_CATALOG.pg_shadow = 12005, is_restricted = true, needs = Needs::Databases;
-        |env| for role in all(env).into_iter().filter(|role| role.can_login);
-        usename: name = &role.name,
-        usesysid: oid = role_oid(&env.context, &role.name),
-        usecreatedb: bool = role.can_create_databases,
-        usesuper: bool = role.is_superuser,
-        userepl: bool = role.can_replicate,
-        usebypassrls: bool = role.bypasses_row_security,
-        passwd: text = verifier(&role),
-        valuntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
-        useconfig: text_array = settings(env, &role.name),
-    },
-    relation! {
-        PG_CATALOG.pg_user = 12014, needs = Needs::Databases;
-        |env| for role in all(env).into_iter().filter(|role| role.can_login);
-        usename: name = &role.name,
-        usesysid: oid = role_oid(&env.context, &role.name),
-        usecreatedb: bool = role.can_create_databases,
-        usesuper: bool = role.is_superuser,
-        userepl: bool = role.can_replicate,
-        usebypassrls: bool = role.bypasses_row_security,
-        passwd: text = "********",
-        valuntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
-        useconfig: text_array = settings(env, &role.name),
-    },
+    users::<true>(),
+    users::<false>().renamed("pg_user", 12014),
     relation! {
         PG_CATALOG.pg_group = 12010, needs = Needs::Databases;
         |env| for role in all(env).into_iter().filter(|role| !role.can_login);
@@ -104,6 +80,23 @@ pub(super) static RELATIONS: &[Relation] = &[
         deptype: char = kind,
     },
 ];
+
+const fn users<const WITH_PASSWORDS: bool>() -> Relation {
+    relation! {
+        PG_CATALOG.pg_shadow = 12005, is_restricted = WITH_PASSWORDS, needs = Needs::Databases;
+        |env| for role in all(env).into_iter().filter(|role| role.can_login);
+        usename: name = &role.name,
+        usesysid: oid = role_oid(&env.context, &role.name),
+        usecreatedb: bool = role.can_create_databases,
+        usesuper: bool = role.is_superuser,
+        userepl: bool = role.can_replicate,
+        usebypassrls: bool = role.bypasses_row_security,
+        passwd: text =
+            if WITH_PASSWORDS { verifier(&role).map(String::as_str) } else { Some("********") },
+        valuntil: timestamptz = role.valid_until.map_or(Datum::Null, Datum::TimestampTz),
+        useconfig: text_array = settings(env, &role.name),
+    }
+}
 
 pub(super) static FUNCTIONS: &[Descriptor] = &[Descriptor::catalog(
     "pg_get_userbyid",

@@ -14,53 +14,12 @@ use crate::keys;
 use crate::{classes, indexes, sequences};
 
 pub(super) static RELATIONS: &[Relation] = &[
-    relation! {
-        PG_CATALOG.pg_statio_all_tables = 12170,
-            keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.is_stored());
-        relid: oid = table.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = table.name,
-        heap_blks_read: int8 = NULL,
-        heap_blks_hit: int8 = NULL,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-        toast_blks_read: int8 = NULL,
-        toast_blks_hit: int8 = NULL,
-        tidx_blks_read: int8 = NULL,
-        tidx_blks_hit: int8 = NULL,
+    statio_tables::<true, true>(),
+    Relation {
+        keys: &[],
+        ..statio_tables::<true, false>().renamed("pg_statio_sys_tables", 12175)
     },
-    relation! {
-        PG_CATALOG.pg_statio_sys_tables = 12175;
-        |env, scope| for table in classes::all(env, scope).filter(|it| it.is_stored() && it.table().is_none());
-        relid: oid = table.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = table.name,
-        heap_blks_read: int8 = NULL,
-        heap_blks_hit: int8 = NULL,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-        toast_blks_read: int8 = NULL,
-        toast_blks_hit: int8 = NULL,
-        tidx_blks_read: int8 = NULL,
-        tidx_blks_hit: int8 = NULL,
-    },
-    relation! {
-        PG_CATALOG.pg_statio_user_tables = 12179,
-            keys = &[keys::oid("relid"), keys::name("relname")];
-        |env, scope| for table in classes::all(env, scope).filter(|class| class.table().is_some());
-        relid: oid = table.oid,
-        schemaname: name = env.catalog.schema_name(table.schema),
-        relname: name = table.name,
-        heap_blks_read: int8 = NULL,
-        heap_blks_hit: int8 = NULL,
-        idx_blks_read: int8 = NULL,
-        idx_blks_hit: int8 = NULL,
-        toast_blks_read: int8 = NULL,
-        toast_blks_hit: int8 = NULL,
-        tidx_blks_read: int8 = NULL,
-        tidx_blks_hit: int8 = NULL,
-    },
+    statio_tables::<false, true>().renamed("pg_statio_user_tables", 12179),
     STATIO_ALL_INDEXES,
     STATIO_ALL_INDEXES.renamed("pg_statio_user_indexes", 12205),
     STATIO_ALL_SEQUENCES,
@@ -81,6 +40,26 @@ pub(super) static RELATIONS: &[Relation] = &[
         pid: int4, mode: text, granted: bool, fastpath: bool, waitstart: timestamptz,
     },
 ];
+
+const fn statio_tables<const SYSTEM: bool, const USER: bool>() -> Relation {
+    relation! {
+        PG_CATALOG.pg_statio_all_tables = 12170,
+            keys = const { &[keys::oid("relid"), keys::name("relname")] };
+        |env, scope| for table in classes::all(env, scope)
+            .filter(|class| class.is_stored() && if class.table().is_some() { USER } else { SYSTEM });
+        relid: oid = table.oid,
+        schemaname: name = env.catalog.schema_name(table.schema),
+        relname: name = table.name,
+        heap_blks_read: int8 = NULL,
+        heap_blks_hit: int8 = NULL,
+        idx_blks_read: int8 = NULL,
+        idx_blks_hit: int8 = NULL,
+        toast_blks_read: int8 = NULL,
+        toast_blks_hit: int8 = NULL,
+        tidx_blks_read: int8 = NULL,
+        tidx_blks_hit: int8 = NULL,
+    }
+}
 
 const STATIO_ALL_INDEXES: Relation = relation! {
     PG_CATALOG.pg_statio_all_indexes = 12196,

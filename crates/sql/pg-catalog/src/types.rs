@@ -101,7 +101,7 @@ pub(super) static FUNCTIONS: &[Descriptor] = &[
     Descriptor::catalog("pg_type_is_visible", &[Oid::OID], Oid::BOOL, |env, args| {
         let found = Entry::of(&env.catalog, oid_at(args, 0));
         Ok(found.map_or(Datum::Null, |ty| {
-            Datum::Bool(names::is_visible(env, ty.schema, &ty.name, names::type_in))
+            Datum::Bool(names::is_visible(env, ty.schema, &ty.name, Catalog::find_type))
         }))
     }),
     Descriptor::catalog("oidvectortypes", &[Oid::OIDVECTOR], Oid::TEXT, |env, args| {

@@ -224,7 +224,7 @@ fn identity<'a>(env: &'a Env, column: &Column) -> Option<&'a Sequence> {
 }
 
 pub(super) fn data_type(env: &Env, ty: Oid) -> &'static str {
-    match ty.element().or_else(|| env.catalog.enum_array(ty)) {
+    match env.catalog.element_type(ty) {
         Some(_) => "ARRAY",
         None => ty
             .built_in()

@@ -53,6 +53,13 @@ fn may_have_subquery(object: &Object) -> bool {
     defaults.any(|text| is_legacy_definition(text) && text.contains("SELECT"))
 }
 
+/// The error for a stored definition that no longer binds. `obstacle`: what the user should drop.
+pub(super) fn would_break(kind: &str, name: &str, cause: &SqlError, obstacle: &str) -> SqlError {
+    let what = format!("{kind} {name} would no longer work: {}", cause.message);
+    SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
+        .hint(format!("Drop {obstacle} first, and create it again afterwards."))
+}
+
 impl Ddl<'_> {
     pub(super) fn rewrite_definitions(&mut self) -> SqlResult<()> {
         let before = self.before.clone();
@@ -70,26 +77,19 @@ impl Ddl<'_> {
         if renamed.is_empty() && reshaped.is_empty() {
             return Ok(());
         }
+        let all = renamed.iter().chain(&reshaped);
+        let names: Vec<_> = all.filter_map(|oid| before.object(*oid)).collect();
         // Any definition can name a type, a routine or a schema.
-        let mut all = renamed
-            .iter()
-            .chain(&reshaped)
-            .filter_map(|oid| before.object(*oid));
-        let affects_all = all.any(|object| {
+        let affects_all = names.iter().copied().any(|object| {
             matches!(
                 **object,
                 Object::Schema(_) | Object::Routine(_) | Object::Enum(_) | Object::Type(_)
             ) || before.is_used_as_type(object.oid())
         });
-        // A cast to the row type of a table has its name.
-        let names: Vec<_> = renamed
-            .iter()
-            .chain(&reshaped)
-            .filter_map(|oid| before.object(*oid))
-            .collect();
         let mut views = Vec::new();
         let dependents = before.possible_dependents(names.iter().map(|named| named.oid()));
         for old in &dependents {
+            // A cast to the row type of a table has its name.
             let affects_all = affects_all || names.iter().any(|named| may_name_type(old, named));
             if affects_all || renamed.contains(&old.oid()) || !renamed.is_empty() && may_have_subquery(old) {
                 self.rewrite_expressions(old);
@@ -141,13 +141,8 @@ impl Ddl<'_> {
             }
         }
         for (view, _, query) in &rewritten {
-            self.check_view(view.oid, query).map_err(|error| {
-                SqlError::new(
-                    state::DEPENDENT_OBJECTS_STILL_EXIST,
-                    format!("view {} would no longer work: {}", view.name, error.message),
-                )
-                .hint("Drop the view first, and create it again afterwards.")
-            })?;
+            self.check_view(view.oid, query)
+                .map_err(|error| would_break("view", &view.name, &error, "the view"))?;
         }
         Ok(())
     }

@@ -129,7 +129,12 @@ impl Ddl<'_> {
                 }
                 self.remove(oid);
             }
-            Target::Column(table, id) => Box::pin(self.remove_column(table, id)).await?,
+            // Readers skip its stored values.
+            Target::Column(relation, id) => self.change(relation, |object| {
+                if let Some(columns) = object.columns_mut() {
+                    columns.retain(|column| column.id != id);
+                }
+            }),
             Target::Index(oid) if self.catalog.index(oid).is_some() => {
                 Box::pin(self.remove_index(oid)).await?
             }

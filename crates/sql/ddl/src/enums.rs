@@ -60,7 +60,8 @@ impl Ddl<'_> {
             } => {
                 check_label(label)?;
                 if index_of(&found, label).is_ok() {
-                    return self.skip_duplicate(duplicate(label), *if_not_exists);
+                    return self
+                        .skip_duplicate(SqlError::duplicate_object("enum label", label), *if_not_exists);
                 }
                 let index = match position {
                     None => found.labels.len(),
@@ -75,7 +76,7 @@ impl Ddl<'_> {
                 check_label(to)?;
                 let index = index_of(&found, from)?;
                 if index_of(&found, to).is_ok() {
-                    return Err(duplicate(to));
+                    return Err(SqlError::duplicate_object("enum label", to));
                 }
                 if let Some((_, label)) = found.labels.get_mut(index) {
                     label.clone_from(to);
@@ -115,8 +116,4 @@ fn check_label(label: &str) -> SqlResult<()> {
         );
     }
     Ok(())
-}
-
-fn duplicate(label: &str) -> SqlError {
-    SqlError::duplicate_object("enum label", label)
 }

@@ -1,7 +1,7 @@
 //! Checks the expressions that a table is to store, and gives their stored form.
 
 use meridian_sql_binder::definitions::{Definition, parse_stored};
-use meridian_sql_binder::{Binder, Checks, output_name};
+use meridian_sql_binder::{Binder, Checks};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
@@ -163,14 +163,6 @@ impl Ddl<'_> {
         all.filter(|(relation, id)| *relation == table.oid && *id != 0)
             .map(|(_, id)| id)
             .collect()
-    }
-
-    /// What an index calls the key with this stored expression.
-    pub(super) fn index_key_name(&self, text: &str) -> String {
-        parse_stored(text)
-            .ok()
-            .and_then(|expr| output_name(&expr))
-            .unwrap_or_else(|| "expr".to_owned())
     }
 
     /// Adapts the expressions of a table to the new type of a column. Their literals keep the

@@ -4,7 +4,7 @@
 //! that migration tools find it, and dumps create it in PostgreSQL.
 
 use meridian_sql_ir::catalog::{Extension, Object, PG_CATALOG};
-use meridian_sql_ir::privileges::{Privilege, refusal};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::extensions::{self, Available, PREINSTALLED};
 use meridian_sql_types::error::state;
@@ -25,10 +25,7 @@ impl Ddl<'_> {
         } = create;
         let name = &name.value;
         if self.extension_named(name).is_ok() {
-            let error = SqlError::new(
-                state::DUPLICATE_OBJECT,
-                format!("extension \"{name}\" already exists"),
-            );
+            let error = SqlError::duplicate_object("extension", name);
             return self.skip_duplicate(error, *if_not_exists);
         }
         let available = available(name, version.as_deref())?;
@@ -84,24 +81,14 @@ impl Ddl<'_> {
         let found = extensions::installed(&self.catalog)
             .into_iter()
             .find(|(_, found)| found.name == name);
-        found.ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("extension \"{name}\" does not exist"),
-            )
-        })
+        found.ok_or_else(|| SqlError::undefined_object("extension", name))
     }
 
     /// The extension with this name, which the user must own, and its schema.
     pub(super) fn owned_extension(&self, name: &str) -> SqlResult<(Oid, Extension)> {
         let (schema, extension) = self.extension_named(name)?;
-        match self.has_privileges_of(&extension.owner) {
-            true => Ok((schema, extension)),
-            false => Err(refusal(
-                self.context,
-                format!("must be owner of extension {name}"),
-            )),
-        }
+        self.require_owning_role(&extension.owner, "extension", name)?;
+        Ok((schema, extension))
     }
 
     pub(super) fn put_extension(&mut self, schema: Oid, extension: Extension) {

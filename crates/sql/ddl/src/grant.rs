@@ -45,6 +45,16 @@ impl Change {
         }
     }
 
+    /// The warning for a user who may change only the `allowed` part of the privileges.
+    fn shortfall(&self, allowed: Privileges, subject: &str) -> SqlError {
+        let which = if allowed.is_empty() { "no" } else { "not all" };
+        let (code, verb) = match self.is_grant {
+            true => ("01007", "were granted"),
+            false => ("01006", "could be revoked"),
+        };
+        SqlError::new(code, format!("{which} privileges {verb} for {subject}"))
+    }
+
     /// Grants or revokes these privileges in a complete ACL, with `by` as the grantor.
     pub(super) fn apply(
         &self,
@@ -261,15 +271,7 @@ impl Ddl<'_> {
             return Err(object.denied(self.context, first));
         }
         if allowed.is_empty() || (allowed != asked && change.privileges.is_some()) {
-            let which = if allowed.is_empty() { "no" } else { "not all" };
-            let (code, verb) = match change.is_grant {
-                true => ("01007", "were granted"),
-                false => ("01006", "could be revoked"),
-            };
-            self.warn(SqlError::new(
-                code,
-                format!("{which} privileges {verb} for \"{}\"", object.name),
-            ));
+            self.warn(change.shortfall(allowed, &format!("\"{}\"", object.name)));
         }
         let mut listed = object.listed();
         change.apply(&mut listed, object.owner, &by, allowed)?;
@@ -311,10 +313,7 @@ impl Ddl<'_> {
         match role {
             Role::CurrentUser => Ok(self.context.user.clone()),
             Role::SessionUser => Ok(self.context.session_user().to_owned()),
-            Role::Public => Err(SqlError::new(
-                state::UNDEFINED_OBJECT,
-                "role \"public\" does not exist",
-            )),
+            Role::Public => Err(SqlError::undefined_object("role", "public")),
             Role::Named(name) => existing_role(self.context, &name.value),
         }
     }

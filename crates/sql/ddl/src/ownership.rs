@@ -54,6 +54,14 @@ impl Ddl<'_> {
         }
     }
 
+    /// The same for a part of an object that has an owner of its own.
+    pub(super) fn require_owning_role(&self, owner: &str, kind: &str, name: &str) -> SqlResult<()> {
+        match self.has_privileges_of(owner) {
+            true => Ok(()),
+            false => Err(refusal(self.context, format!("must be owner of {kind} {name}"))),
+        }
+    }
+
     pub(super) fn owns(&self, oid: Oid) -> bool {
         let object = self.catalog.object(oid);
         object.is_some_and(|object| owns(&self.context.roles, &self.context.user, object))

@@ -9,9 +9,10 @@ use meridian_sql_ir::privileges::PUBLIC;
 use meridian_sql_parser::ast::{self, PolicyAction, PolicyClauses, Role};
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Ddl;
+use super::definitions::would_break;
 
 impl Ddl<'_> {
     pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<()> {
@@ -119,12 +120,8 @@ impl Ddl<'_> {
         // As in PostgreSQL, its errors have no position.
         binder.text = "";
         let text = binder.define_policy(written, table)?.stored();
-        let is_temporary = |oid: &Oid| {
-            let object = self.catalog.object(*oid);
-            object.is_some_and(|object| self.catalog.is_temporary_schema(object.schema()))
-        };
         // The end of its session would drop the policy, and so let more rows through.
-        if !is_temporary(&table.oid) && binder.uses.iter().any(is_temporary) {
+        if !self.is_temporary(table.oid) && binder.uses.iter().any(|oid| self.is_temporary(*oid)) {
             return Err(SqlError::unsupported(
                 "a temporary relation in the policy of a permanent table",
             ));
@@ -151,14 +148,7 @@ impl Ddl<'_> {
                 };
                 *text = definition.renamed(&self.catalog, &[]);
                 let checked = inspector(&self.catalog, self.context, &[]).policy_definition(text, current);
-                checked.map_err(|error| {
-                    let what = format!(
-                        "a policy of table {} would no longer work: {}",
-                        old.name, error.message
-                    );
-                    SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
-                        .hint("Drop the policy first, and create it again afterwards.")
-                })?;
+                checked.map_err(|error| would_break("a policy of table", &old.name, &error, "the policy"))?;
             }
             if new != *current {
                 self.put(Object::Table(new));

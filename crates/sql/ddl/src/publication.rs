@@ -266,21 +266,15 @@ impl Ddl<'_> {
         if self.catalog.publication(name).is_none() {
             return Ok(());
         }
-        let what = format!("publication \"{name}\" already exists");
-        Err(SqlError::new(state::DUPLICATE_OBJECT, what))
+        Err(SqlError::duplicate_object("publication", name))
     }
 
     /// The publication with this name, which the user must own.
     fn owned_publication(&self, name: &str) -> SqlResult<Publication> {
         let found = self.catalog.publication(name);
         let found = found.ok_or_else(|| unknown_publication(name))?;
-        match self.has_privileges_of(&found.owner) {
-            true => Ok(found.clone()),
-            false => Err(refusal(
-                self.context,
-                format!("must be owner of publication {name}"),
-            )),
-        }
+        self.require_owning_role(&found.owner, "publication", name)?;
+        Ok(found.clone())
     }
 
     async fn put_publication(&mut self, publication: Publication) -> SqlResult<()> {

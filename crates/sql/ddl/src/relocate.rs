@@ -63,9 +63,7 @@ impl Ddl<'_> {
                 .hint("Change its table instead.")
         };
         match (self.catalog.object(oid).cloned(), action) {
-            (Some(object), ObjectAction::Rename(new)) => self.rename(&object, new.value.clone())?,
-            (Some(object), ObjectAction::Owner(role)) => self.give_to(&object, role)?,
-            (Some(object), ObjectAction::SetSchema(schema)) => self.move_to(&object, &schema.value)?,
+            (Some(object), _) => self.relocate(&object, action)?,
             (None, ObjectAction::Rename(new)) => self.rename_index(oid, new.value.clone())?,
             (None, ObjectAction::SetSchema(_)) => return Err(follows_table("schema")),
             (None, ObjectAction::Owner(role)) => {
@@ -82,7 +80,15 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
+    pub(super) fn relocate(&mut self, object: &Object, action: &ObjectAction) -> SqlResult<()> {
+        match action {
+            ObjectAction::Rename(new) => self.rename(object, new.value.clone()),
+            ObjectAction::Owner(role) => self.give_to(object, role),
+            ObjectAction::SetSchema(schema) => self.move_to(object, &schema.value),
+        }
+    }
+
+    fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
         match object {
             Object::Schema(_) => {
                 self.check_schema_name(&new)?;
@@ -171,7 +177,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
+    fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }

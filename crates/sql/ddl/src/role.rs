@@ -18,8 +18,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_parser::ast::{self, RoleStatement};
-use meridian_sql_types::error::state;
+use meridian_sql_parser::ast::RoleStatement;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -104,20 +103,6 @@ impl<'a> Ddl<'a> {
         }
         let (record, stored) = self.role_record().await?;
         record.decode(stored).map(Arc::new)
-    }
-}
-
-fn unknown(name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-}
-
-fn dropped_name(role: &ast::Role) -> SqlResult<&str> {
-    match role {
-        ast::Role::Named(name) => Ok(&name.value),
-        _ => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            "cannot use special role specifier in DROP ROLE",
-        )),
     }
 }
 

@@ -11,7 +11,7 @@ use meridian_sql_binder::{Checks, Inputs, is_polymorphic};
 use meridian_sql_ir::catalog::routine::{Language, StandardBody};
 use meridian_sql_ir::catalog::{Object, Routine};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_parser::ast::{self, ObjectAction, RoutineKind, RoutineStatement};
+use meridian_sql_parser::ast::{self, RoutineKind, RoutineStatement};
 use meridian_sql_pg_catalog::routines::signature_text;
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
@@ -19,6 +19,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use self::options::language_and_body;
 use super::Ddl;
+use super::definitions::would_break;
 use super::drop::Target;
 
 fn invalid(what: impl Into<String>) -> SqlError {
@@ -59,11 +60,7 @@ impl Ddl<'_> {
                 action,
             } => {
                 let object = Object::Routine(self.owned_routine(*kind, signature)?);
-                match action {
-                    ObjectAction::Rename(new) => self.rename(&object, new.value.clone())?,
-                    ObjectAction::Owner(role) => self.give_to(&object, role)?,
-                    ObjectAction::SetSchema(schema) => self.move_to(&object, &schema.value)?,
-                }
+                self.relocate(&object, action)?;
             }
             RoutineStatement::Drop {
                 kind,
@@ -267,16 +264,7 @@ impl Ddl<'_> {
             let mut binder = inspector(&self.catalog, self.context, &[]);
             binder
                 .body_definition(current, &renamed_inputs, statement)
-                .map_err(|error| {
-                    let what = format!(
-                        "{} {} would no longer work: {}",
-                        old.kind(),
-                        old.name,
-                        error.message
-                    );
-                    SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
-                        .hint("Drop it first, and create it again afterwards.")
-                })?;
+                .map_err(|error| would_break(old.kind(), &old.name, &error, "it"))?;
         }
         if new != **current {
             self.put(Object::Routine(Arc::new(new)));

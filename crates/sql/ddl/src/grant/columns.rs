@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_ir::catalog::{Column, Object};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::columns::{changed, for_columns, grantor, held_on};
 use meridian_sql_ir::privileges::{Privileges, refusal};
@@ -77,12 +76,14 @@ impl Ddl<'_> {
             };
             let (by, allowed) = grantor(&self.context.roles, &self.context.user, &object, column, asked);
             if let Some(is_listed) = is_listed {
-                self.report_column(
-                    &object,
-                    column,
-                    change,
-                    (allowed.is_empty(), is_listed && allowed != asked),
-                )?;
+                let (held, grantable) = held_on(&self.context.roles, &self.context.user, &object, column);
+                let subject = format!("column \"{}\" of relation \"{}\"", column.name, object.name());
+                if held.with(grantable).common(for_columns()).is_empty() {
+                    return Err(refusal(self.context, format!("permission denied for {subject}")));
+                }
+                if allowed.is_empty() || is_listed && allowed != asked {
+                    self.warn(change.shortfall(allowed, &subject));
+                }
             }
             let new = changed(&object, column, |acl| {
                 change.apply(acl, object.owner(), &by, allowed)
@@ -93,36 +94,6 @@ impl Ddl<'_> {
                 }
             });
         }
-        Ok(())
-    }
-
-    /// Refuses a user without any privilege for a column, and warns one who may change nothing of
-    /// it, or not all.
-    fn report_column(
-        &mut self,
-        object: &Object,
-        column: &Column,
-        change: &Change,
-        lacks: (bool, bool),
-    ) -> SqlResult<()> {
-        let (held, grantable) = held_on(&self.context.roles, &self.context.user, object, column);
-        let subject = format!("column \"{}\" of relation \"{}\"", column.name, object.name());
-        if held.with(grantable).common(for_columns()).is_empty() {
-            return Err(refusal(self.context, format!("permission denied for {subject}")));
-        }
-        let which = match lacks {
-            (true, _) => "no",
-            (false, true) => "not all",
-            (false, false) => return Ok(()),
-        };
-        let (code, verb) = match change.is_grant {
-            true => ("01007", "were granted"),
-            false => ("01006", "could be revoked"),
-        };
-        self.warn(SqlError::new(
-            code,
-            format!("{which} privileges {verb} for {subject}"),
-        ));
         Ok(())
     }
 }

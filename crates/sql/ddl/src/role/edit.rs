@@ -7,8 +7,6 @@ use meridian_sql_types::roles::{Record, Role, Roles, is_predefined};
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
-use super::{dropped_name, unknown};
-
 /// PostgreSQL's predefined roles for features that Meridian lacks.
 const UNSUPPORTED: [&str; 4] = [
     "pg_execute_server_program",
@@ -47,7 +45,7 @@ impl<'a> Edit<'a> {
         current.check_identity()?;
         let user = context.login_user();
         if before.removed_after(context.roles.last_removal()).contains(user) {
-            return Err(unknown(user));
+            return Err(SqlError::undefined_object("role", user));
         }
         Ok(Self {
             context,
@@ -114,7 +112,7 @@ impl<'a> Edit<'a> {
             ast::Role::Named(name) => &name.value,
             ast::Role::CurrentUser => &self.context.user,
             ast::Role::SessionUser => self.context.session_user(),
-            ast::Role::Public => return Err(unknown("public")),
+            ast::Role::Public => return Err(SqlError::undefined_object("role", "public")),
         };
         self.find(name).map(|()| name.to_owned())
     }
@@ -127,7 +125,7 @@ impl<'a> Edit<'a> {
             return Err(SqlError::unsupported(format!("the role {name}")));
         }
         if !self.roles.is_open() || name != self.context.login_user() {
-            return Err(unknown(name));
+            return Err(SqlError::undefined_object("role", name));
         }
         // Where nobody logs in, the user of the session exists without a record.
         self.roles.insert(Role {
@@ -209,7 +207,12 @@ impl<'a> Edit<'a> {
     /// DROP ROLE. Returns the name of the role, unless IF EXISTS has skipped it.
     pub(super) fn remove(&mut self, role: &ast::Role, if_exists: bool) -> SqlResult<Option<String>> {
         self.require(self.can_create_roles(), "permission denied to drop role")?;
-        let name = dropped_name(role)?;
+        let ast::Role::Named(name) = role else {
+            return Err(SqlError::invalid_value(
+                "cannot use special role specifier in DROP ROLE",
+            ));
+        };
+        let name = name.value.as_str();
         match self.find(name) {
             Err(error) if if_exists => {
                 self.tell("NOTICE", "00000", format!("{}, skipping", error.message));

@@ -8,9 +8,7 @@ use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter, Support};
 use meridian_sql_ir::catalog::{Object, PG_CATALOG, Routine};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{DATABASE_OWNER, Privilege, refusal};
-use meridian_sql_parser::ast::{
-    self, NotationName, NotationStatement, ObjectAction, QualifiedName, RoutineKind,
-};
+use meridian_sql_parser::ast::{self, NotationName, NotationStatement, QualifiedName, RoutineKind};
 use meridian_sql_pg_catalog::dependencies::Graph;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::Category;
@@ -48,11 +46,7 @@ impl Ddl<'_> {
             NotationStatement::CreateCast(create) => self.create_cast(create).await,
             NotationStatement::Alter { operator, action } => {
                 let object = Object::Routine(self.owned_notation(operator, false)?);
-                match action {
-                    ObjectAction::Rename(new) => self.rename(&object, new.value.clone()),
-                    ObjectAction::Owner(role) => self.give_to(&object, role),
-                    ObjectAction::SetSchema(schema) => self.move_to(&object, &schema.value),
-                }
+                self.relocate(&object, action)
             }
             NotationStatement::Drop {
                 names,

@@ -178,7 +178,7 @@ impl Ddl<'_> {
             A::RenameColumn { from, to } => rename_column(&mut table, &from.value, &to.value)?,
             A::AddConstraint(constraint) => {
                 let mut constraints = Constraints::default();
-                constraints.push(constraint)?;
+                constraints.push(constraint);
                 alteration.constraints.push(constraints);
             }
             A::AlterConstraint {

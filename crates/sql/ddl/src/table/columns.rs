@@ -67,9 +67,7 @@ impl Ddl<'_> {
         if let Some(method) = compression {
             column.compression = self.compression_method(column.ty.oid, method)?;
         }
-        constraints
-            .iter()
-            .try_for_each(|constraint| pending.push(constraint))?;
+        constraints.iter().for_each(|constraint| pending.push(constraint));
         self.add_with_properties(table, column, properties, serial.is_some())
             .await
     }

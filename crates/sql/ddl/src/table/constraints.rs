@@ -32,7 +32,7 @@ pub(super) struct Constraints<'t> {
 }
 
 impl<'t> Constraints<'t> {
-    pub(super) fn push(&mut self, constraint: &'t ast::Constraint) -> SqlResult<()> {
+    pub(super) fn push(&mut self, constraint: &'t ast::Constraint) {
         let ast::Constraint {
             name,
             kind,
@@ -57,7 +57,6 @@ impl<'t> Constraints<'t> {
             ConstraintKind::ForeignKey(key) => self.foreign_keys.push((attributes, key)),
             ConstraintKind::Exclusion(exclusion) => self.exclusions.push((attributes, exclusion)),
         }
-        Ok(())
     }
 }
 

@@ -100,7 +100,7 @@ impl Ddl<'_> {
                 TableElement::Column(column) => {
                     expressions.push(self.define_column(&mut table, column, &mut constraints).await?)
                 }
-                TableElement::Constraint(constraint) => constraints.push(constraint)?,
+                TableElement::Constraint(constraint) => constraints.push(constraint),
                 TableElement::Like {
                     table: source,
                     including,

@@ -1,5 +1,7 @@
 //! CREATE INDEX.
 
+use meridian_sql_binder::definitions::parse_stored;
+use meridian_sql_binder::output_name;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, InvertedMethod, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Kind;
@@ -153,7 +155,8 @@ impl Ddl<'_> {
             self.operator_class("btree", None, Oid::UNKNOWN)?;
         }
         if bound.ty.oid == Oid::RECORD {
-            self.require_storable(&self.index_key_name(&text), bound.ty.oid)?;
+            let name = output_name(&parse_stored(&text)?);
+            self.require_storable(name.as_deref().unwrap_or("expr"), bound.ty.oid)?;
         }
         Ok(IndexColumn {
             expression: Some(text),

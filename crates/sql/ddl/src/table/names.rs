@@ -2,6 +2,7 @@
 //! being those of PostgreSQL.
 
 use meridian_sql_ir::catalog::{Index, Table};
+use meridian_sql_pg_catalog::indexes;
 use meridian_sql_types::error::state;
 use meridian_sql_types::types::text::{MAX_NAME_BYTES, truncate};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -41,7 +42,8 @@ impl Ddl<'_> {
             require_unused_constraint(table, name)?;
             return Ok(name.to_owned());
         }
-        let columns: Vec<_> = columns.iter().map(|id| column_name(table, *id)).collect();
+        let name = |id: &u32| table.column(*id).map_or("", |column| &column.name);
+        let columns: Vec<_> = columns.iter().map(name).collect();
         Ok(generate(&table.name, &columns.join("_"), label, &|name| {
             self.has_constraint(table, name)
         }))
@@ -63,28 +65,9 @@ impl Ddl<'_> {
 
     /// Distinct names for the key columns and the included ones.
     pub(super) fn index_column_names(&self, table: &Table, index: &Index) -> Vec<String> {
-        let keys = index.columns.iter().map(|key| match &key.expression {
-            Some(text) => self.index_key_name(text),
-            None => column_name(table, key.column),
-        });
-        let mut names = Vec::new();
-        for base in keys.chain(index.included.iter().map(|id| column_name(table, *id))) {
-            let (mut name, mut number) = (base.clone(), 0);
-            while names.contains(&name) {
-                number += 1;
-                name = format!("{base}{number}");
-            }
-            names.push(name);
-        }
-        names
+        let columns = indexes::columns_of(&self.env(), table, index);
+        columns.into_iter().map(|column| column.name).collect()
     }
-}
-
-fn column_name(table: &Table, id: u32) -> String {
-    table
-        .column(id)
-        .map(|column| column.name.clone())
-        .unwrap_or_default()
 }
 
 pub(crate) fn require_unused_constraint(table: &Table, name: &str) -> SqlResult<()> {

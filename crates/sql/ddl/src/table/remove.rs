@@ -1,6 +1,6 @@
-//! Removes columns and indexes. `drop` finds what depends on them.
+//! Drops columns, constraints and indexes. `drop` finds what depends on them.
 
-use meridian_sql_ir::catalog::{Object, Table, TypeDefinition};
+use meridian_sql_ir::catalog::Table;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -44,21 +44,6 @@ impl Ddl<'_> {
         }
         self.drop_all(&[Target::Constraint(table.oid, oid)], cascade)
             .await
-    }
-
-    /// Removes a column on which nothing depends any more. Readers skip its stored values.
-    pub(crate) async fn remove_column(&mut self, table: Oid, id: u32) -> SqlResult<()> {
-        if let Some(mut found) = self.catalog.user_type(table).cloned() {
-            if let TypeDefinition::Composite(composite) = &mut found.definition {
-                composite.attributes.retain(|attribute| attribute.id != id);
-            }
-            self.put(Object::Type(found));
-            return Ok(());
-        }
-        let mut table = self.current_table(table)?;
-        table.columns.retain(|column| column.id != id);
-        self.put_table(table);
-        Ok(())
     }
 
     /// Removes an index on which nothing depends any more.

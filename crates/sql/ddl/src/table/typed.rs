@@ -62,7 +62,7 @@ impl Ddl<'_> {
             written
                 .constraints
                 .iter()
-                .try_for_each(|constraint| pending.push(constraint))?;
+                .for_each(|constraint| pending.push(constraint));
             options.push(written);
         }
         let mut unbound = Vec::new();

@@ -17,6 +17,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
 use crate::Ddl;
+use crate::definitions::would_break;
 
 impl Ddl<'_> {
     /// Checks the values in some columns against constraints of domains. The commit fails if others
@@ -231,12 +232,13 @@ impl Ddl<'_> {
                     .table(table.oid)
                     .is_some_and(|old| bind(&self.before, old).is_ok()) =>
             {
-                let what = format!(
-                    "an expression of table {} would no longer work: {}",
-                    table.name, error.message
-                );
-                Err(SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
-                    .hint("Drop that default, constraint or index first, and create it again afterwards."))
+                let obstacle = "that default, constraint or index";
+                Err(would_break(
+                    "an expression of table",
+                    &table.name,
+                    &error,
+                    obstacle,
+                ))
             }
             _ => Ok(()),
         }

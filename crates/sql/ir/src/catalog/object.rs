@@ -275,20 +275,21 @@ impl Object {
         self.all_columns().iter().filter(|column| !column.is_hidden)
     }
 
-    /// The column of a table or view with this id.
-    pub fn column_mut(&mut self, id: u32) -> Option<&mut Column> {
+    /// As [`Self::all_columns`], to change them.
+    pub fn columns_mut(&mut self) -> Option<&mut Vec<Column>> {
         match self {
-            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => {
-                columns.iter_mut().find(|column| column.id == id)
-            }
+            Self::Table(Table { columns, .. }) | Self::View(View { columns, .. }) => Some(columns),
             Self::Type(found) => match &mut found.definition {
-                TypeDefinition::Composite(found) => {
-                    found.attributes.iter_mut().find(|column| column.id == id)
-                }
+                TypeDefinition::Composite(found) => Some(&mut found.attributes),
                 TypeDefinition::Domain(_) | TypeDefinition::Range(_) => None,
             },
             Self::Schema(_) | Self::Routine(_) | Self::Sequence(_) | Self::Enum(_) => None,
         }
+    }
+
+    /// The column or attribute with this id.
+    pub fn column_mut(&mut self, id: u32) -> Option<&mut Column> {
+        self.columns_mut()?.iter_mut().find(|column| column.id == id)
     }
 
     /// The policies of a table.

@@ -4,7 +4,7 @@
 //! that migration tools find it, and dumps create it in PostgreSQL.
 
 use meridian_sql_ir::catalog::{Extension, Object, PG_CATALOG};
-use meridian_sql_ir::privileges::{Privilege, refusal};
+use meridian_sql_ir::privileges::Privilege;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::extensions::{self, Available, PREINSTALLED};
 use meridian_sql_types::error::state;
@@ -14,10 +14,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 use super::Ddl;
 
 impl Ddl<'_> {
-    pub(super) async fn create_extension(
-        &mut self,
-        create: &ast::CreateExtension,
-    ) -> SqlResult<&'static str> {
+    pub(super) async fn create_extension(&mut self, create: &ast::CreateExtension) -> SqlResult<()> {
         // CASCADE installs required extensions, and none requires another.
         let ast::CreateExtension {
             name,
@@ -28,13 +25,8 @@ impl Ddl<'_> {
         } = create;
         let name = &name.value;
         if self.extension_named(name).is_ok() {
-            let error = SqlError::new(
-                state::DUPLICATE_OBJECT,
-                format!("extension \"{name}\" already exists"),
-            );
-            return self
-                .skip_duplicate(error, *if_not_exists)
-                .map(|()| "CREATE EXTENSION");
+            let error = SqlError::duplicate_object("extension", name);
+            return self.skip_duplicate(error, *if_not_exists);
         }
         let available = available(name, version.as_deref())?;
         let schema = match schema {
@@ -53,18 +45,18 @@ impl Ddl<'_> {
         }
         let extension = available.install(self.oid().await?, &self.context.user);
         self.put_extension(schema, extension);
-        Ok("CREATE EXTENSION")
+        Ok(())
     }
 
     /// There is one version of each extension.
-    pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<&'static str> {
+    pub(super) fn update_extension(&mut self, name: &str, version: Option<&str>) -> SqlResult<()> {
         self.owned_extension(name)?;
         let version = available(name, version)?.version;
         self.notice(SqlError::new(
             "00000",
             format!("version \"{version}\" of extension \"{name}\" is already installed"),
         ));
-        Ok("ALTER EXTENSION")
+        Ok(())
     }
 
     pub(super) fn move_extension(&mut self, name: &str, schema: &str) -> SqlResult<()> {
@@ -89,24 +81,14 @@ impl Ddl<'_> {
         let found = extensions::installed(&self.catalog)
             .into_iter()
             .find(|(_, found)| found.name == name);
-        found.ok_or_else(|| {
-            SqlError::new(
-                state::UNDEFINED_OBJECT,
-                format!("extension \"{name}\" does not exist"),
-            )
-        })
+        found.ok_or_else(|| SqlError::undefined_object("extension", name))
     }
 
     /// The extension with this name, which the user must own, and its schema.
     pub(super) fn owned_extension(&self, name: &str) -> SqlResult<(Oid, Extension)> {
         let (schema, extension) = self.extension_named(name)?;
-        match self.has_privileges_of(&extension.owner) {
-            true => Ok((schema, extension)),
-            false => Err(refusal(
-                self.context,
-                format!("must be owner of extension {name}"),
-            )),
-        }
+        self.require_owning_role(&extension.owner, "extension", name)?;
+        Ok((schema, extension))
     }
 
     pub(super) fn put_extension(&mut self, schema: Oid, extension: Extension) {
@@ -121,10 +103,7 @@ impl Ddl<'_> {
     }
 
     pub(super) fn remove_extension(&mut self, oid: Oid) {
-        if let Some((schema, found)) = extensions::installed(&self.catalog)
-            .into_iter()
-            .find(|(_, found)| found.oid == oid)
-        {
+        if let Some((schema, found)) = extensions::find(&self.catalog, oid) {
             self.put_extension(
                 schema,
                 Extension {

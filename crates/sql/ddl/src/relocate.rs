@@ -9,34 +9,22 @@ use super::Ddl;
 use super::table::require_unused_constraint;
 
 impl Ddl<'_> {
-    pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<&'static str> {
+    pub(super) async fn alter_object(&mut self, alter: &ast::AlterObject) -> SqlResult<()> {
         let ast::AlterObject {
             kind,
             name,
             if_exists,
             action,
         } = alter;
-        let tag = match kind {
-            ObjectKind::Table => "ALTER TABLE",
-            ObjectKind::Index => "ALTER INDEX",
-            ObjectKind::View => "ALTER VIEW",
-            ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
-            ObjectKind::Sequence => "ALTER SEQUENCE",
-            ObjectKind::Type => "ALTER TYPE",
-            ObjectKind::Domain => "ALTER DOMAIN",
-            ObjectKind::Schema => "ALTER SCHEMA",
-            ObjectKind::Database => "ALTER DATABASE",
-            ObjectKind::Extension => "ALTER EXTENSION",
-        };
         let oid = match (kind, action) {
             (ObjectKind::Database, ObjectAction::Owner(role)) => {
-                return self.give_database(&name.name, role).await.map(|()| tag);
+                return self.give_database(&name.name, role).await;
             }
             (ObjectKind::Extension, ObjectAction::SetSchema(schema)) => {
-                return self.move_extension(&name.name, &schema.value).map(|()| tag);
+                return self.move_extension(&name.name, &schema.value);
             }
             (ObjectKind::Database | ObjectKind::Extension, _) => {
-                return Err(SqlError::unsupported(format!("{tag} … RENAME")));
+                return Err(SqlError::unsupported(format!("{} … RENAME", self.tag)));
             }
             (ObjectKind::Schema, _) => self.owned_schema(name)?,
             (ObjectKind::Type | ObjectKind::Domain, _) => self.owned_type(name, *kind)?,
@@ -49,7 +37,7 @@ impl Ddl<'_> {
                 _,
             ) => {
                 let Some(oid) = self.owned_if_exists(name, *if_exists)? else {
-                    return Ok(tag);
+                    return Ok(());
                 };
                 self.refuse_composite(oid)?;
                 // These two forms accept every kind of relation.
@@ -75,9 +63,7 @@ impl Ddl<'_> {
                 .hint("Change its table instead.")
         };
         match (self.catalog.object(oid).cloned(), action) {
-            (Some(object), ObjectAction::Rename(new)) => self.rename(&object, new.value.clone())?,
-            (Some(object), ObjectAction::Owner(role)) => self.give_to(&object, role)?,
-            (Some(object), ObjectAction::SetSchema(schema)) => self.move_to(&object, &schema.value)?,
+            (Some(object), _) => self.relocate(&object, action)?,
             (None, ObjectAction::Rename(new)) => self.rename_index(oid, new.value.clone())?,
             (None, ObjectAction::SetSchema(_)) => return Err(follows_table("schema")),
             (None, ObjectAction::Owner(role)) => {
@@ -91,10 +77,18 @@ impl Ddl<'_> {
                 }
             }
         }
-        Ok(tag)
+        Ok(())
     }
 
-    pub(super) fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
+    pub(super) fn relocate(&mut self, object: &Object, action: &ObjectAction) -> SqlResult<()> {
+        match action {
+            ObjectAction::Rename(new) => self.rename(object, new.value.clone()),
+            ObjectAction::Owner(role) => self.give_to(object, role),
+            ObjectAction::SetSchema(schema) => self.move_to(object, &schema.value),
+        }
+    }
+
+    fn rename(&mut self, object: &Object, new: String) -> SqlResult<()> {
         match object {
             Object::Schema(_) => {
                 self.check_schema_name(&new)?;
@@ -183,7 +177,7 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    pub(super) fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
+    fn move_to(&mut self, object: &Object, schema: &str) -> SqlResult<()> {
         if let Some(error) = self.linked(object, "cannot change schema of sequence") {
             return Err(error);
         }
@@ -210,7 +204,7 @@ impl Ddl<'_> {
                 self.check_type_name(schema, &range.multirange)?;
             }
             let table = moved.as_table();
-            for index in table.into_iter().flat_map(meridian_sql_pg_catalog::shown_indexes) {
+            for index in table.into_iter().flat_map(|table| table.shown_indexes()) {
                 self.exists(schema, &index.name, false)?;
             }
             self.change(oid, |object| match object {

@@ -18,8 +18,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_parser::ast::{self, RoleStatement};
-use meridian_sql_types::error::state;
+use meridian_sql_parser::ast::RoleStatement;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -28,7 +27,7 @@ use self::edit::Edit;
 use super::Ddl;
 
 impl<'a> Ddl<'a> {
-    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<&'static str> {
+    pub(super) async fn change_roles(&mut self, statement: &RoleStatement) -> SqlResult<()> {
         self.run
             .require_feature(Feature::RoleStatements, statement.tag())?;
         let (record, stored) = self.role_record().await?;
@@ -55,7 +54,7 @@ impl<'a> Ddl<'a> {
         }
         self.notices.append(&mut edit.notices);
         if edit.roles.all().eq(before.all()) {
-            return Ok(statement.tag());
+            return Ok(());
         }
         for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
             if edit
@@ -85,7 +84,7 @@ impl<'a> Ddl<'a> {
         let committed = self.context.roles.committed().unwrap_or(&before).clone();
         self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
         self.has_changed_database = true;
-        Ok(statement.tag())
+        Ok(())
     }
 
     /// The record of the roles, with its value. The commit fails if others change it.
@@ -104,20 +103,6 @@ impl<'a> Ddl<'a> {
         }
         let (record, stored) = self.role_record().await?;
         record.decode(stored).map(Arc::new)
-    }
-}
-
-fn unknown(name: &str) -> SqlError {
-    SqlError::new(state::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-}
-
-fn dropped_name(role: &ast::Role) -> SqlResult<&str> {
-    match role {
-        ast::Role::Named(name) => Ok(&name.value),
-        _ => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            "cannot use special role specifier in DROP ROLE",
-        )),
     }
 }
 

@@ -52,16 +52,16 @@ pub mod views;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_binder::Binder;
-use meridian_sql_ir::catalog::{Catalog, Index, Table};
+use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::{Builtins, Relation};
 use meridian_sql_types::{Context, Oid};
 
 pub use self::access_methods::family_name;
-pub use self::built_in_acl::listed_functions;
 pub use self::expressions::bound_text;
 pub use self::identifiers::read as read_identifier;
+pub use self::procedures::all as listed_functions;
 pub use self::sequences::{is_identity_of, named_relations};
 
 static BUILTINS: OnceLock<Builtins> = OnceLock::new();
@@ -184,10 +184,4 @@ fn search_path(env: &Env) -> Vec<Oid> {
         path.insert(0, schema);
     }
     path
-}
-
-/// The indexes that users know of: not that of a hidden primary key.
-pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
-    let is_hidden = table.columns.iter().any(|column| column.is_hidden);
-    table.indexes.iter().skip(usize::from(is_hidden))
 }

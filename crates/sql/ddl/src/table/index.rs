@@ -1,5 +1,7 @@
 //! CREATE INDEX.
 
+use meridian_sql_binder::definitions::parse_stored;
+use meridian_sql_binder::output_name;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
 use meridian_sql_ir::catalog::{Column, Index, IndexColumn, InvertedMethod, PG_CATALOG, Table};
 use meridian_sql_ir::expr::Kind;
@@ -15,7 +17,7 @@ use super::{SYSTEM_COLUMNS, find_column};
 use crate::Ddl;
 
 impl Ddl<'_> {
-    pub(crate) async fn create_index(&mut self, create: &ast::CreateIndex) -> SqlResult<&'static str> {
+    pub(crate) async fn create_index(&mut self, create: &ast::CreateIndex) -> SqlResult<()> {
         let ast::CreateIndex {
             name,
             unique,
@@ -58,7 +60,7 @@ impl Ddl<'_> {
             index.included.push(included_column(&table, element)?);
         }
         if name.is_some() && self.exists(table.schema, &index.name, *if_not_exists)? {
-            return Ok("CREATE INDEX");
+            return Ok(());
         }
         let first = table.indexes.len();
         self.attach_index(&mut table, index).await?;
@@ -67,7 +69,7 @@ impl Ddl<'_> {
             false => self.backfill_indexes(&mut table, first).await?,
         }
         self.put_table(table);
-        Ok("CREATE INDEX")
+        Ok(())
     }
 
     pub(super) fn index_column(
@@ -153,7 +155,8 @@ impl Ddl<'_> {
             self.operator_class("btree", None, Oid::UNKNOWN)?;
         }
         if bound.ty.oid == Oid::RECORD {
-            self.require_storable(&self.index_key_name(&text), bound.ty.oid)?;
+            let name = output_name(&parse_stored(&text)?);
+            self.require_storable(name.as_deref().unwrap_or("expr"), bound.ty.oid)?;
         }
         Ok(IndexColumn {
             expression: Some(text),

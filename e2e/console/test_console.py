@@ -80,6 +80,28 @@ class Console(unittest.TestCase):
             with self.assertRaises(psycopg.OperationalError):
                 connection.execute("SELECT 1")
 
+    def test_a_slow_node_is_named(self):
+        # The nodes of `dev` share a process, so none can be slow alone. e2e/tests/it/outages.rs
+        # and stalled_disk.rs check what the server answers during real faults.
+        tab = self.tab
+        what = "journal-a1 answers much later than the other nodes"
+
+        def add_slow_node(route):
+            overview = route.fetch().json()
+            node = next(node for node in overview["nodes"] if node["name"] == "journal-a1")
+            node.update(health="degraded", reasons=["it answers much later"])
+            finding = {"severity": "warning", "what": what, "advice": "check its network"}
+            overview["findings"].append(finding)
+            route.fulfill(json=overview)
+
+        self.page.route("**/api/overview", add_slow_node)
+        self.addCleanup(self.page.unroute_all, behavior="ignoreErrors")
+        tab.log_in("operator")
+        expect(tab.panel("Verdict")).to_contain_text("journal-a1 is degraded")
+        expect(tab.panel("Findings")).to_contain_text(f"warning: {what}")
+        expect(tab.panel("Findings")).to_contain_text("Check its network")
+        expect(tab.details("journal-a1", "Nodes")).to_contain_text("It answers much later")
+
     def test_slots_and_subscriptions_are_shown(self):
         self.tab.log_in("operator")
         with cluster.connect("a") as connection:

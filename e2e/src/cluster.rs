@@ -1,5 +1,6 @@
 //! Starts, kills, pauses and restarts the processes of one cluster.
 
+mod console;
 mod firewalled;
 mod growth;
 mod members;

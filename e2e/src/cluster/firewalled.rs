@@ -9,7 +9,7 @@ use crate::ports::free_address;
 
 impl Cluster {
     /// Starts `n1`, `n2` and `n3` in these regions. They have all roles, but in the region
-    /// `witness` only a journal.
+    /// `witness` only a journal. `n2` serves the console.
     pub async fn start_firewalled(regions: [&str; 3], is_secure: bool) -> (Self, Firewall) {
         let permit = alone().await;
         let mut configured = Configured {
@@ -19,6 +19,9 @@ impl Cluster {
         for (name, region) in ["n1", "n2", "n3"].into_iter().zip(regions) {
             let (text, node) = section(name, region, "127.0.0.1", region == "witness");
             configured.text += &text;
+            if name == "n2" {
+                configured.text += &format!("console = \"{}\"\n", free_address("127.0.0.1"));
+            }
             configured.nodes.push(node);
         }
         let mut cluster = Self::configured(new_directory(), configured, Some(permit));

@@ -1,5 +1,6 @@
-//! While the network of the owner `n1` fails, the clients of healthy nodes go on, and `health` and
-//! `doctor` tell the fault. `kv-bench faults` measures the pauses, and the simulation limits them.
+//! While the network of the owner `n1` fails, the clients of healthy nodes go on, and `health`,
+//! `doctor` and the console tell the fault. `kv-bench faults` measures the pauses, and the
+//! simulation limits them.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -44,7 +45,7 @@ impl Fault {
         }
     }
 
-    /// A part of what `doctor` says at `n2`.
+    /// A part of what `doctor` and the console say at `n2`.
     fn finding(self, cluster: &Cluster) -> String {
         match self {
             Self::Outgoing => "n1 cannot call n2, n3".to_owned(),
@@ -83,6 +84,13 @@ fn doctor(cluster: &Cluster) -> String {
     let mut doctor = Command::new(meridian_e2e::kv_cli());
     doctor.args(["--endpoint", cluster.address("n2"), "doctor"]);
     String::from_utf8(doctor.output().unwrap().stdout).unwrap()
+}
+
+fn assert_is_reported(cluster: &Cluster, finding: &str) {
+    let said = doctor(cluster);
+    assert!(said.contains(finding), "doctor: {said}");
+    let shown = cluster.console_findings("n2");
+    assert!(shown.contains(finding), "console: {shown}");
 }
 
 /// Repeats a transaction until it commits after `end`.
@@ -154,8 +162,7 @@ async fn survives(regions: [&str; 3], fault: Fault, block: Block, flaps: bool) {
     let owners = owning_nodes(&observer).await;
     assert!(fault == Fault::Link || owners[&1] != "n1", "{owners:?}");
     assert!(healthy.iter().all(|node| is_ready(&cluster, node)));
-    let said = doctor(&cluster);
-    assert!(said.contains(&fault.finding(&cluster)), "{said}");
+    assert_is_reported(&cluster, &fault.finding(&cluster));
     if matches!(fault, Fault::Outgoing | Fault::Node) {
         assert!(!is_ready(&cluster, "n1"));
         firewall.open();
@@ -241,9 +248,23 @@ async fn an_owner_that_seldom_runs_is_named_and_gives_way_until_it_has_recovered
         () = until_n1_is_slow(true) => cluster.resume("n1"),
         () = throttling => {}
     }
-    let said = doctor(&cluster);
-    assert!(said.contains("n1 answers much later"), "{said}");
+    assert_is_reported(&cluster, "n1 answers much later");
     until_n1_is_slow(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow with unoptimised servers: .ci/run slow-tests"]
+async fn a_slow_link_is_named() {
+    let (cluster, firewall, client) = start(ONE_REGION, false).await;
+    firewall.block(&[("n1", "n3")], Block::Late(Duration::from_millis(300)));
+    let finding = "the link between n1 and n3 is much slower";
+    let deadline = Instant::now() + 3 * TIMEOUT;
+    while !(cluster.console_findings("n2").contains(finding) && doctor(&cluster).contains(finding)) {
+        assert!(Instant::now() < deadline, "{}", doctor(&cluster));
+        // An idle node seldom probes its links.
+        client.put("used", "yes").await.unwrap();
+        sleep(THINK_TIME).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

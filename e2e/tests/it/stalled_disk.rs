@@ -93,6 +93,8 @@ async fn a_node_with_a_stalled_disk_says_so_and_stops_no_client() {
         "does not survive the loss of node n2 or n3",
     ];
     until_doctor_says(&cluster, &findings).await;
+    let shown = cluster.console_findings("n2");
+    assert!(shown.contains(findings[0]), "{shown}");
     // More than the store's write buffer and the owner's connection to the journal node hold.
     for number in 0..100 {
         client

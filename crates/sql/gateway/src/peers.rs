@@ -17,6 +17,7 @@ use meridian_rpc::internal::{SqlAnswer, SqlQuestion};
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{KvError, Network};
+use meridian_sql::engine::Engines;
 use meridian_sql::peers::{Peer, Peers};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Member, Members, NodeName, Role};
@@ -32,6 +33,8 @@ const NEAR_TIMEOUT: Duration = Duration::from_secs(1);
 const FAR_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a node that has accepted it may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// An urgent question waits for no turn and has a short answer, and a commit may wait for it.
+const URGENT_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The SQL nodes, as one node knows them.
 pub(crate) struct MemberPeers {
@@ -76,6 +79,13 @@ fn reason(status: &Status) -> String {
     match causes.last().map(|cause| cause.to_string()) {
         Some(cause) if !status.message().contains(&cause) => format!("{}: {cause}", status.message()),
         _ => status.message().to_owned(),
+    }
+}
+
+fn answer_timeout(question: &[u8]) -> Duration {
+    match Engines::is_urgent(question) {
+        true => URGENT_ANSWER_TIMEOUT,
+        false => ANSWER_TIMEOUT,
     }
 }
 
@@ -175,13 +185,14 @@ impl Peers for MemberPeers {
         Box::pin(async move {
             let is_near = peer.region == self.network.region();
             let patience = if is_near { NEAR_TIMEOUT } else { FAR_TIMEOUT };
+            let answer_within = answer_timeout(&question);
             let opened = timeout(patience, self.open(NodeName(peer.name.clone()), question)).await;
             let mut answers = opened.map_err(|_| silence(patience))??;
-            match timeout(ANSWER_TIMEOUT, answers.message()).await {
+            match timeout(answer_within, answers.message()).await {
                 Ok(Ok(Some(SqlAnswer { answer }))) => Ok(answer),
                 Ok(Ok(None)) => Err("it has ended the call".to_owned()),
                 Ok(Err(status)) => Err(reason(&status)),
-                Err(_) => Err(silence(ANSWER_TIMEOUT)),
+                Err(_) => Err(silence(answer_within)),
             }
         })
     }
@@ -244,6 +255,17 @@ mod tests {
             version,
             ..Members::configured(nodes.iter().map(member))
         }
+    }
+
+    #[test]
+    fn a_commit_waits_less_for_a_silent_node_than_a_view_does() {
+        let announcement = br#"{"topic": "privileges changed", "question": {}}"#;
+        assert_eq!(
+            FAR_TIMEOUT + answer_timeout(announcement),
+            Duration::from_millis(2_500)
+        );
+        let view = br#"{"topic": "sessions", "question": {}}"#;
+        assert_eq!(answer_timeout(view), ANSWER_TIMEOUT);
     }
 
     #[test]

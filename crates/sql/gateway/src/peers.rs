@@ -17,7 +17,7 @@ use meridian_rpc::internal::{SqlAnswer, SqlQuestion};
 use meridian_rpc::v1::NodeStatusRequest;
 use meridian_rpc::v1::node_client::NodeClient;
 use meridian_rpc::{KvError, Network};
-use meridian_sql::engine::Engines;
+use meridian_sql::engine::Monitor;
 use meridian_sql::peers::{Peer, Peers};
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Member, Members, NodeName, Role};
@@ -83,7 +83,7 @@ fn reason(status: &Status) -> String {
 }
 
 fn answer_timeout(question: &[u8]) -> Duration {
-    match Engines::is_urgent(question) {
+    match Monitor::is_urgent(question) {
         true => URGENT_ANSWER_TIMEOUT,
         false => ANSWER_TIMEOUT,
     }

@@ -24,6 +24,14 @@ pub(crate) fn relayed(node: &NodeStatus) -> impl Iterator<Item = (&str, &str)> {
         .filter_map(|link| link.split_once(','))
 }
 
+/// The peers that the node cannot call at all. One that does not answer the router either has a
+/// finding of its own.
+pub(crate) fn lost<'a>(nodes: &[NodeStatus], node: &'a NodeStatus) -> Vec<&'a str> {
+    let runs =
+        |name: &&str| answering(nodes).any(|peer| peer.node == *name && peer.uptime_s >= PROBED_AFTER_S);
+    reported(node, "link_lost:").into_iter().filter(runs).collect()
+}
+
 /// Whether the node has found that it is an outlier.
 pub(crate) fn is_slow(node: &NodeStatus) -> bool {
     !reported(node, figure::NODE_SLOW).is_empty()
@@ -70,11 +78,8 @@ fn examine_latencies(found: &mut Findings, nodes: &[NodeStatus]) {
 
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     examine_latencies(found, nodes);
-    // A node that does not answer the router either has a finding of its own.
-    let runs =
-        |name: &&str| answering(nodes).any(|peer| peer.node == *name && peer.uptime_s >= PROBED_AFTER_S);
     for node in answering(nodes) {
-        let lost = Vec::from_iter(reported(node, "link_lost:").into_iter().filter(runs));
+        let lost = lost(nodes, node);
         if !lost.is_empty() {
             found.add(
                 Severity::Problem,

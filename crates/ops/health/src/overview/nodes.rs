@@ -46,7 +46,10 @@ fn troubles(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         let others = others.into_iter().filter(|(is_so, _)| *is_so);
         let slow_links = slow_links.iter().filter(|ends| ends.contains(&name));
         let slow_links = slow_links.map(|[one, other]| format!("the link between {one} and {other} is slow"));
+        let relayed = links::relayed(node).map(|(peer, _)| peer);
+        let cut_off = relayed.chain(links::lost(nodes, node));
         unready
+            .chain(cut_off.map(|peer| format!("its link to {peer} has failed")))
             .chain(others.map(|(_, what)| what.to_owned()))
             .chain(slow_links)
             .collect()
@@ -106,4 +109,21 @@ pub(super) fn regions(nodes: &[NodeStatus]) -> Value {
         })
     });
     shown.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sample::{cluster, node, service_of};
+
+    #[test]
+    fn a_failed_link_degrades_its_caller() {
+        for figure in ["link_lost:journal-a2", "link_relayed:journal-a2,journal-a3"] {
+            let mut nodes = cluster("journal-a1 journal-a2 journal-a3");
+            node(&mut nodes, "journal-a2").uptime_s = 60;
+            let figures = &mut service_of(&mut nodes, "journal-a1").figures;
+            figures.insert(figure.to_owned(), 1);
+            assert_eq!(troubles(&nodes)[0], ["its link to journal-a2 has failed"]);
+        }
+    }
 }

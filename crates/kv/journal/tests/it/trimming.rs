@@ -478,7 +478,7 @@ async fn an_idle_log_frees_its_active_segment_and_its_base_file_and_then_rests()
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_catches_up_from_a_base_frees_its_former_log() {
-    let (world, files, _node, mut link) = idle_in_one_segment().await;
+    let (_world, files, _node, mut link) = idle_in_one_segment().await;
     let next = with_base(append(5, (4, 100), vec![opened(5, 101)], 0), NOW);
     assert_eq!(link.append(next).await, matched(5, 101));
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use meridian_sql_ir::catalog::{Object, Table, TypeDefinition, View, is_legacy_definition};
+use meridian_sql_ir::catalog::{Catalog, Object, Table, TypeDefinition, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_pg_catalog::dependencies::may_name_type;
 use meridian_sql_pg_catalog::views::inspector;
@@ -28,15 +28,16 @@ fn is_renamed(old: &Object, new: &Object) -> bool {
     old.name() != new.name()
         || old.schema() != new.schema()
         || is_relabeled
-        || has_lost_extension(old, new)
         || renamed_columns(old, new).next().is_some()
 }
 
-/// The types of an extension move with it to another schema.
-fn has_lost_extension(old: &Object, new: &Object) -> bool {
-    old.as_schema()
-        .zip(new.as_schema())
-        .is_some_and(|(old, new)| old.extensions.len() > new.extensions.len())
+/// Whether an extension of this schema is now in another, which renames its types. A dropped one
+/// renames nothing: its users have gone with it.
+fn has_moved_extension(old: &Object, now: &Catalog) -> bool {
+    let extensions = old.as_schema().into_iter().flat_map(|schema| &schema.extensions);
+    extensions
+        .filter_map(|extension| now.extension(&extension.name))
+        .any(|(home, _)| home != old.oid())
 }
 
 fn has_other_columns(old: &Object, new: &Object) -> bool {
@@ -73,7 +74,12 @@ impl Ddl<'_> {
                 .map(|(old, _)| old.oid())
                 .collect()
         };
-        let (renamed, reshaped) = (changed(is_renamed), changed(has_other_columns));
+        let (mut renamed, reshaped) = (changed(is_renamed), changed(has_other_columns));
+        for old in self.changed.iter().filter_map(|oid| before.object(*oid)) {
+            if has_moved_extension(old, &self.catalog) {
+                renamed.push(old.oid());
+            }
+        }
         if renamed.is_empty() && reshaped.is_empty() {
             return Ok(());
         }

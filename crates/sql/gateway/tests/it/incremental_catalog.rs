@@ -493,8 +493,9 @@ async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
         "CREATE TABLE t (a int); SET pg_stat_statements.track_planning = on",
     )
     .await;
+    // `lower` forces a scan. The plan of a lookup by name does not depend on the catalog's size.
     let query = "SELECT attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
-        WHERE relname = 'x' AND attnum > 0";
+        WHERE lower(relname) = 'x' AND attnum > 0";
     run(&mut here, &format!("PREPARE p AS {query}; EXECUTE p")).await;
     let plans = "SELECT sum(plans) FROM pg_stat_statements WHERE query LIKE '%attname FROM%'";
     let many = Vec::from_iter((0..110).map(|number| format!("CREATE SCHEMA s{number}"))).join(";");

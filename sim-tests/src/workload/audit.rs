@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::recorded::Handle;
 use super::{ACCOUNT_START, Control, Phase, Recorder, accounts};
 use crate::cluster::time::SimTime;
-use crate::history::{Mode, Part};
+use crate::history::{Found, Mode, Part};
 use crate::plan::Plan;
 
 /// Its name.
@@ -56,45 +56,46 @@ async fn prepare(recorder: &mut Recorder, plan: &Plan) -> bool {
 /// Its last transaction begins with all rows, which the checkers take as the final state.
 async fn audit(recorder: &mut Recorder) {
     for _ in 0..ATTEMPTS {
-        if read_all(recorder, &[Way::Rows, Way::Count, Way::KeysInReverse]).await {
+        let ways = [Way::Rows, Way::Count, Way::KeysInReverse];
+        if read_all(recorder, &mut ways.map(|way| (way, Vec::new()))).await {
             return;
         }
         tokio::time::sleep(PAUSE).await;
     }
-    // With tiny pages, several scans of many rows outlast a short retention.
+    // With tiny pages, even one scan of many rows can outlast a short retention. All clients have
+    // finished, so it goes on in the next snapshot.
     for way in [Way::Count, Way::KeysInReverse, Way::Rows] {
-        while !read_all(recorder, &[way]).await {
+        let mut scan = [(way, Vec::new())];
+        while !read_all(recorder, &mut scan).await {
             tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-async fn read_all(recorder: &mut Recorder, ways: &[Way]) -> bool {
+/// A way to read, and the rows that it has found so far.
+type Scan = (Way, Vec<(String, Found)>);
+
+async fn read_all(recorder: &mut Recorder, scans: &mut [Scan]) -> bool {
     let Some(txn) = recorder.begin(Mode::read_only()).await else {
         return false;
     };
-    let done = read_in(&txn, ways).await;
+    let done = read_in(&txn, scans).await;
     txn.finish(done).await
 }
 
-async fn read_in(txn: &Handle, ways: &[Way]) -> Result<(), meridian_client::Error> {
-    for way in ways {
-        let part = match way {
-            Way::Rows => {
-                txn.scan("", false).await?;
-                continue;
+async fn read_in(txn: &Handle, scans: &mut [Scan]) -> Result<(), meridian_client::Error> {
+    for (way, rows) in scans {
+        match way {
+            Way::Rows => txn.resume_scan(rows, false).await?,
+            Way::KeysInReverse => txn.resume_scan(rows, true).await?,
+            Way::Count => {
+                let part = Part {
+                    count_only: true,
+                    ..Part::default()
+                };
+                txn.part("", part, Duration::ZERO).await?;
             }
-            Way::Count => Part {
-                count_only: true,
-                ..Part::default()
-            },
-            Way::KeysInReverse => Part {
-                reverse: true,
-                keys_only: true,
-                ..Part::default()
-            },
-        };
-        txn.part("", part, Duration::ZERO).await?;
+        }
     }
     Ok(())
 }

@@ -168,6 +168,42 @@ impl Handle {
         Ok(())
     }
 
+    /// Reads all rows, or all keys in reverse, beyond those that earlier transactions have left in
+    /// `rows`. The whole is recorded as one scan, so nothing may have been written meanwhile.
+    pub async fn resume_scan(&self, rows: &mut Vec<(String, Found)>, reverse: bool) -> Result<(), Error> {
+        let mut rest = range("");
+        match rows.last() {
+            Some((key, _)) if reverse => rest.end = Some(Key::from(key.as_bytes())),
+            Some((key, _)) => rest.start = Key::from(format!("{key}\0").as_bytes()),
+            None => {}
+        }
+        let options = ScanOptions {
+            reverse,
+            keys_only: reverse,
+            ..ScanOptions::default()
+        };
+        self.add_pages(rows, rest, options, Duration::ZERO).await?;
+        self.note(if reverse {
+            Op::Part {
+                prefix: String::new(),
+                part: Part {
+                    reverse,
+                    keys_only: true,
+                    ..Part::default()
+                },
+                rows: rows.clone(),
+                count: rows.len() as u64,
+            }
+        } else {
+            Op::Scan {
+                prefix: String::new(),
+                rows: rows.clone(),
+                for_update: false,
+            }
+        });
+        Ok(())
+    }
+
     /// Sets a savepoint.
     pub async fn savepoint(&self, name: &str) -> Result<(), Error> {
         self.txn.savepoint(name).await?;
@@ -190,12 +226,23 @@ impl Handle {
         options: ScanOptions,
         pause: Duration,
     ) -> Result<Vec<(String, Found)>, Error> {
-        let mut scan = self.txn.scan(range(prefix), options).await?;
         let mut rows = Vec::new();
+        self.add_pages(&mut rows, range(prefix), options, pause).await?;
+        Ok(rows)
+    }
+
+    async fn add_pages(
+        &self,
+        rows: &mut Vec<(String, Found)>,
+        keys: KeyRange,
+        options: ScanOptions,
+        pause: Duration,
+    ) -> Result<(), Error> {
+        let mut scan = self.txn.scan(keys, options).await?;
         loop {
             let page = scan.next_page().await?;
             if page.is_empty() {
-                return Ok(rows);
+                return Ok(());
             }
             rows.extend(page.into_iter().map(named));
             tokio::time::sleep(pause).await;

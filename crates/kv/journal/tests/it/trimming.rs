@@ -588,6 +588,12 @@ async fn a_base_file_that_is_missing_or_damaged_is_a_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn replaced_entries_are_trimmed_only_with_their_replacement() {
+    trim_replaced_entries(false).await;
+    trim_replaced_entries(true).await;
+}
+
+/// The replacement is in the active segment, which only goes if it is small enough to be copied.
+async fn trim_replaced_entries(can_roll: bool) {
     let (world, files) = (World::default(), registered("j1", 1));
     let (node, mut link) = filled(&world, &files).await;
     // Several segments of uncommitted entries, which a new owner then replaces.
@@ -602,22 +608,22 @@ async fn replaced_entries_are_trimmed_only_with_their_replacement() {
     let mut entries = vec![opened(2, 61)];
     entries.extend((62..=75).map(|lsn| Entry {
         timestamp: NOW - AGE + lsn,
-        ..commit(2, lsn, &[8; 500])
+        ..commit(2, lsn, &vec![8; if can_roll { 500 } else { 5_000 }])
     }));
     assert_eq!(
         other.append(append(2, (1, 60), entries, 75)).await,
         matched(2, 75)
     );
+    let active = *segments(&files).last().unwrap();
     report(&world, "s1", 2, 70).await;
     report(&world, "s2", 2, 70).await;
     trimmed(&world).await;
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     let first = segments(&files)[0];
     let expected = world.read_all("j1").await;
-    assert!(
-        lsns(&expected).ends_with(&[74, 75]) && first <= last,
-        "{first} {last}"
-    );
+    assert!(lsns(&expected).ends_with(&[74, 75]));
+    let is_undivided = if can_roll { first > active } else { first <= last };
+    assert!(is_undivided, "{first} {last} {active}");
     node.stop().await;
     let world = World::default();
     let _node = start(&world, &files.after_power_loss(|| false)).await;

@@ -159,7 +159,12 @@ impl Connection {
             Some(deadline) => until(deadline, Box::pin(self.next())).await?,
         };
         self.check_not_terminated()?;
-        if std::mem::take(&mut self.is_ready) {
+        // The rest of a failed COPY can follow ReadyForQuery, and the session stays idle meanwhile.
+        let is_rest_of_copy = matches!(
+            request,
+            Request::CopyData(_) | Request::CopyDone | Request::CopyFail(_)
+        );
+        if !is_rest_of_copy && std::mem::take(&mut self.is_ready) {
             self.interrupts.forget();
             self.interrupts.transaction_deadline =
                 match self.channel.session.timeout_ms("transaction_timeout") {

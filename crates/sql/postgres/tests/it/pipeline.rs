@@ -222,3 +222,17 @@ async fn statements_without_rows_say_so() {
     client.parse("", "ROLLBACK").bind("", "").execute("", 0).sync();
     assert_eq!(client.answers().await, "parsed, bound, ROLLBACK, ready I");
 }
+
+#[tokio::test]
+async fn the_rest_of_a_failed_copy_leaves_the_session_idle() {
+    let server = Running::open().await;
+    let mut client = Raw::connect(&server).await;
+    client.query("BEGIN; SELECT quick_idle_timeout");
+    frontend::copy_done(&mut client.out);
+    client.send().await;
+    let mut answers = Vec::new();
+    let closed = client.stream.read_to_end(&mut answers);
+    let closed = tokio::time::timeout(std::time::Duration::from_secs(60), closed).await;
+    closed.expect("the idle timeout does not apply").unwrap();
+    assert!(String::from_utf8_lossy(&answers).contains("25P03"));
+}

@@ -176,8 +176,12 @@ impl<'q> References<'q> {
             ast::FromItem::Table {
                 relation,
                 alias: _,
-                sample: _,
+                sample,
             } => {
+                if let Some(sample) = sample {
+                    self.exprs(&sample.arguments);
+                    self.exprs(sample.repeatable.as_slice());
+                }
                 let (name, location) = (relation.name.name.as_str(), relation.name.location);
                 if relation.name.schema.is_none() && !self.shadowing.contains(&name) {
                     self.found.push(Reference {

@@ -72,7 +72,7 @@ enum Tree {
     /// RETURN in the body of a routine.
     Return(ast::Expr),
     /// INSERT, UPDATE or DELETE there. Only the names of objects in its text are printed again.
-    Change(String),
+    Change,
     /// The condition of a policy, with the range of its table.
     Policy(ast::Expr, usize),
 }
@@ -83,7 +83,7 @@ pub struct Definition<'a> {
     mentions: Mentions,
     names: Names<'a>,
     is_legacy: bool,
-    /// The text of its tree, if that may have a change in WITH.
+    /// The text of its tree, if that may be a change or have one in WITH.
     original: String,
     /// The routine whose body it belongs to.
     routine: Option<&'a Routine>,
@@ -185,7 +185,7 @@ impl Definition<'_> {
                 deparser.table_expression(expr, Oid::BOOL)
             }
             Tree::Return(expr) => deparser.returned(expr),
-            Tree::Change(text) => deparser.with_present_names(text),
+            Tree::Change => deparser.with_present_names(0..self.original.len()),
             Tree::Policy(condition, range) => deparser.policy(condition, *range),
         }
     }

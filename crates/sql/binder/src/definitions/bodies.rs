@@ -37,9 +37,9 @@ impl<'a> Binder<'a> {
             _ => None,
         };
         self.variables = Some(inputs);
-        let tree = tree.unwrap_or_else(|| Tree::Change(text.to_owned()));
+        let tree = tree.unwrap_or(Tree::Change);
         let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
-        if matches!(definition.tree, Tree::Change(_)) && !definition.mentions.operators.is_empty() {
+        if matches!(definition.tree, Tree::Change) && !definition.mentions.operators.is_empty() {
             return Err(
                 SqlError::unsupported("a user's operator in a change within BEGIN ATOMIC")
                     .hint("Call its function, or give the body as a string."),

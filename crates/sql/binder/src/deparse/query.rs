@@ -213,8 +213,7 @@ impl Deparser<'_> {
             Dml::Query(query) => self.query(query, Outputs::VISIBLE).0,
             // Only the body of a routine and a view of version 1 can have these.
             Dml::Insert(_) | Dml::Update(_) | Dml::Delete(_) | Dml::Merge(_) => {
-                let written = self.original.get(source.start.0 as usize..source.end.0 as usize);
-                written.unwrap_or_default().to_owned()
+                self.with_present_names(source.start.0 as usize..source.end.0 as usize)
             }
         };
         let line = self.line(self.indent);

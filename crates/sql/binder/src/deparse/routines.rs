@@ -102,14 +102,15 @@ impl Deparser<'_> {
         Some(value)
     }
 
-    /// A statement as it was written, but with the names that its objects have now.
-    pub(crate) fn with_present_names(&mut self, text: &str) -> String {
+    /// A part of the original text, but with the names that its objects have now.
+    pub(crate) fn with_present_names(&mut self, part: std::ops::Range<usize>) -> String {
+        let text = self.original.get(..part.end).unwrap_or_default();
         let (names, mut replaced) = (self.names, BTreeMap::new());
         for (location, oid) in &self.mentions.objects {
             let routine = names.catalog.routine(*oid).map(|found| names.routine(found));
             replaced.extend(
                 routine
-                    .or_else(|| names.relation(*oid, &[]))
+                    .or_else(|| names.relation(*oid, &self.ctes_in_scope))
                     .map(|name| (*location, (*oid, name))),
             );
         }
@@ -118,7 +119,7 @@ impl Deparser<'_> {
             let holder = names.catalog.type_holder(element).unwrap_or(element);
             replaced.insert(*location, (holder, names.type_name(element)));
         }
-        let (mut printed, mut end) = (String::new(), 0);
+        let (mut printed, mut end) = (String::new(), part.start);
         for (location, (oid, name)) in replaced {
             let start = location as usize;
             if let (Some(before), Some(rest)) = (text.get(end..start), text.get(start..)) {

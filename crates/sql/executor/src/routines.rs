@@ -126,6 +126,7 @@ impl ExecutionContext {
         env: &Arc<Env>,
     ) -> SqlResult<Datum> {
         if let Some(fold) = &callee.fold {
+            self.transaction.locks.note_read(callee.routine.oid.0);
             return self.fold(fold, args.first(), env).await;
         }
         if callee.is_skipped(&args) {

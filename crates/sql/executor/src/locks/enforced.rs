@@ -21,7 +21,7 @@ const MAX_PARENTS: usize = MAX_TXN_READS / 2;
 /// With more rows, the markers of their tables are checked as a whole.
 const MAX_MARKED_ROWS: usize = 100;
 
-/// What a transaction has locked, and which tables it has read.
+/// What a transaction has locked, and which tables, views and routines it has read.
 #[derive(Default)]
 pub struct Locks(Mutex<State>);
 
@@ -225,19 +225,20 @@ impl Locks {
         }
     }
 
-    /// The transaction reads rows of this table.
-    pub(crate) fn note_read(&self, storage: u32) {
-        self.0.lock().read.insert(storage);
+    /// The transaction reads rows of the table with this storage id, or uses the view or routine
+    /// with this OID. Both kinds of numbers come from one counter.
+    pub fn note_read(&self, number: u32) {
+        self.0.lock().read.insert(number);
     }
 
-    /// Whether the transaction has read rows of this table, also before a rollback to a savepoint:
-    /// its client has seen them.
-    pub fn has_read(&self, storage: u32) -> bool {
-        self.0.lock().read.contains(&storage)
+    /// Whether the transaction has read this object, also before a rollback to a savepoint:
+    /// its client has seen the results.
+    pub fn has_read(&self, number: u32) -> bool {
+        self.0.lock().read.contains(&number)
     }
 
-    /// The storage ids of all tables that the transaction [has read](Self::has_read).
-    pub fn read_tables(&self) -> BTreeSet<u32> {
+    /// The numbers of all objects that the transaction [has read](Self::has_read).
+    pub fn read_objects(&self) -> BTreeSet<u32> {
         self.0.lock().read.clone()
     }
 

@@ -484,6 +484,66 @@ async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
     assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
 }
 
+/// The error code of a serializable writer of `t` that runs `block`, if another transaction reads
+/// `t` and commits `change` first.
+async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    let schema = "CREATE TABLE t (a int); CREATE VIEW v AS SELECT 1 AS a; CREATE VIEW above AS TABLE v;
+        CREATE FUNCTION f() RETURNS int IMMUTABLE RETURN 1; CREATE TABLE filled (a int DEFAULT f());
+        CREATE FUNCTION of_both() RETURNS int LANGUAGE plpgsql
+            AS 'DECLARE n int := (SELECT a FROM v); BEGIN RETURN n + f(); END'";
+    run(&mut here, schema).await;
+    run(&mut here, "PREPARE p AS TABLE v").await;
+    // Cached plans must count, too.
+    run(&mut here, "EXECUTE p; SELECT of_both()").await;
+    for session in [&mut here, &mut there] {
+        run(session, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    }
+    run(&mut here, &format!("{block}; INSERT INTO t VALUES (1)")).await;
+    run(&mut there, &format!("TABLE t; {change}; COMMIT")).await;
+    try_run(&mut here, "COMMIT").await.err().map(|error| error.code)
+}
+
+#[tokio::test]
+async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
+    let view = "CREATE OR REPLACE VIEW v AS SELECT 2 AS a";
+    let routine = "CREATE OR REPLACE FUNCTION f() RETURNS int IMMUTABLE RETURN 2";
+    for (block, change) in [
+        ("TABLE v", view),
+        ("TABLE above", view),
+        ("TABLE above", "DROP VIEW above"),
+        ("EXECUTE p", view),
+        ("SAVEPOINT s; TABLE v; ROLLBACK TO s", view),
+        ("SELECT of_both()", view),
+        ("SELECT of_both()", routine),
+        ("SELECT f()", routine),
+        ("INSERT INTO filled DEFAULT VALUES RETURNING a", routine),
+    ] {
+        assert_eq!(
+            code_after_change(block, change).await,
+            Some("40001"),
+            "{block}: {change}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() {
+    let unreplayable = "SELECT a, f() FROM v; SAVEPOINT s; ROLLBACK TO s";
+    for change in [
+        "COMMENT ON VIEW v IS 'one'; GRANT SELECT ON v TO PUBLIC",
+        "CREATE OR REPLACE VIEW v AS SELECT 1 AS a",
+        "CREATE OR REPLACE VIEW above AS SELECT 2 AS a",
+        "ALTER FUNCTION f() COST 5",
+        "DROP FUNCTION of_both()",
+    ] {
+        assert_eq!(code_after_change(unreplayable, change).await, None, "{change}");
+    }
+    let wider = "CREATE OR REPLACE VIEW v AS SELECT 1 AS a, 2 AS b";
+    assert_eq!(code_after_change("SELECT a FROM v", wider).await, None);
+}
+
 #[tokio::test]
 async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
     let cluster = FakeCluster::new();

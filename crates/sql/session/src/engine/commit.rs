@@ -11,7 +11,7 @@ use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::progress::Shown;
-use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
 use parking_lot::Mutex;
 
@@ -208,7 +208,7 @@ impl TransactionState {
     /// The keys of the catalog that the commit of a serializable writer checks.
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
-            // Nothing records which views, routines and system tables it has used.
+            // Nothing records which system tables it has used.
             return match self.workspace.has_catalog_guard() {
                 true => vec![keys::catalog_guard()],
                 false => vec![keys::catalog_version()],
@@ -216,9 +216,10 @@ impl TransactionState {
         }
         // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
         // has read.
-        let read = self.scope.locks.read_tables().into_iter();
-        let tables = read.filter_map(|storage| self.shared_table(storage));
-        tables.map(|table| keys::descriptor(table.oid)).collect()
+        let read = self.scope.locks.read_objects().into_iter();
+        let oids = read.map(|number| self.shared_table(number).map_or(Oid(number), |table| table.oid));
+        let shared = oids.filter(|oid| self.before.object(*oid).is_some());
+        shared.map(keys::descriptor).collect()
     }
 }
 

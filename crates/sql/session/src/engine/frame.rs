@@ -217,8 +217,11 @@ impl Frame {
         }
     }
 
-    /// The environment in which a plan runs.
+    /// The environment in which a plan runs. Its views count as read from here on.
     async fn env_for(&self, plan: &Plan, properties: &Properties) -> SqlResult<Arc<Env>> {
+        for view in &properties.views {
+            self.run.transaction.locks.note_read(view.0);
+        }
         match properties.shown {
             Shown::Nothing => Ok(self.env.clone()),
             shown => Box::pin(shown.load(plan, self)).await,

@@ -76,6 +76,8 @@ pub(super) struct Properties {
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
+    /// The views that it uses.
+    pub(super) views: Vec<Oid>,
 }
 
 /// A plan with all that its binding has read.
@@ -172,6 +174,7 @@ impl Properties {
             cursor: None,
             shown: Shown::Nothing,
             uses_user_objects,
+            views: Vec::new(),
         }
     }
 }
@@ -217,6 +220,14 @@ impl Frame {
         self.check_parameters(&binder)?;
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
+        let is_view = |oid: &Oid| {
+            self.env
+                .catalog
+                .object(*oid)
+                .and_then(|it| it.as_view())
+                .is_some()
+        };
+        properties.views = binder.uses.iter().copied().filter(is_view).collect();
         properties.shown = Shown::by(&mut query);
         let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {

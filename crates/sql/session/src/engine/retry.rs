@@ -1,6 +1,6 @@
 //! Takes the steps that [`decide`] chooses after a refused commit.
 
-use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::catalog::{Object, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
@@ -142,6 +142,22 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
     }
 }
 
+/// Whether a schema change has replaced the rows of a table, or what a view or routine computes.
+fn is_replaced(old: &Object, now: &Object) -> bool {
+    match (old, now) {
+        (Object::View(old), Object::View(now)) => {
+            (&old.query, &old.options, &old.triggers) != (&now.query, &now.options, &now.triggers)
+        }
+        (Object::Routine(old), Object::Routine(now)) => {
+            (&old.body, &old.standard_body) != (&now.body, &now.standard_body)
+                || (&old.parameters, &old.aggregate) != (&now.parameters, &now.aggregate)
+                || (old.is_strict, &old.settings) != (now.is_strict, &now.settings)
+                || old.is_security_definer != now.is_security_definer
+        }
+        _ => old.lock_id() != now.lock_id(),
+    }
+}
+
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
     /// `false` if only a rerun can go on.
@@ -157,14 +173,11 @@ impl Engine {
         if rerun == Rerun::Restart && !latest.has_permanent_objects_of(&open.before) {
             return Ok(false);
         }
-        // A serializable transaction has read the rows under the old storage id of such a table.
-        let has_moved = |table: &Table| {
-            open.scope.locks.has_read(table.storage)
-                && latest
-                    .table(table.oid)
-                    .is_none_or(|now| now.storage != table.storage)
+        let is_outdated = |old: &Object| {
+            open.scope.locks.has_read(old.lock_id().unwrap_or(old.oid().0))
+                && latest.object(old.oid()).is_none_or(|now| is_replaced(old, now))
         };
-        if open.begin.serializable && open.before.differing_tables(&latest).any(has_moved) {
+        if open.begin.serializable && open.before.differing(&latest).any(|old| is_outdated(old)) {
             return Ok(false);
         }
         open.locked = locked;

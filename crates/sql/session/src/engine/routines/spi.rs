@@ -140,6 +140,7 @@ impl Spi {
             .get()
             .filter(|_| is_plain && routine.language == Language::PlPgSql);
         let control = control.and_then(|control| control.clone().downcast().ok());
+        run.transaction.locks.note_read(routine.oid.0);
         let run = run.for_routine()?;
         let (mut base, mut caller) = (env.context.clone(), None);
         if routine.is_security_definer || !routine.settings.is_empty() {

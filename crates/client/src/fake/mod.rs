@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use meridian_rpc::v1::admin_server::AdminServer;
 use meridian_rpc::v1::kv_server::KvServer;
 use meridian_rpc::{KvError, Listener, serve};
-use meridian_types::{Timestamp, limits};
+use meridian_types::{ClusterVersion, Timestamp, limits};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -83,6 +83,7 @@ pub(crate) struct ClusterState {
     store: Store,
     /// `None`: like a cluster of a version without locks.
     locks: Option<Locks>,
+    version: ClusterVersion,
     faults: VecDeque<Fault>,
     outcome_errors: VecDeque<KvError>,
     counters: Counters,
@@ -108,6 +109,7 @@ impl FakeCluster {
         let state = ClusterState {
             store: Store::default(),
             locks: Some(Locks::default()),
+            version: ClusterVersion::SUPPORTED,
             faults: VecDeque::new(),
             outcome_errors: VecDeque::new(),
             counters: Counters::default(),
@@ -211,7 +213,14 @@ impl FakeCluster {
 
     /// Behaves like a cluster of version 2 from now on: without locks and refreshed snapshots.
     pub fn disable_locks(&self) {
+        self.set_cluster_version(ClusterVersion::CHECKED_MEMBERS.0);
         self.lock().locks = None;
+    }
+
+    /// Reports this cluster version to the transactions that begin from now on.
+    #[doc(hidden)]
+    pub fn set_cluster_version(&self, version: u32) {
+        self.lock().version = ClusterVersion(version);
     }
 
     /// Refuses reads at timestamps before this one, and watches that begin there.

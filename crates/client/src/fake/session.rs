@@ -173,13 +173,9 @@ impl Session {
         }
         let txn = Txn::new(id, state.generation, begin);
         self.txns.insert(number, txn);
-        let version = match state.locks {
-            Some(_) => meridian_types::ClusterVersion::SUPPORTED,
-            None => meridian_types::ClusterVersion::CHECKED_MEMBERS,
-        };
         Ok(Reply::Began(v1::BeginResponse {
             transaction: Bytes::new(),
-            cluster_version: version.0,
+            cluster_version: state.version.0,
             token: Some(token(id, 0).into()),
             max_age_ms: millis(limits::MAX_TXN_AGE),
             pin_after_ms: state

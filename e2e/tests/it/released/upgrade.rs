@@ -27,6 +27,8 @@ const UNVERSIONED: &str = "892bf714a8a4525e76702629c29220073676edf8";
 const UNGROUPED: &str = "0936a62ab9cddabb4d6c36ad4652b48037521c52";
 /// Release 0.1.15, the last one with cluster version 8.
 const ELASTIC: &str = "e7cd7c388716c1cc41f2202520a0626e99cf662c";
+/// Release 0.1.19, the last one with cluster version 10.
+const UNGUARDED: &str = "77381f8952da21f98a5b66396990341522bde394";
 const SUPPORTED: u32 = ClusterVersion::SUPPORTED.0;
 const RANGES: usize = 4;
 const STEADY: Duration = Duration::from_secs(1);
@@ -37,7 +39,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// build moves this version's program aside.
 fn released(commit: &str) -> PathBuf {
     static BUILT: LazyLock<BTreeMap<&str, PathBuf>> = LazyLock::new(|| {
-        [OLDEST, UNVERSIONED, UNGROUPED, ELASTIC]
+        [OLDEST, UNVERSIONED, UNGROUPED, ELASTIC, UNGUARDED]
             .map(|commit| (commit, build(commit)))
             .into()
     });
@@ -142,6 +144,12 @@ async fn a_cluster_without_journal_groups_is_upgraded_under_load() {
 #[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
 async fn a_cluster_with_journal_groups_is_upgraded_under_load() {
     upgrade_under_load(ELASTIC, 8).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds the released versions first, and needs git: .ci/run upgrade"]
+async fn a_cluster_of_version_10_is_upgraded_under_load() {
+    upgrade_under_load(UNGUARDED, 10).await;
 }
 
 /// Upgrades a cluster of this commit and cluster version, and lets it grow. Returns it, and the

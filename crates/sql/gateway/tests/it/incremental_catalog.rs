@@ -545,6 +545,33 @@ async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() 
 }
 
 #[tokio::test]
+async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_version_11() {
+    for (version, change, fails) in [
+        // An older node may have made this change, so only the catalog's version tells of it.
+        (10, "CREATE TEMP TABLE x (a int)", true),
+        (11, "CREATE TEMP TABLE x (a int)", false),
+        (10, "TRUNCATE u", true),
+        (11, "TRUNCATE u", true),
+    ] {
+        let cluster = FakeCluster::new();
+        cluster.set_cluster_version(10);
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(&mut here, "CREATE TABLE t (a int); CREATE TABLE u (a int)").await;
+        run(&mut there, "CREATE TEMP TABLE old (a int)").await;
+        // The change begins before the raise, and commits after it.
+        run(&mut there, &format!("BEGIN; {change}")).await;
+        cluster.set_cluster_version(version);
+        let block = "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1);
+            SHOW meridian.commit_token";
+        run(&mut here, block).await;
+        cluster.set_cluster_version(11);
+        run(&mut there, "COMMIT").await;
+        let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
+        assert_eq!(code, fails.then_some("40001"), "{version}: {change}");
+    }
+}
+
+#[tokio::test]
 async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
     let cluster = FakeCluster::new();
     let (mut here, mut there) = (node(&cluster), node(&cluster));

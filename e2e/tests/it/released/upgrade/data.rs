@@ -12,7 +12,7 @@ use meridian::embedded::{self, Options};
 use meridian_client::Timestamp;
 use meridian_e2e::{Cluster, Layout};
 
-use super::{ELASTIC, POLL, SUPPORTED, TIMEOUT, UNVERSIONED, released};
+use super::{ELASTIC, POLL, SUPPORTED, TIMEOUT, UNGUARDED, UNVERSIONED, released};
 use crate::large_transactions::{SUMMARY, TABLE, UPDATE, summary};
 
 const SCHEMA: &str = "
@@ -176,6 +176,12 @@ async fn tables_privileges_and_the_archive_of_the_first_sql_release_survive_an_u
 #[ignore = "builds the released versions first, and needs git and psql: .ci/run upgrade"]
 async fn tables_privileges_and_the_archive_of_cluster_version_8_survive_an_upgrade() {
     upgrade_with_data(ELASTIC).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[ignore = "builds the released versions first, and needs git and psql: .ci/run upgrade"]
+async fn tables_privileges_and_the_archive_of_cluster_version_10_survive_an_upgrade() {
+    upgrade_with_data(UNGUARDED).await;
 }
 
 async fn upgrade_with_data(commit: &str) {

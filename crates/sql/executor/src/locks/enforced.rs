@@ -226,7 +226,7 @@ impl Locks {
     }
 
     /// The transaction reads rows of the table with this storage id, or uses the view or routine
-    /// with this OID. Both kinds of numbers come from one counter.
+    /// with this OID. No table is stored under such an OID.
     pub fn note_read(&self, number: u32) {
         self.0.lock().read.insert(number);
     }

@@ -218,7 +218,6 @@ impl FakeCluster {
     }
 
     /// Reports this cluster version to the transactions that begin from now on.
-    #[doc(hidden)]
     pub fn set_cluster_version(&self, version: u32) {
         self.lock().version = ClusterVersion(version);
     }

@@ -494,6 +494,9 @@ async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
         CREATE FUNCTION of_both() RETURNS int LANGUAGE plpgsql
             AS 'DECLARE n int := (SELECT a FROM v); BEGIN RETURN n + f(); END'";
     run(&mut here, schema).await;
+    let tables = "CREATE SCHEMA s; CREATE TABLE s.one AS SELECT 1 AS a; CREATE TABLE s.two (a int);
+        ALTER TABLE s.one ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON s.one USING (false)";
+    run(&mut here, tables).await;
     run(&mut here, "PREPARE p AS TABLE v").await;
     // Cached plans must count, too.
     run(&mut here, "EXECUTE p; SELECT of_both()").await;
@@ -525,6 +528,25 @@ async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
             Some("40001"),
             "{block}: {change}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
+    let restricted = "SET ROLE pg_read_all_data; TABLE s.one; RESET ROLE";
+    for (block, change) in [
+        (
+            "TABLE s.one",
+            "ALTER TABLE s.one RENAME TO three; ALTER TABLE s.two RENAME TO one",
+        ),
+        ("TABLE s.one", "ALTER TABLE s.one SET SCHEMA public"),
+        ("TABLE s.one", "ALTER SCHEMA s RENAME TO z"),
+        ("TABLE above", "ALTER VIEW above RENAME TO below"),
+        ("SELECT f()", "ALTER FUNCTION f RENAME TO g"),
+        (restricted, "ALTER POLICY p ON s.one USING (true)"),
+        (restricted, "ALTER TABLE s.one DISABLE ROW LEVEL SECURITY"),
+    ] {
+        assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
     }
 }
 

@@ -1,10 +1,11 @@
 //! Commits a transaction: the last checks and writes, the submission, and what follows a success.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
@@ -216,10 +217,16 @@ impl TransactionState {
         }
         // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
         // has read.
+        let used = self.used_objects(&self.before).into_iter();
+        let oids = BTreeSet::from_iter(used.flat_map(|object| [object.oid(), object.schema()]));
+        oids.into_iter().map(keys::descriptor).collect()
+    }
+
+    /// The tables, views and routines of a committed catalog that it has read.
+    pub(super) fn used_objects<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Arc<Object>> {
         let read = self.scope.locks.read_objects().into_iter();
         let oids = read.map(|number| self.shared_table(number).map_or(Oid(number), |table| table.oid));
-        let shared = oids.filter(|oid| self.before.object(*oid).is_some());
-        shared.map(keys::descriptor).collect()
+        oids.filter_map(|oid| catalog.object(oid)).collect()
     }
 }
 

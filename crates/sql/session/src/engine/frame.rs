@@ -217,10 +217,10 @@ impl Frame {
         }
     }
 
-    /// The environment in which a plan runs. Its views count as read from here on.
+    /// The environment in which a plan runs. Its implied reads count from here on.
     async fn env_for(&self, plan: &Plan, properties: &Properties) -> SqlResult<Arc<Env>> {
-        for view in &properties.views {
-            self.run.transaction.locks.note_read(view.0);
+        for number in &properties.implied_reads {
+            self.run.transaction.locks.note_read(*number);
         }
         match properties.shown {
             Shown::Nothing => Ok(self.env.clone()),

@@ -76,8 +76,8 @@ pub(super) struct Properties {
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
-    /// The views that it uses.
-    pub(super) views: Vec<Oid>,
+    /// What it reads even if no scan runs: views by OID, and tables with policies by storage id.
+    pub(super) implied_reads: Vec<u32>,
 }
 
 /// A plan with all that its binding has read.
@@ -158,9 +158,15 @@ impl Properties {
             _ => {}
         });
         let (mut locks, mut uses_user_objects) = (false, writes);
+        let mut implied_reads = Vec::new();
         plan.visit(&mut |operator| {
             locks |= matches!(operator, logical::Plan::Lock(..));
             uses_user_objects |= matches!(operator, logical::Plan::Scan(..));
+            if let logical::Plan::Scan(table, _) = operator
+                && table.row_security.is_enabled
+            {
+                implied_reads.push(table.storage);
+            }
         });
         plan.visit_exprs(&mut |node| {
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
@@ -174,7 +180,7 @@ impl Properties {
             cursor: None,
             shown: Shown::Nothing,
             uses_user_objects,
-            views: Vec::new(),
+            implied_reads,
         }
     }
 }
@@ -220,14 +226,11 @@ impl Frame {
         self.check_parameters(&binder)?;
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
-        let is_view = |oid: &Oid| {
-            self.env
-                .catalog
-                .object(*oid)
-                .and_then(|it| it.as_view())
-                .is_some()
-        };
-        properties.views = binder.uses.iter().copied().filter(is_view).collect();
+        let views = binder
+            .uses
+            .iter()
+            .filter_map(|oid| self.env.catalog.object(*oid)?.as_view());
+        properties.implied_reads.extend(views.map(|view| view.oid.0));
         properties.shown = Shown::by(&mut query);
         let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {

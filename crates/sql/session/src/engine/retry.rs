@@ -1,6 +1,6 @@
 //! Takes the steps that [`decide`] chooses after a refused commit.
 
-use meridian_sql_ir::catalog::{Object, keys};
+use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
@@ -142,7 +142,17 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
     }
 }
 
-/// Whether a schema change has replaced the rows of a table, or what a view or routine computes.
+/// Whether a statement that has used `old`, an object of `before`, may have other results in `latest`.
+fn is_outdated(old: &Object, before: &Catalog, latest: &Catalog) -> bool {
+    latest.object(old.oid()).is_none_or(|now| {
+        // The owner decides which policies apply.
+        (old.name(), old.owner()) != (now.name(), now.owner())
+            || before.schema_name(old.schema()) != latest.schema_name(now.schema())
+            || is_replaced(old, now)
+    })
+}
+
+/// Whether a table has other rows or policies, or a view or routine computes something else.
 fn is_replaced(old: &Object, now: &Object) -> bool {
     match (old, now) {
         (Object::View(old), Object::View(now)) => {
@@ -154,7 +164,10 @@ fn is_replaced(old: &Object, now: &Object) -> bool {
                 || (old.is_strict, &old.settings) != (now.is_strict, &now.settings)
                 || old.is_security_definer != now.is_security_definer
         }
-        _ => old.lock_id() != now.lock_id(),
+        (Object::Table(old), Object::Table(now)) => {
+            old.storage != now.storage || old.row_security != now.row_security
+        }
+        _ => false,
     }
 }
 
@@ -173,12 +186,18 @@ impl Engine {
         if rerun == Rerun::Restart && !latest.has_permanent_objects_of(&open.before) {
             return Ok(false);
         }
-        let is_outdated = |old: &Object| {
-            open.scope.locks.has_read(old.lock_id().unwrap_or(old.oid().0))
-                && latest.object(old.oid()).is_none_or(|now| is_replaced(old, now))
-        };
-        if open.begin.serializable && open.before.differing(&latest).any(|old| is_outdated(old)) {
-            return Ok(false);
+        if open.begin.serializable {
+            // Earlier statements ran with the policies of the snapshot, later ones with the overlay.
+            let original = open.before.without_overlay();
+            for before in original.iter().chain([&open.before]) {
+                if open
+                    .used_objects(before)
+                    .iter()
+                    .any(|old| is_outdated(old, before, &latest))
+                {
+                    return Ok(false);
+                }
+            }
         }
         open.locked = locked;
         open.redo = Redo::Done;

@@ -136,7 +136,7 @@ impl Embedded {
             settings: context.settings.clone(),
             columns: (is_query || !statement.columns.is_empty()).then(|| fields_of(&statement.columns)),
             is_simple: matches!(statement.properties.shown, Shown::Nothing)
-                && statement.properties.views.is_empty()
+                && statement.properties.implied_reads.is_empty()
                 && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
             bound,
             statement,

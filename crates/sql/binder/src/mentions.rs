@@ -34,7 +34,7 @@ pub(crate) struct Mentions {
     fields: HashMap<ExprKey, Vec<String>>,
     /// String literals by the address of their text. Holding the text keeps the address unique.
     untyped: HashMap<usize, Untyped>,
-    literals: HashMap<u32, Expr>,
+    pub(crate) literals: HashMap<u32, Expr>,
     /// The object and the id of the attribute that a field selection names.
     attributes: HashMap<u32, (Oid, u32)>,
     pub(crate) types: HashMap<u32, Type>,

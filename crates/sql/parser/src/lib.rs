@@ -91,6 +91,12 @@ pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
     fragment(text, limits::MAX_DEPTH)?.whole(Parser::type_name)
 }
 
+/// The length of the string literal with which a text begins, if it begins with one.
+pub fn string_length(text: &str) -> Option<usize> {
+    let token = Lexer::new(text, Options::default()).token().ok()?;
+    (token.kind == lexer::Kind::String).then_some(token.end as usize)
+}
+
 /// The fingerprint of one statement or expression of PL/pgSQL.
 pub fn fingerprint(text: &str) -> Option<Fingerprint> {
     // Callers keep the result, for other statements too.

@@ -89,6 +89,21 @@ impl Deparser<'_> {
         text.unwrap_or_else(|| written.to_owned())
     }
 
+    /// A string literal that names objects or labels of an enum, with their present names.
+    pub(super) fn naming_literal(&mut self, literal: &Expr) -> Option<String> {
+        let (value, oid) = (literal.as_constant()?, literal.ty.oid);
+        let element = match value {
+            Datum::Array(array) => array.element,
+            _ => oid,
+        };
+        if !element.is_oid() && self.names.catalog.enum_type(element).is_none() {
+            return None;
+        }
+        self.depend_on_type(oid);
+        self.depend_on_value(value, element);
+        Some(self.names.string(&self.names.value_text(value, oid)?))
+    }
+
     fn depend_on_value(&mut self, value: &Datum, ty: Oid) {
         match (value, ty) {
             (Datum::Array(array), _) => array

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::catalog::{FIRST_OID, Routine};
 use meridian_sql_ir::expr::Kind;
-use meridian_sql_parser::ast;
+use meridian_sql_parser::{ast, string_length};
 use meridian_sql_types::Oid;
 
 use super::precedence::{Class, Fragment};
@@ -119,13 +119,26 @@ impl Deparser<'_> {
             let holder = names.catalog.type_holder(element).unwrap_or(element);
             replaced.insert(*location, (holder, names.type_name(element)));
         }
-        let (mut printed, mut end) = (String::new(), part.start);
+        let text_at = |start: usize| text.get(start..).filter(|_| part.contains(&start));
+        let (mentions, mut edits) = (self.mentions, BTreeMap::new());
         for (location, (oid, name)) in replaced {
-            let start = location as usize;
-            if let (Some(before), Some(rest)) = (text.get(end..start), text.get(start..)) {
+            if let Some(rest) = text_at(location as usize) {
                 self.depend_on(oid, 0);
-                printed.extend([before, &name]);
-                end = start + name_length(rest);
+                edits.insert(location as usize, (name_length(rest), name));
+            }
+        }
+        for (location, literal) in &mentions.literals {
+            if let Some(length) = text_at(*location as usize).and_then(string_length)
+                && let Some(present) = self.naming_literal(literal)
+            {
+                edits.insert(*location as usize, (length, present));
+            }
+        }
+        let (mut printed, mut end) = (String::new(), part.start);
+        for (start, (length, present)) in edits {
+            if let Some(before) = text.get(end..start) {
+                printed.extend([before, &present]);
+                end = start + length;
             }
         }
         printed + text.get(end..).unwrap_or_default()

@@ -142,7 +142,7 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
     }
 }
 
-/// Whether a statement that has used `old`, an object of `before`, may have other results in `latest`.
+/// Whether a statement that has used `old` in `before` may have other results in `latest`.
 fn is_outdated(old: &Object, before: &Catalog, latest: &Catalog) -> bool {
     latest.object(old.oid()).is_none_or(|now| {
         // The owner decides which policies apply.
@@ -187,7 +187,7 @@ impl Engine {
             return Ok(false);
         }
         if open.begin.serializable {
-            // Earlier statements ran with the policies of the snapshot, later ones with the overlay.
+            // Earlier statements ran with the snapshot's policies, later ones with the overlay.
             let original = open.before.without_overlay();
             for before in original.iter().chain([&open.before]) {
                 if open

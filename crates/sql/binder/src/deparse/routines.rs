@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::catalog::{FIRST_OID, Routine};
 use meridian_sql_ir::expr::Kind;
-use meridian_sql_parser::ast;
+use meridian_sql_parser::{ast, string_length};
 use meridian_sql_types::Oid;
 
 use super::precedence::{Class, Fragment};
@@ -102,14 +102,15 @@ impl Deparser<'_> {
         Some(value)
     }
 
-    /// A statement as it was written, but with the names that its objects have now.
-    pub(crate) fn with_present_names(&mut self, text: &str) -> String {
+    /// A part of the original text, but with the names that its objects have now.
+    pub(crate) fn with_present_names(&mut self, part: std::ops::Range<usize>) -> String {
+        let text = self.original.get(..part.end).unwrap_or_default();
         let (names, mut replaced) = (self.names, BTreeMap::new());
         for (location, oid) in &self.mentions.objects {
             let routine = names.catalog.routine(*oid).map(|found| names.routine(found));
             replaced.extend(
                 routine
-                    .or_else(|| names.relation(*oid, &[]))
+                    .or_else(|| names.relation(*oid, &self.ctes_in_scope))
                     .map(|name| (*location, (*oid, name))),
             );
         }
@@ -118,13 +119,26 @@ impl Deparser<'_> {
             let holder = names.catalog.type_holder(element).unwrap_or(element);
             replaced.insert(*location, (holder, names.type_name(element)));
         }
-        let (mut printed, mut end) = (String::new(), 0);
+        let text_at = |start: usize| text.get(start..).filter(|_| part.contains(&start));
+        let (mentions, mut edits) = (self.mentions, BTreeMap::new());
         for (location, (oid, name)) in replaced {
-            let start = location as usize;
-            if let (Some(before), Some(rest)) = (text.get(end..start), text.get(start..)) {
+            if let Some(rest) = text_at(location as usize) {
                 self.depend_on(oid, 0);
-                printed.extend([before, &name]);
-                end = start + name_length(rest);
+                edits.insert(location as usize, (name_length(rest), name));
+            }
+        }
+        for (location, literal) in &mentions.literals {
+            if let Some(length) = text_at(*location as usize).and_then(string_length)
+                && let Some(present) = self.naming_literal(literal)
+            {
+                edits.insert(*location as usize, (length, present));
+            }
+        }
+        let (mut printed, mut end) = (String::new(), part.start);
+        for (start, (length, present)) in edits {
+            if let Some(before) = text.get(end..start) {
+                printed.extend([before, &present]);
+                end = start + length;
             }
         }
         printed + text.get(end..).unwrap_or_default()

@@ -484,6 +484,115 @@ async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
     assert_eq!(try_run(&mut here, "COMMIT").await.unwrap_err().code, "40001");
 }
 
+/// The error code of a serializable writer of `t` that runs `block`, if another transaction reads
+/// `t` and commits `change` first.
+async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (node(&cluster), node(&cluster));
+    let schema = "CREATE TABLE t (a int); CREATE VIEW v AS SELECT 1 AS a; CREATE VIEW above AS TABLE v;
+        CREATE FUNCTION f() RETURNS int IMMUTABLE RETURN 1; CREATE TABLE filled (a int DEFAULT f());
+        CREATE FUNCTION of_both() RETURNS int LANGUAGE plpgsql
+            AS 'DECLARE n int := (SELECT a FROM v); BEGIN RETURN n + f(); END'";
+    run(&mut here, schema).await;
+    let tables = "CREATE SCHEMA s; CREATE TABLE s.one AS SELECT 1 AS a; CREATE TABLE s.two (a int);
+        ALTER TABLE s.one ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON s.one USING (false)";
+    run(&mut here, tables).await;
+    run(&mut here, "PREPARE p AS TABLE v").await;
+    // Cached plans must count, too.
+    run(&mut here, "EXECUTE p; SELECT of_both()").await;
+    for session in [&mut here, &mut there] {
+        run(session, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    }
+    run(&mut here, &format!("{block}; INSERT INTO t VALUES (1)")).await;
+    run(&mut there, &format!("TABLE t; {change}; COMMIT")).await;
+    try_run(&mut here, "COMMIT").await.err().map(|error| error.code)
+}
+
+#[tokio::test]
+async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
+    let view = "CREATE OR REPLACE VIEW v AS SELECT 2 AS a";
+    let routine = "CREATE OR REPLACE FUNCTION f() RETURNS int IMMUTABLE RETURN 2";
+    for (block, change) in [
+        ("TABLE v", view),
+        ("TABLE above", view),
+        ("TABLE above", "DROP VIEW above"),
+        ("EXECUTE p", view),
+        ("SAVEPOINT s; TABLE v; ROLLBACK TO s", view),
+        ("SELECT of_both()", view),
+        ("SELECT of_both()", routine),
+        ("SELECT f()", routine),
+        ("INSERT INTO filled DEFAULT VALUES RETURNING a", routine),
+    ] {
+        assert_eq!(
+            code_after_change(block, change).await,
+            Some("40001"),
+            "{block}: {change}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
+    let restricted = "SET ROLE pg_read_all_data; TABLE s.one; RESET ROLE";
+    for (block, change) in [
+        (
+            "TABLE s.one",
+            "ALTER TABLE s.one RENAME TO three; ALTER TABLE s.two RENAME TO one",
+        ),
+        ("TABLE s.one", "ALTER TABLE s.one SET SCHEMA public"),
+        ("TABLE s.one", "ALTER SCHEMA s RENAME TO z"),
+        ("TABLE above", "ALTER VIEW above RENAME TO below"),
+        ("SELECT f()", "ALTER FUNCTION f RENAME TO g"),
+        (restricted, "ALTER POLICY p ON s.one USING (true)"),
+        (restricted, "ALTER TABLE s.one DISABLE ROW LEVEL SECURITY"),
+    ] {
+        assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() {
+    let unreplayable = "SELECT a, f() FROM v; SAVEPOINT s; ROLLBACK TO s";
+    for change in [
+        "COMMENT ON VIEW v IS 'one'; GRANT SELECT ON v TO PUBLIC",
+        "CREATE OR REPLACE VIEW v AS SELECT 1 AS a",
+        "CREATE OR REPLACE VIEW above AS SELECT 2 AS a",
+        "ALTER FUNCTION f() COST 5",
+        "DROP FUNCTION of_both()",
+    ] {
+        assert_eq!(code_after_change(unreplayable, change).await, None, "{change}");
+    }
+    let wider = "CREATE OR REPLACE VIEW v AS SELECT 1 AS a, 2 AS b";
+    assert_eq!(code_after_change("SELECT a FROM v", wider).await, None);
+}
+
+#[tokio::test]
+async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_version_11() {
+    for (version, change, fails) in [
+        // An older node may have made this change, so only the catalog's version tells of it.
+        (10, "CREATE TEMP TABLE x (a int)", true),
+        (11, "CREATE TEMP TABLE x (a int)", false),
+        (10, "TRUNCATE u", true),
+        (11, "TRUNCATE u", true),
+    ] {
+        let cluster = FakeCluster::new();
+        cluster.set_cluster_version(10);
+        let (mut here, mut there) = (node(&cluster), node(&cluster));
+        run(&mut here, "CREATE TABLE t (a int); CREATE TABLE u (a int)").await;
+        run(&mut there, "CREATE TEMP TABLE old (a int)").await;
+        // The change begins before the raise, and commits after it.
+        run(&mut there, &format!("BEGIN; {change}")).await;
+        cluster.set_cluster_version(version);
+        let block = "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1);
+            SHOW meridian.commit_token";
+        run(&mut here, block).await;
+        cluster.set_cluster_version(11);
+        run(&mut there, "COMMIT").await;
+        let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
+        assert_eq!(code, fails.then_some("40001"), "{version}: {change}");
+    }
+}
+
 #[tokio::test]
 async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
     let cluster = FakeCluster::new();

@@ -1,17 +1,18 @@
 //! Commits a transaction: the last checks and writes, the submission, and what follows a success.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::progress::Shown;
-use meridian_sql_types::{Context, SqlError, SqlResult, interrupt};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
 use parking_lot::Mutex;
 
@@ -208,7 +209,7 @@ impl TransactionState {
     /// The keys of the catalog that the commit of a serializable writer checks.
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
-            // Nothing records which views, routines and system tables it has used.
+            // Nothing records which system tables it has used.
             return match self.workspace.has_catalog_guard() {
                 true => vec![keys::catalog_guard()],
                 false => vec![keys::catalog_version()],
@@ -216,9 +217,16 @@ impl TransactionState {
         }
         // A redo would pass all other changes. TRUNCATE and DROP write none of the rows that it
         // has read.
-        let read = self.scope.locks.read_tables().into_iter();
-        let tables = read.filter_map(|storage| self.shared_table(storage));
-        tables.map(|table| keys::descriptor(table.oid)).collect()
+        let used = self.used_objects(&self.before).into_iter();
+        let oids = BTreeSet::from_iter(used.flat_map(|object| [object.oid(), object.schema()]));
+        oids.into_iter().map(keys::descriptor).collect()
+    }
+
+    /// The tables, views and routines of a committed catalog that it has read.
+    pub(super) fn used_objects<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Arc<Object>> {
+        let read = self.scope.locks.read_objects().into_iter();
+        let oids = read.map(|number| self.shared_table(number).map_or(Oid(number), |table| table.oid));
+        oids.filter_map(|oid| catalog.object(oid)).collect()
     }
 }
 

@@ -76,6 +76,8 @@ pub(super) struct Properties {
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
+    /// What it reads even if no scan runs: views by OID, and tables with policies by storage id.
+    pub(super) implied_reads: Vec<u32>,
 }
 
 /// A plan with all that its binding has read.
@@ -156,9 +158,15 @@ impl Properties {
             _ => {}
         });
         let (mut locks, mut uses_user_objects) = (false, writes);
+        let mut implied_reads = Vec::new();
         plan.visit(&mut |operator| {
             locks |= matches!(operator, logical::Plan::Lock(..));
             uses_user_objects |= matches!(operator, logical::Plan::Scan(..));
+            if let logical::Plan::Scan(table, _) = operator
+                && table.row_security.is_enabled
+            {
+                implied_reads.push(table.storage);
+            }
         });
         plan.visit_exprs(&mut |node| {
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
@@ -172,6 +180,7 @@ impl Properties {
             cursor: None,
             shown: Shown::Nothing,
             uses_user_objects,
+            implied_reads,
         }
     }
 }
@@ -217,6 +226,11 @@ impl Frame {
         self.check_parameters(&binder)?;
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
+        let views = binder
+            .uses
+            .iter()
+            .filter_map(|oid| self.env.catalog.object(*oid)?.as_view());
+        properties.implied_reads.extend(views.map(|view| view.oid.0));
         properties.shown = Shown::by(&mut query);
         let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {

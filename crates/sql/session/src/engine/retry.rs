@@ -1,6 +1,6 @@
 //! Takes the steps that [`decide`] chooses after a refused commit.
 
-use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
@@ -142,6 +142,35 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
     }
 }
 
+/// Whether a statement that has used `old` in `before` may have other results in `latest`.
+fn is_outdated(old: &Object, before: &Catalog, latest: &Catalog) -> bool {
+    latest.object(old.oid()).is_none_or(|now| {
+        // The owner decides which policies apply.
+        (old.name(), old.owner()) != (now.name(), now.owner())
+            || before.schema_name(old.schema()) != latest.schema_name(now.schema())
+            || is_replaced(old, now)
+    })
+}
+
+/// Whether a table has other rows or policies, or a view or routine computes something else.
+fn is_replaced(old: &Object, now: &Object) -> bool {
+    match (old, now) {
+        (Object::View(old), Object::View(now)) => {
+            (&old.query, &old.options, &old.triggers) != (&now.query, &now.options, &now.triggers)
+        }
+        (Object::Routine(old), Object::Routine(now)) => {
+            (&old.body, &old.standard_body) != (&now.body, &now.standard_body)
+                || (&old.parameters, &old.aggregate) != (&now.parameters, &now.aggregate)
+                || (old.is_strict, &old.settings) != (now.is_strict, &now.settings)
+                || old.is_security_definer != now.is_security_definer
+        }
+        (Object::Table(old), Object::Table(now)) => {
+            old.storage != now.storage || old.row_security != now.row_security
+        }
+        _ => false,
+    }
+}
+
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
     /// `false` if only a rerun can go on.
@@ -157,15 +186,18 @@ impl Engine {
         if rerun == Rerun::Restart && !latest.has_permanent_objects_of(&open.before) {
             return Ok(false);
         }
-        // A serializable transaction has read the rows under the old storage id of such a table.
-        let has_moved = |table: &Table| {
-            open.scope.locks.has_read(table.storage)
-                && latest
-                    .table(table.oid)
-                    .is_none_or(|now| now.storage != table.storage)
-        };
-        if open.begin.serializable && open.before.differing_tables(&latest).any(has_moved) {
-            return Ok(false);
+        if open.begin.serializable {
+            // Earlier statements ran with the snapshot's policies, later ones with the overlay.
+            let original = open.before.without_overlay();
+            for before in original.iter().chain([&open.before]) {
+                if open
+                    .used_objects(before)
+                    .iter()
+                    .any(|old| is_outdated(old, before, &latest))
+                {
+                    return Ok(false);
+                }
+            }
         }
         open.locked = locked;
         open.redo = Redo::Done;

@@ -247,3 +247,26 @@ async fn another_node_reads_a_temporary_table_once_and_only_if_it_lasts() {
         assert_eq!(here.run(statement).await, usual, "{change}");
     }
 }
+
+#[tokio::test]
+async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_one() {
+    let cluster = FakeCluster::new();
+    let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
+    there
+        .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE x (a int)")
+        .await;
+    let statement = "DELETE FROM t WHERE id = 1";
+    here.run(statement).await;
+    there.run("TRUNCATE x").await;
+    let after_one = here.run(statement).await;
+    for changes in [
+        "BEGIN; TRUNCATE x; SAVEPOINT s; DROP TABLE x; ROLLBACK TO s; ALTER TABLE x ADD b int; COMMIT",
+        "DO $$ BEGIN FOR i IN 1..20 LOOP TRUNCATE x; END LOOP; END $$",
+    ] {
+        there.run(changes).await;
+        assert_eq!(here.run(statement).await, after_one, "{changes}");
+    }
+    // Neither node takes the version of a statement for that of a later commit.
+    here.run("ALTER TABLE t ADD c int").await;
+    there.run("INSERT INTO t (id, c) SELECT a, b FROM x").await;
+}

@@ -28,12 +28,15 @@ impl TransactionState {
 
     /// Before the commit: a transaction that has only created objects and dropped them again, as
     /// with ON COMMIT DROP, returns to the committed catalog. No other session learns of them.
-    pub(super) async fn forget_transient_objects(&mut self) -> SqlResult<()> {
+    /// Any other takes the next version, because each version uses a slot of the change log.
+    pub(super) async fn choose_catalog_version(&mut self) -> SqlResult<()> {
         // Changes of roles and of the database need a new version even without a descriptor.
         let has_stored_version = self.workspace.usage(&keys::catalog_version()).await?.is_written;
         let needs_version = has_stored_version || !self.catalog.surveys.is_empty();
         if !needs_version && self.catalog.differences(&self.before).is_empty() {
             self.catalog = self.before.clone();
+        } else if self.catalog.version > self.before.version + 1 {
+            Arc::make_mut(&mut self.catalog).version = self.before.version + 1;
         }
         Ok(())
     }

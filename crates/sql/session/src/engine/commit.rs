@@ -128,7 +128,7 @@ impl EngineSession {
         let began = self.contention.begin_step();
         open.savepoints.clear();
         if open.catalog.version != open.before.version {
-            Box::pin(open.forget_transient_objects()).await?;
+            Box::pin(open.choose_catalog_version()).await?;
         }
         if open.must_catch_up() {
             Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
+use meridian_client::fake::{FakeCluster, Fault};
+use meridian_client::{Builder, KvError};
 use meridian_sql::SqlResult;
+use meridian_sql::catalog::{self, Catalog};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::session::Session;
 use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction, Validation};
@@ -269,4 +270,31 @@ async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_on
     // Neither node takes the version of a statement for that of a later commit.
     here.run("ALTER TABLE t ADD c int").await;
     there.run("INSERT INTO t (id, c) SELECT a, b FROM x").await;
+}
+
+async fn stored_catalog(cluster: &FakeCluster) -> Arc<Catalog> {
+    let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+    let txn = store.begin(Begin::default()).await.unwrap();
+    catalog::load(&*txn, &Arc::default()).await.unwrap()
+}
+
+#[tokio::test]
+async fn ended_sessions_lose_their_tables_in_batches_or_after_a_failure_one_by_one() {
+    let failure = Fault::Refuse(KvError::invalid("refused"));
+    for (sessions, fault, commits) in [(3, Fault::None, 1), (130, Fault::None, 2), (3, failure, 3)] {
+        let cluster = FakeCluster::new();
+        let mut node = Database::on(&cluster);
+        // The last session stays open.
+        for _ in 0..=sessions {
+            node.session = node.engine.session("me", &[]).unwrap();
+            node.run("CREATE TEMP TABLE x (a int)").await;
+        }
+        let before = stored_catalog(&cluster).await;
+        cluster.inject([fault]);
+        node.engine.collect_garbage().await.unwrap();
+        let after = stored_catalog(&cluster).await;
+        assert_eq!(after.version - before.version, commits, "{sessions} sessions");
+        assert_eq!(after.tables().count(), 1);
+        node.run("INSERT INTO x VALUES (1)").await;
+    }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::liveness::Stamp;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
@@ -17,6 +18,9 @@ use super::replay::NoReplay;
 
 /// How many entries one transaction deletes, and how many marks are read in one batch.
 const CHUNK: u64 = 1_000;
+/// How many temporary objects one commit drops, unless a single session has more. A record of the
+/// catalog's change log must be able to list them.
+const DROPPED_OBJECTS: usize = 256;
 
 impl Engine {
     /// Deletes what dropped and truncated tables have left. Transactions that began before still
@@ -42,22 +46,43 @@ impl Engine {
     /// Drops the temporary tables of ended sessions. A failed or cancelled call forgets none.
     pub(super) async fn drop_ended(self: &Arc<Self>) -> SqlResult<()> {
         let ended = self.ended.lock().clone();
+        let batches = drop_batches(&self.known_catalog(), ended);
         let mut result = Ok(());
-        for schema in ended {
-            let dropped = self.drop_temporary(schema, None).await;
-            result = result.and(dropped.map(|()| self.ended.lock().retain(|other| *other != schema)));
+        for batch in batches {
+            if batch.len() > 1 {
+                let dropped = self.drop_ended_together(&batch).await;
+                if logged(dropped, "drop the temporary tables of several sessions at once").is_some() {
+                    continue;
+                }
+            }
+            // A schema that cannot be dropped must not keep the others.
+            for schema in batch {
+                result = result.and(self.drop_ended_together(&[schema]).await);
+            }
         }
         result
     }
 
-    /// `expiry`: the schema is of another process, and stays unless its claim still expires then.
-    pub(super) async fn drop_temporary(self: &Arc<Self>, schema: Oid, expiry: Option<i64>) -> SqlResult<()> {
+    async fn drop_ended_together(self: &Arc<Self>, schemas: &[Oid]) -> SqlResult<()> {
+        self.drop_temporary(schemas, None).await?;
+        self.ended.lock().retain(|schema| !schemas.contains(schema));
+        Ok(())
+    }
+
+    /// Drops schemas in one commit. `claimed`: the schema of another process, and a time. Nothing
+    /// is dropped unless its claim still expires then.
+    pub(super) async fn drop_temporary(
+        self: &Arc<Self>,
+        schemas: &[Oid],
+        claimed: Option<(Oid, i64)>,
+    ) -> SqlResult<()> {
+        let names = Vec::from_iter(schemas.iter().map(|schema| format!("pg_temp_{schema}"))).join(", ");
         let mut session = self.own_session()?;
         let dropping = async {
             session
-                .run_text(&format!("DROP SCHEMA IF EXISTS pg_temp_{schema} CASCADE"))
+                .run_text(&format!("DROP SCHEMA IF EXISTS {names} CASCADE"))
                 .await?;
-            if let Some(expiry) = expiry {
+            if let Some((schema, expiry)) = claimed {
                 let open = session.transaction().await?;
                 // A replay would not repeat the check.
                 open.log
@@ -160,6 +185,24 @@ impl Engine {
         }
         Ok(is_empty)
     }
+}
+
+/// Groups schemas for their drop, because other sessions have to follow each commit.
+fn drop_batches(catalog: &Catalog, schemas: Vec<Oid>) -> Vec<Vec<Oid>> {
+    let (mut batches, mut total) = (Vec::<Vec<Oid>>::new(), 0);
+    for schema in schemas {
+        let objects = catalog.objects_in(schema).count().max(1);
+        total += objects;
+        if total <= DROPPED_OBJECTS
+            && let Some(batch) = batches.last_mut()
+        {
+            batch.push(schema);
+        } else {
+            batches.push(vec![schema]);
+            total = objects;
+        }
+    }
+    batches
 }
 
 /// Whether the transaction is committed that has bulk-loaded these rows. Deletes the key that says

@@ -238,7 +238,7 @@ impl Engine {
             let mut result = Ok(());
             for (schema, expiry) in abandoned.into_iter().filter(|_| all_beat) {
                 // After an error, the next poll decides again.
-                result = result.and(self.drop_temporary(schema, Some(expiry)).await);
+                result = result.and(self.drop_temporary(&[schema], Some((schema, expiry))).await);
             }
             let ended = reports
                 .into_iter()

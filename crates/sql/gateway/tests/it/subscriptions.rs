@@ -307,6 +307,20 @@ async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
 }
 
 #[tokio::test]
+async fn the_commit_of_a_block_wakes_the_job_that_starts_workers() {
+    let cluster = FakeCluster::new();
+    let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)";
+    run(&engine(&cluster, "one", 0), create).await;
+    let own = engine(&cluster, "one", 0);
+    let node = Engines::new(own.clone());
+    let job = node.jobs().of_node(meridian_sql::jobs::Kind::Subscriptions);
+    for (end, state) in [("ROLLBACK", "idle"), ("COMMIT", "scheduled")] {
+        run(&own, &format!("BEGIN; ALTER SUBSCRIPTION s ENABLE; {end}")).await;
+        assert_eq!(job.status(0).state, state);
+    }
+}
+
+#[tokio::test]
 async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
     let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
     let (cluster, client) = (server.fake(), server.connect().await);

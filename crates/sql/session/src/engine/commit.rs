@@ -1,11 +1,13 @@
 //! Commits a transaction: the last checks and writes, the submission, and what follows a success.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_sql_executor::{SequenceState, Waiting};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::CommitOptions;
+use meridian_sql_jobs::Kind;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
@@ -178,6 +180,10 @@ impl EngineSession {
         if let Some(open) = self.take_ended() {
             self.contention.committed(&open, &self.context, attempt.began);
             self.commit_listening(&open);
+            if open.changes_subscriptions {
+                let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
+                supervisor.run_within(Duration::ZERO);
+            }
             open.release_locks().await;
             let has_samples = open.statistics.count_committed(&open.scope);
             if has_samples {

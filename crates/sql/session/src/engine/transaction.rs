@@ -78,6 +78,8 @@ pub(super) struct TransactionState {
     pub(super) is_refreshing: bool,
     /// It is that of the worker of a subscription.
     pub(super) is_subscriber: bool,
+    /// Whether its commit must wake the job `subscriptions`.
+    pub(super) changes_subscriptions: bool,
     pub(super) savepoints: Vec<Savepoint>,
     /// Its changes of the schema and of privileges, for the audit log.
     pub(super) changes: Vec<String>,
@@ -217,6 +219,7 @@ impl Engine {
             concurrency: Concurrency::Optimistic,
             is_refreshing: false,
             is_subscriber: false,
+            changes_subscriptions: false,
             savepoints: Vec::new(),
             changes: Vec::new(),
             dropped_on_commit: Vec::new(),

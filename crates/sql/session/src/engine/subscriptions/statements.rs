@@ -1,14 +1,11 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION. They write the definition in the session's transaction.
 
-use std::time::Duration;
-
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::subscriptions::{Position, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::records::{encode, load};
-use meridian_sql_jobs::Kind;
 use meridian_sql_parser::ast::{
     Ident, MemberChange, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionStatement,
 };
@@ -88,8 +85,6 @@ impl EngineSession {
         if self.block.is_autocommit() {
             self.commit().await?;
         }
-        let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
-        supervisor.run_within(Duration::ZERO);
         Ok(tag)
     }
 
@@ -120,6 +115,7 @@ impl EngineSession {
     ) -> SqlResult<()> {
         let open = self.transaction().await?;
         open.changes.push(audited);
+        open.changes_subscriptions = true;
         let txn = open.txn.clone();
         if let Some(old) = old {
             txn.delete(old.key()).await?;

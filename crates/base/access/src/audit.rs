@@ -2,7 +2,7 @@
 //!
 //! A thread writes the lines, so that a slow disk delays nobody. Lines that it cannot write are
 //! counted, and their number is logged once it can write again. If the file is renamed or removed,
-//! for example by logrotate, a new one is opened.
+//! for example by logrotate, the next line opens a new one.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -10,8 +10,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use meridian_clock::SharedClock;
 use meridian_types::{Key, KeyRange, NodeName};
@@ -20,8 +19,6 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const QUEUE_LINES: usize = 16_384;
-/// How often the thread looks whether the file is still the one that it writes.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_MODE: u32 = 0o600;
 
 /// The audit log of a node. The default writes nothing.
@@ -121,17 +118,13 @@ struct Writer {
 
 impl Writer {
     fn run(mut self, queue: &Receiver<String>) {
-        loop {
-            match queue.recv_timeout(CHECK_INTERVAL) {
-                Ok(line) => self.write(&line),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
+        for line in queue {
             if let Some(path) = self.path.as_deref().filter(|path| !self.is_at(path)) {
                 self.file = open(path)
                     .inspect_err(|error| tracing::debug!(?path, %error, "the audit log cannot be reopened"))
                     .ok();
             }
+            self.write(&line);
         }
     }
 
@@ -160,5 +153,27 @@ impl Writer {
             .map(|found| (found.dev(), found.ino()));
         let opened = self.file.as_ref().and_then(|file| file.metadata().ok());
         found.is_some() && found == opened.map(|opened| (opened.dev(), opened.ino()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_after_a_rotation_is_in_the_new_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        let writer = Writer {
+            path: Some(path.clone()),
+            file: Some(open(&path).unwrap()),
+            lost: Arc::default(),
+        };
+        std::fs::remove_file(&path).unwrap();
+        let (lines, queue) = sync_channel(1);
+        lines.send("first\n".to_owned()).unwrap();
+        drop(lines);
+        writer.run(&queue);
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "first\n");
     }
 }

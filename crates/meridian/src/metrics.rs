@@ -11,6 +11,7 @@ mod sql;
 use std::time::Duration;
 
 use meridian_metrics::{Family, Kind, names};
+use meridian_rpc::activity::Activity;
 use metrics::Recorder;
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::net::TcpListener;
@@ -29,6 +30,8 @@ pub struct Metrics {
     labels: Labels,
     counted: PrometheusHandle,
     socket: TcpListener,
+    /// Lets the upkeep rest while the process is quiescent.
+    pub(crate) activity: Option<Activity>,
 }
 
 /// The labels of every series.
@@ -56,6 +59,7 @@ impl Metrics {
             labels,
             counted,
             socket,
+            activity: None,
         })
     }
 
@@ -66,22 +70,20 @@ impl Metrics {
         let counted = self.counted.clone();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             loop {
-                tokio::time::sleep(UPKEEP_INTERVAL).await;
+                match &self.activity {
+                    Some(activity) => activity.sleep(UPKEEP_INTERVAL).await,
+                    None => tokio::time::sleep(UPKEEP_INTERVAL).await,
+                }
                 counted.run_upkeep();
             }
         }));
-        let Self {
-            labels,
-            counted,
-            socket,
-        } = self;
         let text = move || {
-            let shown = scrape::status(&labels, &report.report());
-            shown.map(|shown| counted.render() + &shown).map_err(unfit)
+            let shown = scrape::status(&self.labels, &report.report());
+            shown.map(|shown| self.counted.render() + &shown).map_err(unfit)
         };
         tokio::spawn(
             stop.clone()
-                .run_until_cancelled_owned(http::serve(socket, text, security)),
+                .run_until_cancelled_owned(http::serve(self.socket, text, security)),
         );
         stop.drop_guard()
     }

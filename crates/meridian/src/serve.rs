@@ -170,7 +170,10 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     local.register(identity.node.clone(), routes.clone());
 
     let stop_listening = CancellationToken::new();
-    let _published = metrics.map(|metrics| metrics.publish(node.report.clone(), security.clone()));
+    let _published = metrics.map(|mut metrics| {
+        metrics.activity.clone_from(&policy.activity);
+        metrics.publish(node.report.clone(), security.clone())
+    });
     let listener = match &security {
         Some(security) => Listener::Tls(socket, security.tls.clone()),
         None => Listener::Tcp(socket),

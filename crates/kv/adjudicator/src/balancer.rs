@@ -37,7 +37,11 @@ pub(crate) async fn run(ctx: Arc<Context>, registry: Arc<Registry>) {
 
 async fn measure(ctx: &Context, registry: &Registry) {
     loop {
-        sleep(ctx.config.balance.interval()).await;
+        ctx.env
+            .network
+            .activity()
+            .sleep(ctx.config.balance.interval())
+            .await;
         for (_, stream) in registry.streams() {
             stream.meter.end_interval();
         }
@@ -50,10 +54,16 @@ async fn balance(ctx: &Context) {
         return;
     }
     let mut policy = Policy::new(config);
+    let mut may_rest = false;
     loop {
-        sleep(config.interval()).await;
+        match may_rest {
+            true => ctx.env.network.activity().sleep(config.interval()).await,
+            false => sleep(config.interval()).await,
+        }
         let map = ctx.map.borrow().clone();
-        let Some(load) = collect(ctx, &map).await else {
+        let load = collect(ctx, &map).await;
+        may_rest = load.as_ref().is_none_or(|load| policy::may_rest(&map, load));
+        let Some(load) = load else {
             policy.interrupt();
             continue;
         };

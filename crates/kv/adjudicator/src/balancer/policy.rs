@@ -186,6 +186,12 @@ impl Policy {
     }
 }
 
+/// Whether a quiescent process may leave rounds out. Other processes may have load, and the time
+/// until a split is undone is counted in rounds.
+pub(super) fn may_rest(map: &RangeMap, load: &ClusterLoad) -> bool {
+    map.balance.borders.is_empty() && load.values().all(|node| node.streams.is_empty())
+}
+
 /// How many journal groups the cluster can form.
 fn groups(map: &RangeMap) -> usize {
     match map.cluster_version >= ClusterVersion::ELASTIC {

@@ -8,7 +8,7 @@ use meridian_types::{
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::policy::{ClusterLoad, Policy};
+use super::policy::{ClusterLoad, Policy, may_rest};
 use crate::config::Balance;
 
 const MINUTE: usize = 15;
@@ -317,4 +317,17 @@ fn a_busy_cluster_gets_a_range_for_each_journal_group() {
             "{groups}: {found}"
         );
     }
+}
+
+#[test]
+fn the_balancer_rests_only_without_load_and_without_a_split_to_undo() {
+    let mut world = World::new(&["a1", "b1"]);
+    let idle = ClusterLoad::from([("a1".into(), LoadResponse::default())]);
+    assert!(may_rest(&world.map, &idle));
+    assert!(!may_rest(
+        &world.map,
+        &world.load(1, &[put("a", "key".to_owned())])
+    ));
+    world.run(MINUTE, 1_000, own_keys);
+    assert!(!may_rest(&world.map, &idle));
 }

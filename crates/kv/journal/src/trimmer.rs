@@ -111,13 +111,10 @@ impl Trimmer {
         let pause = (min_age / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         let trimmer = Arc::new(self);
         loop {
-            // Quiescence must neither outlast a short minimum age nor delay the verification.
-            let may_rest = pause == LONGEST_PAUSE && trimmer.unread.lock().is_empty();
             tokio::select! {
                 biased;
                 () = stopped.cancelled() => return,
-                () = trimmer.env.network.activity().sleep(pause), if may_rest => {}
-                () = tokio::time::sleep(pause), if !may_rest => {}
+                () = tokio::time::sleep(pause) => {}
             }
             match trimmer.journal.config().writer {
                 Writer::Task => trimmer.pass_in_task().await,

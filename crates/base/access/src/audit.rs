@@ -2,7 +2,7 @@
 //!
 //! A thread writes the lines, so that a slow disk delays nobody. Lines that it cannot write are
 //! counted, and their number is logged once it can write again. If the file is renamed or removed,
-//! for example by logrotate, the next line opens a new one.
+//! for example by logrotate, a new one is opened.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -10,7 +10,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
 
 use meridian_clock::SharedClock;
 use meridian_types::{Key, KeyRange, NodeName};
@@ -19,6 +20,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const QUEUE_LINES: usize = 16_384;
+/// How often the thread looks whether the file is still the one that it writes. A removed file
+/// keeps its disk space until it is closed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_MODE: u32 = 0o600;
 
 /// The audit log of a node. The default writes nothing.
@@ -118,13 +122,24 @@ struct Writer {
 
 impl Writer {
     fn run(mut self, queue: &Receiver<String>) {
-        for line in queue {
+        if self.path.is_none() {
+            queue.iter().for_each(|line| self.write(&line));
+            return;
+        }
+        loop {
+            let line = match queue.recv_timeout(CHECK_INTERVAL) {
+                Ok(line) => Some(line),
+                Err(RecvTimeoutError::Timeout) => None,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
             if let Some(path) = self.path.as_deref().filter(|path| !self.is_at(path)) {
                 self.file = open(path)
                     .inspect_err(|error| tracing::debug!(?path, %error, "the audit log cannot be reopened"))
                     .ok();
             }
-            self.write(&line);
+            if let Some(line) = line {
+                self.write(&line);
+            }
         }
     }
 

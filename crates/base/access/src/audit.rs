@@ -20,7 +20,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 const QUEUE_LINES: usize = 16_384;
-/// How often the thread looks whether the file is still the one that it writes.
+/// How often the thread looks whether the file is still the one that it writes. A removed file
+/// keeps its disk space until it is closed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_MODE: u32 = 0o600;
 
@@ -121,16 +122,23 @@ struct Writer {
 
 impl Writer {
     fn run(mut self, queue: &Receiver<String>) {
+        if self.path.is_none() {
+            queue.iter().for_each(|line| self.write(&line));
+            return;
+        }
         loop {
-            match queue.recv_timeout(CHECK_INTERVAL) {
-                Ok(line) => self.write(&line),
-                Err(RecvTimeoutError::Timeout) => {}
+            let line = match queue.recv_timeout(CHECK_INTERVAL) {
+                Ok(line) => Some(line),
+                Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
-            }
+            };
             if let Some(path) = self.path.as_deref().filter(|path| !self.is_at(path)) {
                 self.file = open(path)
                     .inspect_err(|error| tracing::debug!(?path, %error, "the audit log cannot be reopened"))
                     .ok();
+            }
+            if let Some(line) = line {
+                self.write(&line);
             }
         }
     }
@@ -160,5 +168,27 @@ impl Writer {
             .map(|found| (found.dev(), found.ino()));
         let opened = self.file.as_ref().and_then(|file| file.metadata().ok());
         found.is_some() && found == opened.map(|opened| (opened.dev(), opened.ino()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_after_a_rotation_is_in_the_new_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        let writer = Writer {
+            path: Some(path.clone()),
+            file: Some(open(&path).unwrap()),
+            lost: Arc::default(),
+        };
+        std::fs::remove_file(&path).unwrap();
+        let (lines, queue) = sync_channel(1);
+        lines.send("first\n".to_owned()).unwrap();
+        drop(lines);
+        writer.run(&queue);
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "first\n");
     }
 }

@@ -270,6 +270,3 @@ async fn block(txn: &dyn Transaction, (start, end): Range) -> SqlResult<(Vec<Key
 fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
-
-#[cfg(test)]
-mod tests;

@@ -11,7 +11,7 @@ pub fn builtins() -> &'static Builtins {
     meridian_sql_pg_catalog::register(assemble)
 }
 
-fn relations() -> Vec<&'static Relation> {
+pub fn relations() -> Vec<&'static Relation> {
     let views = meridian_sql_monitor::RELATIONS.iter().copied().flatten();
     meridian_sql_pg_catalog::relations().chain(views).collect()
 }
@@ -29,27 +29,4 @@ fn assemble() -> Builtins {
     );
     builtins.call_detached = call_detached;
     builtins
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn no_relation_or_function_is_declared_twice() {
-        let oids: BTreeSet<u32> = builtins().relations().map(|relation| relation.oid).collect();
-        assert_eq!(oids.len(), relations().len());
-        let mut signatures = BTreeSet::new();
-        for function in builtins().functions.all() {
-            let signature = (
-                function.schema,
-                function.name,
-                function.args,
-                function.is_variadic,
-            );
-            assert!(signatures.insert(signature), "{signature:?}");
-        }
-    }
 }

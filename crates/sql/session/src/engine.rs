@@ -45,14 +45,16 @@ mod admission;
 mod audit;
 mod before_layers;
 mod block;
-mod build;
+#[doc(hidden)]
+pub mod build;
 mod catalog_merge;
 mod client;
 mod commit;
 mod commit_locks;
 mod conflict;
 mod conflict_queue;
-mod contention_stats;
+#[doc(hidden)]
+pub mod contention_stats;
 mod copy;
 mod cursor;
 mod databases;
@@ -72,13 +74,15 @@ mod maintenance;
 mod modes;
 mod newest_privileges;
 mod notifications;
-mod outbox;
+#[doc(hidden)]
+pub mod outbox;
 mod plans;
 mod point_query;
 mod portal;
 mod presence;
 mod removals;
-mod replay;
+#[doc(hidden)]
+pub mod replay;
 mod replication;
 mod retained;
 mod retry;
@@ -89,9 +93,11 @@ mod set;
 mod snapshots;
 mod startup;
 mod statement;
-mod statistics;
+#[doc(hidden)]
+pub mod statistics;
 mod subscriptions;
-mod tracking;
+#[doc(hidden)]
+pub mod tracking;
 mod transaction;
 mod users;
 mod utility;

@@ -21,7 +21,8 @@
 // The future of an apply worker contains that of every statement.
 #![recursion_limit = "256"]
 
-mod builtins;
+#[doc(hidden)]
+pub mod builtins;
 pub mod engine;
 pub mod syntax;
 

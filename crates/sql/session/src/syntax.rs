@@ -113,12 +113,12 @@ fn fingerprint(statement: &Statement) -> Option<&Fingerprint> {
 
 /// The query id: what statements have in common that differ only in their constants. 0: the engine
 /// has made it.
-pub(crate) fn query_id(statement: &Statement) -> i64 {
+pub fn query_id(statement: &Statement) -> i64 {
     fingerprint(statement).map_or(0, Fingerprint::id)
 }
 
 /// Its text for statistics, with parameters for its constants.
-pub(crate) fn normalized(statement: &Statement) -> String {
+pub fn normalized(statement: &Statement) -> String {
     fingerprint(statement)
         .map(|found| found.normalized(&statement.text, options(statement), SHOWN_BYTES))
         .unwrap_or_default()

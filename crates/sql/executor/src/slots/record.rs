@@ -34,7 +34,8 @@ pub struct Slot {
 }
 
 impl Slot {
-    pub(super) fn encode(&self) -> Bytes {
+    /// Its stored form, without the name.
+    pub fn encode(&self) -> Bytes {
         let is_timed = self.restart == Anchor::timed(self.confirmed);
         let mut out = vec![if is_timed { TIMED_FORMAT } else { FORMAT }];
         out.put_u32(self.database);
@@ -48,7 +49,8 @@ impl Slot {
         out.into()
     }
 
-    pub(super) fn decode(name: &str, value: &[u8]) -> SqlResult<Self> {
+    /// Reads the stored form of the slot with this name.
+    pub fn decode(name: &str, value: &[u8]) -> SqlResult<Self> {
         let read = |mut value: &[u8]| {
             let format = value.try_get_u8().ok()?;
             let database = value.try_get_u32().ok()?;
@@ -72,28 +74,5 @@ impl Slot {
             SqlError::new(state::DATA_CORRUPTED, what)
                 .hint("Use the version of Meridian that has written it, or a later one.")
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Cluster version 8 writes this.
-    #[test]
-    fn stored_records_stay_readable() {
-        let stored = b"\x01\0\0\0\x02\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\x01";
-        let slot = Slot {
-            name: "s".to_owned(),
-            database: 2,
-            confirmed: 256,
-            restart: Anchor::timed(256),
-            generation: 4,
-            owner: Some(5),
-            is_lost: true,
-        };
-        assert_eq!(slot.encode(), &stored[..]);
-        assert_eq!(Slot::decode("s", stored), Ok(slot));
-        assert!(Slot::decode("s", &stored[..stored.len() - 1]).is_err());
     }
 }

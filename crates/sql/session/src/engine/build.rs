@@ -55,14 +55,14 @@ const SHOWN_MICROS: i64 = 1_800_000_000;
 
 /// Adapts the batch size of a step: smaller after conflicts, and larger again without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Pace {
-    rows: u64,
+pub struct Pace {
+    pub rows: u64,
     limit: u64,
-    conflicts: usize,
+    pub conflicts: usize,
 }
 
 impl Pace {
-    fn new(limit: u64) -> Self {
+    pub fn new(limit: u64) -> Self {
         Self {
             rows: limit.min(FIRST_ROWS),
             limit,
@@ -70,7 +70,7 @@ impl Pace {
         }
     }
 
-    fn advanced(self) -> Self {
+    pub fn advanced(self) -> Self {
         Self {
             rows: (self.rows * 2).min(self.limit),
             conflicts: 0,
@@ -86,7 +86,7 @@ impl Pace {
         self.conflicts > CONFLICTS_BEFORE_LOCK
     }
 
-    fn refused(self) -> Self {
+    pub fn refused(self) -> Self {
         Self {
             rows: (self.rows / 4).max(1),
             conflicts: self.conflicts + 1,
@@ -211,23 +211,5 @@ impl Engine {
             Some(job) if job.state == JobState::Running => Err(error),
             _ => Ok(()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn steps_are_small_after_conflicts_and_grow_again() {
-        let mut pace = Pace::new(4_000);
-        for _ in 0..10 {
-            pace = pace.refused();
-        }
-        assert_eq!((pace.rows, pace.conflicts), (1, 10));
-        for _ in 0..20 {
-            pace = pace.advanced();
-        }
-        assert_eq!((pace.rows, pace.conflicts), (4_000, 0));
     }
 }

@@ -12,7 +12,7 @@
 //! | `origins` | finds the statement that has written or locked the key of a conflict |
 //! | `timeline` | the steps of a traced commit |
 
-mod origins;
+pub mod origins;
 mod recorder;
 mod timeline;
 

@@ -13,7 +13,7 @@ use meridian_sql_types::SqlResult;
 use super::Engine;
 
 /// Staged parts stay at least this long, for a slot that is being created at an earlier position.
-const KEPT_MICROS: i64 = 600_000_000;
+pub const KEPT_MICROS: i64 = 600_000_000;
 /// How many marks one transaction handles.
 const MARKS: u64 = 1_000;
 
@@ -77,7 +77,7 @@ impl Engine {
 }
 
 /// Whether no slot can need the parts whose mark has this value.
-fn is_obsolete(mut found: &[u8], oldest_slot: Option<u64>, now: i64) -> bool {
+pub fn is_obsolete(mut found: &[u8], oldest_slot: Option<u64>, now: i64) -> bool {
     let (Ok(snapshot), Ok(micros)) = (found.try_get_u64(), found.try_get_i64()) else {
         return false;
     };
@@ -99,19 +99,4 @@ pub(super) async fn first_keys(
     };
     let mut pages = txn.scan(scan).await?;
     pages.next().await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn staged_events_stay_for_a_while_and_for_every_slot_before_them() {
-        let found = b"\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x05";
-        let late = KEPT_MICROS + 5;
-        assert!(is_obsolete(found, None, late));
-        assert!(is_obsolete(found, Some(256), late));
-        assert!(!is_obsolete(found, Some(255), late));
-        assert!(!is_obsolete(found, None, late - 1));
-    }
 }

@@ -242,13 +242,13 @@ pub(super) fn checksum_of(tag: &str) -> u64 {
 
 /// The checksum of a result while it is read.
 #[derive(Clone, Default)]
-pub(super) struct Checksum {
+pub struct Checksum {
     hasher: DefaultHasher,
     pub(super) rows: u64,
 }
 
 impl Checksum {
-    pub(super) fn add(&mut self, rows: &[Vec<Datum>]) {
+    pub fn add(&mut self, rows: &[Vec<Datum>]) {
         for row in rows {
             self.rows += 1;
             for value in row {
@@ -276,7 +276,7 @@ impl Checksum {
         }
     }
 
-    pub(super) fn end(&self, tag: &str) -> u64 {
+    pub fn end(&self, tag: &str) -> u64 {
         let mut hasher = self.hasher.clone();
         tag.hash(&mut hasher);
         hasher.finish()
@@ -288,32 +288,5 @@ impl Write for Checksum {
     fn write_str(&mut self, piece: &str) -> fmt::Result {
         self.hasher.write(piece.as_bytes());
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use meridian_sql_types::types::text;
-
-    #[test]
-    fn values_that_look_different_have_different_checksums() {
-        let checksum = |ty: Oid, shown: &str| {
-            let value = text::parse(shown, ty.into(), &Context::default()).unwrap_or_default();
-            let mut checksum = Checksum::default();
-            checksum.add(&[vec![value]]);
-            checksum.end("SELECT 1")
-        };
-        let pairs = [
-            (Oid::NUMERIC, "1.0", "1.00"),
-            (Oid::INTERVAL, "1 month", "30 days"),
-            (Oid::FLOAT8, "0", "-0"),
-            (Oid::TEXT, "a", "b"),
-            (Oid::JSONB, "[1.0]", "[1.00]"),
-        ];
-        for (ty, a, b) in pairs {
-            assert_ne!(checksum(ty, a), checksum(ty, b), "{a} {b}");
-            assert_eq!(checksum(ty, a), checksum(ty, a));
-        }
     }
 }

@@ -27,11 +27,11 @@
 mod analyze;
 mod cache;
 mod distribution;
-mod live;
+pub mod live;
 mod monitored;
 mod planning;
 mod policy;
-mod record;
+pub mod record;
 mod refresh;
 mod shown;
 mod size_cache;

@@ -19,9 +19,9 @@
 //! Restarts and replays happen below these calls, so a statement counts once. Once its entry is
 //! known to the session, that takes no memory and no lock but the entry's.
 
-mod log;
+pub mod log;
 mod nested;
-mod options;
+pub mod options;
 mod recorder;
 
 use std::collections::BTreeMap;

@@ -9,12 +9,16 @@
 //! | `store` | a store in memory for the engine |
 //! | `plans` | recorded plans, on the same store |
 //! | `spilling` | temporary files, their limits, and top-N sorts |
-//! | `binder`, `optimizer`, `plpgsql` | the tests of these crates, so that each compiles once |
+//! | `engine`, `internals` | the unit tests of the session |
+//! | `binder`, `executor`, `optimizer`, `plpgsql` | the tests of these crates, so that each compiles once |
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod binder;
+mod engine;
 mod evaluate;
+mod executor;
 mod generate;
+mod internals;
 mod interrupts;
 mod optimizer;
 mod plans;
@@ -28,7 +32,7 @@ use std::sync::Arc;
 use meridian_sql::engine::{Engine, EngineSession};
 use meridian_sql::session::{Execution, Session};
 use meridian_sql::value::Numeric;
-use meridian_sql::{Datum, SqlResult};
+use meridian_sql::{Datum, SqlResult, syntax};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -14,24 +14,24 @@ use meridian_sql_types::session::Statement;
 use crate::engine::transaction::TransactionState;
 
 /// Later statements of a transaction are not told apart.
-const MAX_ORIGINS: usize = 256;
+pub const MAX_ORIGINS: usize = 256;
 
 /// A statement, and the user who has run it.
-pub(in crate::engine) struct Culprit {
-    pub(super) statement: Arc<Statement>,
-    pub(super) user: Arc<str>,
+pub struct Culprit {
+    pub statement: Arc<Statement>,
+    pub user: Arc<str>,
 }
 
 /// What a transaction has more of with each statement, unless it rolls back to a savepoint.
 #[derive(Clone, Copy)]
-enum Measure {
+pub enum Measure {
     Epoch,
     RowLocks,
     TableLocks,
     Additions,
 }
 
-struct Origin {
+pub struct Origin {
     statement: Weak<Statement>,
     /// Only a short one is kept alive. A long one would use up the session's memory.
     _kept: Option<Arc<Statement>>,
@@ -42,10 +42,10 @@ struct Origin {
 
 /// The statements of one run of a transaction, in their order.
 #[derive(Default)]
-pub(in crate::engine) struct Origins(Vec<Origin>);
+pub struct Origins(pub Vec<Origin>);
 
 impl Origins {
-    fn push(&mut self, statement: &Arc<Statement>, user: &str, began: [u64; 4]) {
+    pub fn push(&mut self, statement: &Arc<Statement>, user: &str, began: [u64; 4]) {
         let is_full = self.0.len() >= MAX_ORIGINS;
         let statement = Some(statement).filter(|_| !is_full);
         let weak = statement.map(Arc::downgrade).unwrap_or_default();
@@ -68,7 +68,7 @@ impl Origins {
     }
 
     /// The statement that has added this position.
-    fn find(&self, measure: Measure, position: u64) -> Option<Culprit> {
+    pub fn find(&self, measure: Measure, position: u64) -> Option<Culprit> {
         let mut all = self.0.iter();
         all.rfind(|origin| origin.began[measure as usize] <= position)?
             .culprit()
@@ -132,47 +132,5 @@ impl TransactionState {
             [only] => only.culprit(),
             _ => None,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::syntax;
-
-    fn statement(text: &str) -> Arc<Statement> {
-        syntax::parse(text).unwrap().pop().unwrap()
-    }
-
-    fn locker_of(origins: &Origins, position: u64) -> Option<String> {
-        let culprit = origins.find(Measure::RowLocks, position)?;
-        Some(format!("{} {}", culprit.user, culprit.statement.text))
-    }
-
-    #[test]
-    fn a_position_belongs_to_the_last_statement_that_began_before_it() {
-        let mut origins = Origins::default();
-        // The first locks nothing. The third and the fourth are rolled back.
-        for (number, rows) in [(1, 0), (2, 0), (3, 2), (4, 3), (5, 2)] {
-            let user = if number < 5 { "ann" } else { "bob" };
-            origins.push(&statement(&format!("select {number}")), user, [0, rows, 0, 0]);
-        }
-        let found = [0, 1, 2, 3].map(|position| locker_of(&origins, position).unwrap());
-        assert_eq!(
-            found,
-            ["ann select 2", "ann select 2", "bob select 5", "bob select 5"]
-        );
-    }
-
-    #[test]
-    fn a_long_transaction_blames_none_of_its_earlier_statements_for_later_keys() {
-        let (mut origins, repeated) = (Origins::default(), statement("select 0"));
-        (0..1_000).for_each(|rows| origins.push(&repeated, "ann", [0, rows, 0, 0]));
-        assert_eq!(origins.0.len(), 1);
-        (1_000..2_000).for_each(|rows| origins.push(&statement("select 1"), "ann", [0, rows, 0, 0]));
-        assert_eq!(origins.0.len(), MAX_ORIGINS + 1);
-        assert_eq!(locker_of(&origins, 999).unwrap(), "ann select 0");
-        assert_eq!(locker_of(&origins, 1_100).unwrap(), "ann select 1");
-        assert_eq!(locker_of(&origins, 1_900), None);
     }
 }

@@ -27,7 +27,7 @@ const FEW_ROWS: i64 = 1_000;
 const MAX_COUNTED_BYTES: usize = 8 << 20;
 
 /// A process may not know yet that the sample has seen some of its commits.
-fn row_estimate(summary: Option<Summary>, unreported: &[Commit]) -> RowEstimate {
+pub fn row_estimate(summary: Option<Summary>, unreported: &[Commit]) -> RowEstimate {
     let sampled = summary.map(|summary| summary.time);
     let later = unreported.iter().filter(|(time, ..)| Some(*time) >= sampled);
     let reported = summary.map_or_else(Changes::default, |summary| summary.since);
@@ -107,27 +107,4 @@ async fn count_rows(txn: &dyn Transaction, tables: &[&Table]) -> SqlResult<Vec<O
         counts.extend((!is_complete).then_some(None));
     }
     Ok(counts)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commits_before_the_sample_are_in_it() {
-        let summary = Summary {
-            time: 20,
-            rows: 100.0,
-            row_bytes: 8.0,
-            since: Changes {
-                added: -10,
-                changed: 30,
-            },
-        };
-        let commits = [(10, 100, 100), (25, 5, 7)];
-        let figures = |estimate: RowEstimate| (estimate.live, estimate.modified, estimate.sampled);
-        assert_eq!(figures(row_estimate(Some(summary), &commits)), (95, 37, Some(20)));
-        assert_eq!(figures(row_estimate(None, &commits)), (105, 107, None));
-        assert_eq!(figures(row_estimate(None, &[(10, -3, 3)])), (0, 3, None));
-    }
 }

@@ -27,13 +27,13 @@ const FORMAT: u8 = 1;
 
 /// The size of a table when it was sampled, and what has happened since.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Summary {
+pub struct Summary {
     /// When the sample was begun. Each sample of a table has a later time than the one before.
-    pub(super) time: i64,
-    pub(super) rows: f64,
-    pub(super) row_bytes: f64,
+    pub time: i64,
+    pub rows: f64,
+    pub row_bytes: f64,
     /// What the processes have reported.
-    pub(super) since: Changes,
+    pub since: Changes,
 }
 
 impl Summary {

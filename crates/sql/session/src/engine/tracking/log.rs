@@ -60,13 +60,13 @@ pub(super) fn end(options: &Options, context: &Context, ended: &Call, at: i64) {
 
 /// A random fraction that is the same for all statements of a transaction if they give its time.
 /// The generator of the session would change what `random()` returns after `setseed()`.
-fn draw(session: u64, time: i64) -> f64 {
+pub fn draw(session: u64, time: i64) -> f64 {
     Random::new(session ^ time.cast_unsigned(), |_| {}).fraction()
 }
 
 /// The lowest value of `log_statement` at which a statement is logged. `context`: where to find
 /// the statement that EXECUTE names.
-fn level(tree: &Tree, context: Option<&Context>) -> LogLevel {
+pub fn level(tree: &Tree, context: Option<&Context>) -> LogLevel {
     match tree {
         Tree::Dml(Dml::Query(_)) => LogLevel::All,
         Tree::Dml(_) => LogLevel::Mod,
@@ -103,41 +103,5 @@ fn level(tree: &Tree, context: Option<&Context>) -> LogLevel {
             None => LogLevel::Ddl,
         },
         _ => LogLevel::All,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn statements_have_the_levels_of_postgresql() {
-        let cases = [
-            ("select 1", LogLevel::All),
-            ("copy t to stdout", LogLevel::All),
-            ("explain delete from t", LogLevel::All),
-            ("explain (analyze off) delete from t", LogLevel::All),
-            ("explain analyze delete from t", LogLevel::Mod),
-            ("prepare p as update t set a = 1", LogLevel::Mod),
-            ("copy t from stdin", LogLevel::Mod),
-            ("truncate t", LogLevel::Mod),
-            ("select 1 into t", LogLevel::Ddl),
-            ("grant select on t to a", LogLevel::Ddl),
-            ("create database d", LogLevel::Ddl),
-        ];
-        for (text, expected) in cases {
-            let statements = syntax::parse(text).unwrap();
-            assert_eq!(
-                level(syntax::tree(&statements[0]).unwrap(), None),
-                expected,
-                "{text}"
-            );
-        }
-    }
-
-    #[test]
-    fn regular_times_are_sampled_at_the_rate() {
-        let sampled = (0..10_000).filter(|step| draw(42, step * 1_000) < 0.1).count();
-        assert!((850..1_150).contains(&sampled), "{sampled}");
     }
 }

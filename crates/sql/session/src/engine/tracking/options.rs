@@ -13,7 +13,7 @@ pub(super) const CONSOLE_MARK: &str = "/* meridian console */";
 
 /// The values of `log_statement`. Each includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LogLevel {
+pub enum LogLevel {
     None,
     Ddl,
     Mod,

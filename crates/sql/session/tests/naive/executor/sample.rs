@@ -1,13 +1,15 @@
+//! Samples of tables: how exact they are, and how much they read.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_sql_ir::store::Pages;
+use meridian_sql_executor::sample::{Limits, Sample, draw};
+use meridian_sql_ir::store::{KeyValue, Pages, Scan, Transaction};
 use meridian_sql_types::encoding::key;
 use meridian_sql_types::memory::Memory;
-use meridian_sql_types::{Datum, SqlError};
-
-use super::*;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 const ROWS: u32 = 200_000;
 const LIMITS: Limits = Limits {

@@ -27,7 +27,7 @@ fn host_and_port(text: &str, default_port: u16) -> Result<(String, u16), String>
 }
 
 /// An endpoint with host and port.
-pub(crate) fn endpoint(text: &str, has_authority: bool) -> Result<String, Failure> {
+pub fn endpoint(text: &str, has_authority: bool) -> Result<String, Failure> {
     let text = text.trim();
     let refused = |why: &str| Failure::usage(format!("endpoint {text:?}: {why}"));
     let malformed =
@@ -80,26 +80,4 @@ fn resolve(text: &str, default_port: u16) -> Result<SocketAddr, String> {
     found
         .min_by_key(SocketAddr::is_ipv6)
         .ok_or_else(|| format!("{host} is not known; use a name or an address of this machine"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::endpoint;
-
-    #[test]
-    fn missing_parts_are_filled_in() {
-        for (typed, meant) in [
-            ("router", "router:7400"),
-            (" router:1 ", "router:1"),
-            ("http://router/", "http://router:7400"),
-            ("https://router:9", "https://router:9"),
-            ("::1", "[::1]:7400"),
-            ("[::1]", "[::1]:7400"),
-            ("[::1]:9", "[::1]:9"),
-            (":9", "127.0.0.1:9"),
-            ("7401", "127.0.0.1:7401"),
-        ] {
-            assert_eq!(endpoint(typed, true).unwrap(), meant);
-        }
-    }
 }

@@ -21,12 +21,12 @@ use crate::{printer, shell_on};
 /// Where PostgreSQL clients connect if no address is given.
 const POSTGRES_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5433);
 /// Where the web console is served if no address is given.
-const CONSOLE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), CONSOLE_PORT);
+pub const CONSOLE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), CONSOLE_PORT);
 /// Where `--secure` serves other clients.
 const SECURE_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
 
 /// Starts the cluster, runs the shell, stops the cluster.
-pub async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
+pub(crate) async fn dev(args: &Dev, global: &Global) -> Result<(), Failure> {
     check_directory(&args.data)?;
     let began = tokio::time::Instant::now();
     let cluster = start(args).await?;
@@ -81,7 +81,7 @@ async fn start(args: &Dev) -> Result<Cluster, Failure> {
     Err(Failure::failed(format!("the cluster did not start: {error}")))
 }
 
-pub(crate) fn options(args: &Dev) -> Result<Options, Failure> {
+pub fn options(args: &Dev) -> Result<Options, Failure> {
     let mut options = Options::new(&args.data);
     options.listen = args.listen.or_else(|| args.secure.then_some(SECURE_ADDRESS));
     options.postgres = Some(postgres_address(args)?);
@@ -154,7 +154,7 @@ fn postgres_address(args: &Dev) -> Result<SocketAddr, Failure> {
 }
 
 /// Where the web console is served. Without users, only this machine may reach the address.
-pub(crate) fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure> {
+pub fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure> {
     match args.console {
         Some(address) if args.secure || address.ip().is_loopback() => Ok(Some(address)),
         Some(address) => Err(Failure::usage(format!(
@@ -167,7 +167,7 @@ pub(crate) fn console_address(args: &Dev) -> Result<Option<SocketAddr>, Failure>
 
 /// The first keys of `count` ranges that divide keys of lower-case letters evenly, without the
 /// first range, which begins with the first key.
-fn even_splits(count: u16) -> Vec<String> {
+pub fn even_splits(count: u16) -> Vec<String> {
     const LETTERS: u32 = 26;
     let letter = |number: u32| char::from_u32(u32::from('a') + number).unwrap_or('z');
     (1..count)
@@ -308,53 +308,4 @@ async fn use_it(cluster: &Cluster, args: &Dev, global: &Global) -> Result<(), Fa
     let regions = Regions::embedded(clients, &first);
     let shell = Shell::new(client, regions, printer(global), global.timeout);
     shell_on(shell, global).await
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::args::{Action, Cli};
-
-    #[test]
-    fn read_committed_is_on_only_with_its_flag() {
-        let settings = |words: &[&str]| match Cli::parse_from(words).action {
-            Some(Action::Dev(dev)) => Some(options(&dev).unwrap().sql_settings),
-            _ => None,
-        };
-        assert_eq!(settings(&["kv-cli", "dev"]), Some(Vec::new()));
-        let on = ("meridian.read_committed".to_owned(), "on".to_owned());
-        assert_eq!(settings(&["kv-cli", "dev", "--read-committed"]), Some(vec![on]));
-    }
-
-    #[test]
-    fn the_console_is_on_and_local_unless_the_flags_differ() {
-        let console = |flags: &[&str]| {
-            let words = ["kv-cli", "dev"].into_iter().chain(flags.iter().copied());
-            match Cli::try_parse_from(words).ok()?.action {
-                Some(Action::Dev(dev)) => console_address(&dev).ok(),
-                _ => None,
-            }
-        };
-        assert_eq!(console(&[]), Some(Some(CONSOLE_ADDRESS)));
-        assert_eq!(console(&["--console", "localhost"]), Some(Some(CONSOLE_ADDRESS)));
-        assert_eq!(console(&["--no-console"]), Some(None));
-        assert_eq!(console(&["--no-console", "--console", ":1"]), None);
-        assert_eq!(console(&["--console", "0.0.0.0:1"]), None);
-        let everywhere = SocketAddr::from(([0, 0, 0, 0], 1));
-        assert_eq!(
-            console(&["--console", "0.0.0.0:1", "--secure"]),
-            Some(Some(everywhere))
-        );
-    }
-
-    #[test]
-    fn ranges_divide_the_letters_evenly() {
-        assert_eq!(even_splits(1), Vec::<String>::new());
-        assert_eq!(even_splits(2), ["n"]);
-        assert_eq!(even_splits(4), ["gn", "n", "tn"]);
-        let many = even_splits(64);
-        assert!(many.is_sorted() && many.len() == 63, "{many:?}");
-    }
 }

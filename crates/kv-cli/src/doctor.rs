@@ -1,6 +1,6 @@
 //! `doctor`: finds problems of a cluster and advises what to do.
 //!
-//! [`examine`] finds most of them in the status of all nodes. [`probe`] reads and writes in every
+//! [`examine`] finds most of them in the status of all nodes. [`probe()`] reads and writes in every
 //! range.
 
 use std::cmp::Reverse;
@@ -12,14 +12,15 @@ use serde_json::{Value, json};
 
 use crate::output::{Format, Printer};
 
-mod probe;
+#[doc(hidden)]
+pub mod probe;
 
 pub use meridian_health::doctor::{Finding, Severity, examine};
 pub use probe::probe;
 
 const COLUMNS: [&str; 4] = ["severity", "kind", "what", "advice"];
 
-/// Prints the findings in the status and those of [`probe`], and which failures the cluster
+/// Prints the findings in the status and those of [`probe()`], and which failures the cluster
 /// survives. Returns how many findings are warnings or problems.
 pub fn print(
     printer: &mut Printer,

@@ -6,14 +6,16 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-mod address;
+#[doc(hidden)]
+pub mod address;
 pub mod archive;
 pub mod args;
 mod bench;
 mod changes;
 pub mod command;
 mod decommission;
-mod dev;
+#[doc(hidden)]
+pub mod dev;
 pub mod doctor;
 pub mod failure;
 pub mod faults;
@@ -25,7 +27,8 @@ mod lock;
 pub mod login;
 pub mod lost_commits;
 mod manual;
-mod migrate;
+#[doc(hidden)]
+pub mod migrate;
 pub mod min_latency;
 pub mod output;
 mod postgres;

@@ -33,11 +33,14 @@ struct Profile {
 /// What a connection shows to the cluster.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    pub(crate) ca: Option<PathBuf>,
-    pub(crate) certificate: Option<(PathBuf, PathBuf)>,
-    pub(crate) login: Option<(String, String)>,
+    /// The file with the certificate of the cluster's authority.
+    pub ca: Option<PathBuf>,
+    /// The files with the client's certificate and its key.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+    /// The user and the password.
+    pub login: Option<(String, String)>,
     /// A client of SQL must name the user, even with a certificate.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
 }
 
 impl Credentials {

@@ -8,17 +8,17 @@
 //! stateless: each step looks into the two databases to see whether it is still needed. So a run
 //! continues wherever an earlier one has ended.
 
-mod args;
-mod check;
+pub mod args;
+pub mod check;
 mod checksums;
 mod cutover;
-mod definitions;
-mod dump;
-mod follow;
-mod relations;
+pub mod definitions;
+pub mod dump;
+pub mod follow;
+pub mod relations;
 mod release;
 mod server;
-mod state;
+pub mod state;
 mod suspension;
 
 use std::time::Duration;

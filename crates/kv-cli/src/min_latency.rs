@@ -111,35 +111,3 @@ impl MinLatency {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn latencies_of_two_regions_and_a_witness() {
-        let mut delays = BTreeMap::new();
-        for (from, to, millis) in [("a", "b", 30), ("a", "w", 10), ("b", "w", 25)] {
-            let delay = Duration::from_millis(millis);
-            delays.insert((from.to_owned(), to.to_owned()), delay);
-            delays.insert((to.to_owned(), from.to_owned()), delay);
-        }
-        let least = MinLatency::new(delays, &["a".to_owned(), "b".to_owned()]);
-        let in_one = |with_lead| {
-            [("a", "a"), ("b", "a"), ("b", "b"), ("a", "b")]
-                .map(|(from, home)| least.commit(from, home, with_lead).as_millis())
-        };
-        assert_eq!(in_one(false), [20, 60, 50, 60]);
-        assert_eq!(in_one(true), [30, 60, 50, 80]);
-        assert_eq!(
-            (least.lead("a").as_millis(), least.lead("b").as_millis()),
-            (30, 50)
-        );
-        let across =
-            |with_lead| ["a", "b"].map(|from| least.commit_across(from, "a", "b", with_lead).as_millis());
-        assert_eq!(across(false), [60, 60]);
-        assert_eq!(across(true), [80, 60]);
-        assert_eq!(least.read("a", "b", false).as_millis(), 30);
-        assert!(least.read("a", "b", true).is_zero());
-    }
-}

@@ -1,6 +1,7 @@
 //! `status`: prints nodes, services, ranges and streams, and how far each node lags.
 
-mod shards;
+#[doc(hidden)]
+pub mod shards;
 
 use std::io;
 

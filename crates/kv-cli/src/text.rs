@@ -52,28 +52,3 @@ pub(crate) fn program() -> String {
         .next()
         .map_or("kv-cli".to_owned(), |name| unix_word(name.as_bytes()))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::words::{Word, split};
-
-    #[test]
-    fn escaped_text_can_be_typed_again() {
-        let every: Vec<u8> = (0..=255).collect();
-        for bytes in [
-            &b"plain"[..],
-            "sch\u{f6}n \u{1f600}".as_bytes(),
-            b"a\\b\n\"q\"",
-            b"\xff\xfe",
-            &every,
-            b"",
-        ] {
-            let shown = escape(bytes);
-            assert!(!shown.contains('\n'));
-            let typed = format!("\"{}\"", shown.replace('"', "\\\""));
-            assert_eq!(split(&typed), Ok(vec![vec![Word::quoted(bytes)]]), "{shown}");
-        }
-        assert_eq!(escape(b"a\xffb\x00"), "a\\xffb\\x00");
-    }
-}

@@ -36,7 +36,8 @@ pub fn print(printer: &mut Printer, trace: &Trace) -> io::Result<()> {
     }
 }
 
-fn row(hop: &Hop) -> Vec<String> {
+/// The cells of a hop in the table: its name, its milliseconds and its description.
+pub fn row(hop: &Hop) -> Vec<String> {
     let indent = "  ".repeat(usize::try_from(hop.depth).unwrap_or_default().min(8));
     // Steps that run in parallel do not add up to their whole.
     let mark = if hop.beside { "| " } else { "" };
@@ -84,43 +85,4 @@ fn object(trace: &Trace) -> Value {
         })
         .collect();
     json!({ "trace": { "hops": hops, "left_out": trace.left_out } })
-}
-
-#[cfg(test)]
-mod tests {
-    use meridian_client::HopKind;
-
-    use super::*;
-
-    fn hop(kind: HopKind, depth: u32, duration_us: u64) -> Hop {
-        Hop {
-            kind: kind.into(),
-            depth,
-            duration_us,
-            ..Hop::default()
-        }
-    }
-
-    #[test]
-    fn parts_are_indented_and_have_microseconds() {
-        assert_eq!(
-            row(&hop(HopKind::Call, 0, 12_345_678))[..2],
-            ["call", " 12345.678"]
-        );
-        let vote = Hop {
-            node: "adj-b".to_owned(),
-            region: "b".to_owned(),
-            stream: 2,
-            beside: true,
-            ..hop(HopKind::Vote, 3, 7)
-        };
-        assert_eq!(
-            row(&vote),
-            [
-                "      | vote",
-                "     0.007",
-                "the vote of adj-b in region b, the owner of stream 2"
-            ]
-        );
-    }
 }

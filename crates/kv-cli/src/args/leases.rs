@@ -86,7 +86,7 @@ pub struct Holding {
 }
 
 /// A time to live: a number of seconds, or a number with a unit.
-pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
+pub fn ttl(text: &str) -> Result<Duration, String> {
     let units = [
         ("ms", 0.001),
         ("s", 1.0),
@@ -105,26 +105,4 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
 pub(crate) fn lease_id(text: &str) -> Result<LeaseId, String> {
     let id = text.parse::<LeaseId>().ok().filter(|id| id.0 != 0);
     id.ok_or_else(|| format!("{text} is not a lease: write the hexadecimal id that lease grant prints"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_have_units_and_are_above_zero() {
-        for (text, ms) in [
-            ("2", 2_000),
-            ("0.5", 500),
-            ("250ms", 250),
-            ("3s", 3_000),
-            ("2m", 120_000),
-        ] {
-            assert_eq!(ttl(text), Ok(Duration::from_millis(ms)), "{text}");
-        }
-        assert_eq!(ttl("30d"), Ok(Duration::from_secs(30 * 86_400)));
-        for text in ["", "0", "-1", "d", "1w", "inf", "NaN", "1e99"] {
-            assert!(ttl(text).is_err(), "{text}");
-        }
-    }
 }

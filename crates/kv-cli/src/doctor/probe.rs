@@ -29,7 +29,7 @@ const MAX_NAMED: usize = 5;
 const SUFFIX: &[u8] = b"\0meridian-doctor";
 
 /// The result of a probe.
-enum Probed {
+pub enum Probed {
     Available,
     Unreadable(Failed),
     Unwritable(Failed),
@@ -38,11 +38,11 @@ enum Probed {
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Failed {
-    range: String,
-    why: String,
+pub struct Failed {
+    pub range: String,
+    pub why: String,
     /// How long the range stays unavailable at least, if the cluster says so.
-    returns_after: Option<Duration>,
+    pub returns_after: Option<Duration>,
 }
 
 /// Probes every range that the adjudicators report.
@@ -101,7 +101,7 @@ async fn probe_one(client: &Client, range: String, key: Key, end: Instant) -> Pr
 }
 
 /// A key of the range that no program is likely to use. `None` if the range has no keys.
-fn unused_key(range: &OwnedRangeStatus) -> Option<Key> {
+pub fn unused_key(range: &OwnedRangeStatus) -> Option<Key> {
     let end = Some(Key(range.end.clone())).filter(|end| !end.0.is_empty());
     let keys = KeyRange {
         start: Key(range.start.clone()),
@@ -124,7 +124,7 @@ fn shown(range: &OwnedRangeStatus) -> String {
     }
 }
 
-fn findings(probed: Vec<Probed>) -> Vec<Finding> {
+pub fn findings(probed: Vec<Probed>) -> Vec<Finding> {
     let (mut unreadable, mut unwritable, mut skipped) = (Vec::new(), Vec::new(), 0_usize);
     for probed in probed {
         match probed {
@@ -192,52 +192,5 @@ fn advice(returns_after: Option<Duration>, needed: &str) -> String {
             "follow the message; otherwise the range stays unavailable for {} more minutes. Do not change or replace any disk or directory",
             after.as_secs().div_ceil(60)
         ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn range(start: &str, end: &str) -> OwnedRangeStatus {
-        OwnedRangeStatus {
-            range: 3,
-            start: start.to_owned().into(),
-            end: end.to_owned().into(),
-            ..OwnedRangeStatus::default()
-        }
-    }
-
-    #[test]
-    fn a_probe_uses_a_key_of_its_range() {
-        let key = |start, end| unused_key(&range(start, end)).map(|key| key.to_string());
-        assert_eq!(key("", "").as_deref(), Some("\\x00meridian-doctor"));
-        assert_eq!(key("m", "n").as_deref(), Some("m\\x00meridian-doctor"));
-        assert_eq!(key("m", "m\0").as_deref(), Some("m"), "the range's only key");
-        assert_eq!(key("", "\0"), None, "no key is empty");
-        let long = "m".repeat(MAX_KEY_BYTES);
-        assert_eq!(key(&long, ""), Some(long.clone()));
-    }
-
-    #[test]
-    fn ranges_with_the_same_problem_are_one_finding() {
-        let failed = |number: usize| {
-            Probed::Unwritable(Failed {
-                range: format!("{number} (a to b)"),
-                why: "no owner".to_owned(),
-                returns_after: None,
-            })
-        };
-        let mut probed: Vec<Probed> = (1..=7).map(failed).collect();
-        probed.extend([Probed::Available, Probed::Skipped]);
-        let found = findings(probed);
-        let whats: Vec<&str> = found.iter().map(|finding| finding.what.as_str()).collect();
-        assert_eq!(
-            whats,
-            [
-                "ranges 1 (a to b), 2 (a to b), 3 (a to b), 4 (a to b), 5 (a to b) and 2 more cannot be written: no owner",
-                "ranges not checked, because the others took too long: 1"
-            ]
-        );
     }
 }

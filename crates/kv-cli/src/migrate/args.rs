@@ -56,7 +56,7 @@ impl fmt::Debug for Migrate {
     }
 }
 
-pub(super) struct Addresses {
+pub struct Addresses {
     pub source: Conninfo,
     pub target: Conninfo,
     for_cluster: Conninfo,
@@ -98,7 +98,7 @@ impl Addresses {
 
 impl Migrate {
     /// The environment completes the source, and the credentials complete `--to`.
-    pub(super) fn addresses(
+    pub fn addresses(
         &self,
         environment: &Environment,
         endpoints: &[String],
@@ -185,70 +185,5 @@ fn with_password(address: &Conninfo) -> String {
             format!("{address} password='{escaped}'")
         }
         None => address.to_string(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::args::{Action, Cli};
-
-    fn addresses(words: &[&str], variables: &[(&str, &str)], credentials: &Credentials) -> Addresses {
-        let cli = Cli::try_parse_from(["kv-cli", "migrate"].iter().chain(words)).unwrap();
-        let Some(Action::Migrate(args)) = cli.action else {
-            panic!("another command");
-        };
-        let endpoints = ["https://north:7400".to_owned()];
-        let environment = Environment {
-            variables: variables
-                .iter()
-                .map(|&(name, value)| (name.into(), value.into()))
-                .collect(),
-            ..Environment::default()
-        };
-        args.addresses(&environment, &endpoints, credentials).unwrap()
-    }
-
-    #[test]
-    fn the_subscription_gets_the_password_and_demands_of_the_environment_at_its_own_address() {
-        let words = [
-            "postgres://ann@old/shop",
-            "--source-for-cluster",
-            "postgres://inner:6432",
-        ];
-        let variables = [
-            ("PGPASSWORD", r"it's \ odd"),
-            ("PGUSER", "bob"),
-            ("PGSSLMODE", "verify-ca"),
-            ("PGSSLROOTCERT", "/none/ca.crt"),
-            ("PGCHANNELBINDING", "require"),
-        ];
-        let found = addresses(&words, &variables, &Credentials::default());
-        let given = Conninfo::parse(&found.for_subscription(&found.source)).unwrap();
-        assert_eq!(
-            given.to_string(),
-            "host=inner port=6432 dbname=shop user=ann sslmode=verify-ca sslrootcert=/none/ca.crt \
-             channel_binding=require"
-        );
-        assert_eq!(given.get("password"), Some(r"it's \ odd"));
-        assert_eq!(found.target.get("password"), None);
-    }
-
-    #[test]
-    fn the_target_is_on_the_endpoints_host_and_a_password_goes_only_with_its_user() {
-        let credentials = Credentials {
-            ca: Some("ca.crt".into()),
-            certificate: None,
-            login: Some(("root".to_owned(), "secret".to_owned())),
-            user: Some("root".to_owned()),
-        };
-        let target = addresses(&["postgres://ann@old/shop"], &[], &credentials).target;
-        assert_eq!((target.get("host"), target.port()), (Some("north"), 5433));
-        assert_eq!(target.sslmode(), SslMode::VerifyFull);
-        assert_eq!(target.get("password"), Some("secret"));
-        let words = ["postgres://ann@old/shop", "--to", "postgres://bob@south/app"];
-        assert_eq!(addresses(&words, &[], &credentials).target.get("password"), None);
     }
 }

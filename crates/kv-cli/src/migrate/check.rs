@@ -2,7 +2,7 @@
 
 mod routines;
 mod rows;
-pub(super) mod surroundings;
+pub mod surroundings;
 mod text_search;
 
 use meridian_sql_types::SqlError;
@@ -26,10 +26,10 @@ enum Level {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Finding {
+pub struct Finding {
     level: Level,
     what: String,
-    advice: String,
+    pub advice: String,
 }
 
 impl Finding {
@@ -41,7 +41,7 @@ impl Finding {
         }
     }
 
-    pub fn problem(what: impl Into<String>, advice: impl Into<String>) -> Self {
+    pub(super) fn problem(what: impl Into<String>, advice: impl Into<String>) -> Self {
         Self::new(Level::Problem, what, advice)
     }
 
@@ -60,7 +60,7 @@ impl Finding {
         )
     }
 
-    pub fn is_problem(&self) -> bool {
+    pub(super) fn is_problem(&self) -> bool {
         self.level == Level::Problem
     }
 
@@ -195,7 +195,7 @@ pub(super) async fn create(
 }
 
 /// `None` if the error is not about the statement: an outage or a limit must not skip an object.
-fn refusal(object: &str, error: &SqlError) -> Option<Finding> {
+pub fn refusal(object: &str, error: &SqlError) -> Option<Finding> {
     if matches!(error.code, "42704" | "22023") && error.message.starts_with("role ") {
         return Some(Finding::missing_role(&error.message));
     }
@@ -226,7 +226,7 @@ pub(super) async fn behaviour(
 }
 
 /// The problems of a table or sequence that is to be copied.
-pub(super) fn relation(relation: &Relation) -> Vec<Finding> {
+pub fn relation(relation: &Relation) -> Vec<Finding> {
     let name = &relation.shown;
     let mut findings = Vec::new();
     if !relation.is_readable {
@@ -302,7 +302,7 @@ fn print(findings: &[Finding], printer: &mut Printer) -> std::io::Result<()> {
     }
 }
 
-fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure> {
+pub fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure> {
     match findings.iter().map(|finding| finding.level).min() {
         Some(Level::Problem) => Err(Failure::failed("the problems above are in the way")
             .advise("nothing was changed; solve them, and run the command again")),
@@ -312,49 +312,5 @@ fn verdict(findings: &[Finding], skips_unsupported: bool) -> Result<(), Failure>
                 .advise("or load an adapted schema with psql, and add --data-only"))
         }
         _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_unsupported_objects_can_be_skipped() {
-        let of = |code, message: &str| refusal("table t", &SqlError::new(code, message));
-        let lacking = [of("0A000", "xml is not supported").unwrap()];
-        assert!(verdict(&lacking, false).is_err());
-        assert!(verdict(&lacking, true).is_ok());
-        let role = [of("42704", "role \"ann\" does not exist").unwrap()];
-        assert!(verdict(&role, true).is_err());
-        for code in ["54000", "53200", "40001", "08006", "XX000"] {
-            assert_eq!(of(code, "failed"), None, "{code}");
-        }
-    }
-
-    #[test]
-    fn a_sequence_needs_only_to_be_readable() {
-        let of = |kind| Relation {
-            name: r#""public"."t""#.to_owned(),
-            shown: "public.t".to_owned(),
-            kind,
-            estimated_rows: 0,
-            is_owned: false,
-            is_readable: true,
-            hides_rows: false,
-            has_replica_identity: false,
-            columns: String::new(),
-            column_count: 0,
-            key: None,
-            has_generated_identity: false,
-        };
-        assert!(relation(&of(Kind::Sequence)).is_empty());
-        let findings = relation(&of(Kind::Table));
-        assert_eq!(findings.len(), 2);
-        assert!(
-            findings[1]
-                .advice
-                .ends_with("ALTER TABLE public.t REPLICA IDENTITY FULL")
-        );
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn concerns_roles(name: &str) -> bool {
 }
 
 /// An object that one database lacks, or defines otherwise.
-pub(super) struct Difference<'a> {
+pub struct Difference<'a> {
     pub name: &'a str,
     pub source: Option<&'a str>,
     pub target: Option<&'a str>,
@@ -121,7 +121,7 @@ pub(super) async fn drop_spellings(
 
 impl Difference<'_> {
     /// Whether Meridian's database merely has a setting that the source has for its whole server.
-    pub fn repeats(&self, server_settings: &BTreeMap<String, String>) -> bool {
+    pub(super) fn repeats(&self, server_settings: &BTreeMap<String, String>) -> bool {
         self.source.is_none()
             && server_settings.iter().any(|(name, value)| {
                 self.name == format!("setting {} of the database", name.to_lowercase())
@@ -130,12 +130,12 @@ impl Difference<'_> {
     }
 
     /// Whether the source has merely been made read-only, to stop its writers.
-    pub fn stops_writers(&self) -> bool {
+    pub(super) fn stops_writers(&self) -> bool {
         self.name == "setting default_transaction_read_only of the database" && self.target.is_none()
     }
 
     /// Whether both databases have the object, and its definitions differ in more than layout.
-    pub fn has_other_words(&self) -> bool {
+    pub(super) fn has_other_words(&self) -> bool {
         let both = self.source.zip(self.target);
         both.is_some_and(|(source, target)| source.split_whitespace().ne(target.split_whitespace()))
     }

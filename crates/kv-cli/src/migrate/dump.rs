@@ -9,7 +9,7 @@ use super::check::Finding;
 use super::server::identifier;
 
 #[derive(Debug)]
-pub(super) struct Statement {
+pub struct Statement {
     /// What it belongs to, for people.
     pub object: String,
     /// With its semicolon and the end of its line.
@@ -109,14 +109,14 @@ async fn output(command: &mut Command) -> Result<String, String> {
 }
 
 /// Reads `pg_dump (PostgreSQL) 15.20 (Debian …)`.
-fn major_version(text: &str) -> Option<u32> {
+pub fn major_version(text: &str) -> Option<u32> {
     let mut numbers = text.split(|letter: char| !letter.is_ascii_digit());
     numbers.find_map(|digits| digits.parse().ok())
 }
 
 /// Relies on how `pg_dump` writes: a statement ends with its line, comments and the commands of
 /// `psql` stand between statements, and a quote within quotes is doubled.
-fn split(dump: &str) -> Vec<Statement> {
+pub fn split(dump: &str) -> Vec<Statement> {
     let mut statements = Vec::new();
     let (mut object, mut text) = ("the dump's settings".to_owned(), String::new());
     let mut nesting = Nesting::default();
@@ -197,55 +197,4 @@ fn dollar_quote(text: &str) -> Option<&str> {
     let after = text[1..].trim_start_matches(|letter: char| letter == '_' || letter.is_ascii_alphabetic());
     let after = after.strip_prefix('$')?;
     Some(&text[..text.len() - after.len()])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn semicolons_within_quotes_bodies_and_rules_end_no_statement() {
-        let texts = [
-            "SET row_security = off;\n",
-            "CREATE FUNCTION f() RETURNS int\n    AS $_$\n-- it's $$;\n\\x;\nBEGIN ATOMIC\n$_$;\n",
-            "COMMENT ON TABLE \"é;\n(\" IS 'it''s;\n\n-- Name: no; Type: NO; Schema: -; Owner: -\n';\n",
-            "CREATE FUNCTION g(int) RETURNS int\n    BEGIN ATOMIC\n SELECT $1;\n SELECT\n  CASE\n  END;\nEND;\n",
-            "CREATE RULE r AS ON DELETE TO t DO ( NOTIFY a;\n NOTIFY b;\n);\n",
-        ];
-        let header = "--\n-- Name: f(); Type: FUNCTION; Schema: public; Owner: -\n--\n\n";
-        let dump = format!(
-            "\\restrict x\n\n{}{header}{}\\unrestrict x\n",
-            texts[0],
-            texts[1..].join("\n")
-        );
-        let statements = split(&dump);
-        let found: Vec<_> = statements
-            .iter()
-            .map(|statement| statement.text.as_str())
-            .collect();
-        assert_eq!(found, texts);
-        assert_eq!(statements[4].object, "function f() in the schema public");
-    }
-
-    #[test]
-    fn a_real_dump_loses_no_statement() {
-        let dump = include_str!("../../../../e2e/sql-clients/shop.dump.sql");
-        let schema = dump.split("-- Data for Name").next().unwrap();
-        let creations = |text: &str| text.lines().filter(|line| line.starts_with("CREATE ")).count();
-        let statements = split(schema);
-        let found = statements
-            .iter()
-            .filter(|statement| statement.text.starts_with("CREATE "));
-        assert_eq!(found.count(), creations(schema));
-        assert!(creations(schema) > 20);
-    }
-
-    #[test]
-    fn versions_of_releases_and_betas() {
-        assert_eq!(
-            major_version("pg_dump (PostgreSQL) 15.20 (Debian 15.20-0+deb12u1)\n"),
-            Some(15)
-        );
-        assert_eq!(major_version("pg_dump (PostgreSQL) 19beta1"), Some(19));
-    }
 }

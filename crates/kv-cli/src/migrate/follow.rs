@@ -16,7 +16,7 @@ use crate::text::grouped;
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const LINE_EVERY: Duration = Duration::from_secs(5);
 /// How often in a row a transient error may end the subscription's worker, which takes two minutes.
-const MAX_FAILURES: u64 = 24;
+pub const MAX_FAILURES: u64 = 24;
 
 /// Waits until all tables are copied.
 pub(super) async fn copy(
@@ -116,7 +116,7 @@ async fn lag(source: &Server, name: &str, position: &str) -> Result<u64, Failure
 
 /// Tells a subscription that gets on from one that fails again and again.
 #[derive(Default)]
-struct Health {
+pub struct Health {
     /// The last progress, and the count of errors when it was first seen. Errors before this run
     /// do not count, because the user may have removed their cause.
     since: Option<(u64, u64)>,
@@ -151,7 +151,7 @@ impl Health {
             .advise("or use --abandon: until then, the slot keeps the source's WAL"))
     }
 
-    fn is_hopeless(&mut self, progress: u64, errors: u64, code: Option<&str>) -> bool {
+    pub fn is_hopeless(&mut self, progress: u64, errors: u64, code: Option<&str>) -> bool {
         self.since.take_if(|(known, _)| *known != progress);
         let (_, before) = *self.since.get_or_insert((progress, errors));
         let Some(code) = code else { return false };
@@ -212,20 +212,5 @@ impl Meter {
             None => remark(&line),
         }
         self.last_warning = error;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_new_errors_without_progress_end_the_wait() {
-        let mut health = Health::default();
-        assert!(!health.is_hopeless(0, 100, Some("23514")));
-        assert!(health.is_hopeless(0, 101, Some("23514")));
-        assert!(!health.is_hopeless(0, 101, Some("08006")));
-        assert!(health.is_hopeless(0, 100 + MAX_FAILURES, Some("08006")));
-        assert!(!health.is_hopeless(1, 100 + MAX_FAILURES, Some("08006")));
     }
 }

@@ -6,7 +6,7 @@ use super::server::{Row, Server, identifier};
 use crate::failure::Failure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     Table,
     Unlogged,
     Partitioned,
@@ -16,7 +16,7 @@ pub(super) enum Kind {
 
 /// A table or sequence of the source.
 #[derive(Debug)]
-pub(super) struct Relation {
+pub struct Relation {
     /// With its schema, and always in quotes: the servers differ in their reserved words.
     pub name: String,
     /// The name for people, and for statements that they run in the source.
@@ -37,7 +37,7 @@ pub(super) struct Relation {
 }
 
 impl Relation {
-    pub async fn of_source(source: &Server) -> Result<Vec<Self>, Failure> {
+    pub(super) async fn of_source(source: &Server) -> Result<Vec<Self>, Failure> {
         let rows = source.query(include_str!("relations.sql")).await?;
         Ok(rows.iter().map(Self::of).collect())
     }
@@ -65,11 +65,11 @@ impl Relation {
         }
     }
 
-    pub fn is_table(&self) -> bool {
+    pub(super) fn is_table(&self) -> bool {
         self.kind == Kind::Table
     }
 
-    pub fn can_move(&self) -> bool {
+    pub(super) fn can_move(&self) -> bool {
         matches!(self.kind, Kind::Table | Kind::Sequence)
     }
 }

@@ -14,7 +14,7 @@ pub(super) const NAMES: &str = "'^meridian_migrate_[0-9a-f]{8}$'";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Phase {
+pub enum Phase {
     Following,
     /// Following, with suspended constraints or triggers. An older `kv-cli`, which would not
     /// restore them, refuses this phase.
@@ -25,7 +25,7 @@ pub(super) enum Phase {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub struct State {
     /// Random, so that the subscription of an abandoned migration never finds a later one's slot.
     #[serde(skip)]
     pub name: String,
@@ -41,11 +41,11 @@ pub(super) struct State {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub accepted: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub suspended: Vec<Suspended>,
+    pub(super) suspended: Vec<Suspended>,
 }
 
 impl State {
-    pub async fn create(
+    pub(super) async fn create(
         source: &Server,
         target: &Server,
         left_out: BTreeSet<String>,
@@ -67,7 +67,7 @@ impl State {
     }
 
     /// The migration into the target, if there is one.
-    pub async fn of_target(target: &Server) -> Result<Option<Self>, Failure> {
+    pub(super) async fn of_target(target: &Server) -> Result<Option<Self>, Failure> {
         let query = format!(
             "SELECT nspname, obj_description(oid, 'pg_namespace') FROM pg_namespace WHERE nspname ~ {NAMES}"
         );
@@ -76,7 +76,7 @@ impl State {
     }
 
     /// The same. Fails if it has another source.
-    pub async fn load(source: &Server, target: &Server) -> Result<Option<Self>, Failure> {
+    pub(super) async fn load(source: &Server, target: &Server) -> Result<Option<Self>, Failure> {
         let state = Self::of_target(target).await?;
         if let Some(state) = &state
             && state.source != identity(source).await?
@@ -87,7 +87,7 @@ impl State {
         Ok(state)
     }
 
-    fn parse(name: &str, comment: &str) -> Result<Self, Failure> {
+    pub fn parse(name: &str, comment: &str) -> Result<Self, Failure> {
         let state: Self = serde_json::from_str(comment).map_err(|error| {
             Failure::failed(format!("the comment of the schema {name} is unreadable: {error}"))
                 .advise("use the kv-cli that began the migration, or drop that schema and use --abandon")
@@ -98,7 +98,7 @@ impl State {
         })
     }
 
-    pub async fn enter(&mut self, phase: Phase, target: &Server) -> Result<(), Failure> {
+    pub(super) async fn enter(&mut self, phase: Phase, target: &Server) -> Result<(), Failure> {
         self.phase = phase;
         let comment = serde_json::to_string(&*self).map_err(std::io::Error::from)?;
         target
@@ -111,12 +111,12 @@ impl State {
     }
 
     /// The statements that bring back what is still suspended.
-    pub fn restorations(&self) -> Vec<String> {
+    pub(super) fn restorations(&self) -> Vec<String> {
         let all = self.suspended.iter().filter(|_| self.phase == Phase::Suspending);
         all.map(|suspended| suspended.restoration.clone()).collect()
     }
 
-    pub async fn remove(&self, target: &Server) -> Result<(), Failure> {
+    pub(super) async fn remove(&self, target: &Server) -> Result<(), Failure> {
         target.run(&format!("DROP SCHEMA {}", self.name)).await
     }
 }
@@ -125,38 +125,4 @@ async fn identity(source: &Server) -> Result<String, Failure> {
     let query = "SELECT system_identifier || '/' || oid FROM pg_control_system(), pg_database
         WHERE datname = current_database()";
     Ok(source.row(query).await?.text(0).to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_second_format_stays_readable() {
-        let comment = concat!(
-            r#"{"source":"7/16384","phase":"suspending","left_out":[],"omits_owners":true,"#,
-            r#""accepted":["01e1ac61cd53cb8a"],"suspended":[{"name":"n","source":"s","target":"t","#,
-            r#""restoration":"r","validation":null}]}"#
-        );
-        let state = State::parse("meridian_migrate_0000002a", comment).unwrap();
-        let difference = crate::migrate::definitions::Difference {
-            name: "index i",
-            source: Some("s"),
-            target: None,
-        };
-        assert!(state.accepted.contains(&difference.fingerprint()));
-        assert_eq!(serde_json::to_string(&state).unwrap(), comment);
-    }
-
-    #[test]
-    fn the_first_format_stays_readable() {
-        let comment = r#"{"source":"7/16384","phase":"cut_over","left_out":["\"a\".\"b\""]}"#;
-        let state = State::parse("meridian_migrate_0000002a", comment).unwrap();
-        assert_eq!(
-            (state.name.as_str(), state.phase),
-            ("meridian_migrate_0000002a", Phase::CutOver)
-        );
-        assert!(state.left_out.contains(r#""a"."b""#));
-        assert_eq!(serde_json::to_string(&state).unwrap(), comment);
-    }
 }

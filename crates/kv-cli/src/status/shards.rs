@@ -21,7 +21,7 @@ pub(super) fn print(printer: &mut Printer, nodes: &[NodeStatus], names: &KeyName
     printer.section("shards being copied", &COPY_COLUMNS, &copy_rows(nodes, names))
 }
 
-fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
+pub fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     let storage = services(nodes).filter(|(_, service)| service.role == "storage");
     let rows = storage.map(|(node, service)| {
         let sum = |of: fn(&ReplicaStatus) -> u64| grouped(service.replicas.iter().map(of).sum());
@@ -45,7 +45,7 @@ fn node_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
     rows.collect()
 }
 
-fn copy_rows(nodes: &[NodeStatus], names: &KeyNames) -> Vec<Vec<String>> {
+pub fn copy_rows(nodes: &[NodeStatus], names: &KeyNames) -> Vec<Vec<String>> {
     let replicas = services(nodes)
         .flat_map(|(node, service)| service.replicas.iter().map(move |replica| (node, replica)));
     let rows = replicas
@@ -90,43 +90,4 @@ pub(super) fn replica_json(replica: &ReplicaStatus) -> Value {
     put_bytes(&mut fields, "start", &replica.start);
     put_bytes(&mut fields, "end", &replica.end);
     fields
-}
-
-#[cfg(test)]
-mod tests {
-    use meridian_client::proto::ServiceStatus;
-
-    use super::*;
-
-    #[test]
-    fn a_node_shows_its_sums_and_the_progress_of_its_copies() {
-        let ready = ReplicaStatus {
-            ready: true,
-            measured: true,
-            bytes: 1_500,
-            ..ReplicaStatus::default()
-        };
-        let copying = ReplicaStatus {
-            id: 7,
-            start: "m".into(),
-            state: "filling".to_owned(),
-            copied_bytes: 500,
-            copy_bytes: 2_000,
-            ..ReplicaStatus::default()
-        };
-        let nodes = [NodeStatus {
-            node: "s".to_owned(),
-            services: vec![ServiceStatus {
-                role: "storage".to_owned(),
-                replicas: vec![ready.clone(), ready, copying],
-                ..ServiceStatus::default()
-            }],
-            ..NodeStatus::default()
-        }];
-        assert_eq!(node_rows(&nodes), [["s", "3", "3,000", "0", "0", "0"]]);
-        assert_eq!(
-            copy_rows(&nodes, &KeyNames::default()),
-            [["s", "7", "m", "25 % of 2,000", "filling"]]
-        );
-    }
 }

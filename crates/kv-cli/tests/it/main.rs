@@ -1,14 +1,17 @@
 //! Runs the binary against an in-memory cluster on the loopback interface.
 #![allow(clippy::unwrap_used)]
 
+mod arguments;
 mod backups;
 mod commands;
 mod dev;
 mod files;
 mod migrate;
+mod migrate_parts;
 mod parser;
 mod printer;
 mod reader;
+mod reports;
 mod scripts;
 #[cfg(target_os = "linux")]
 mod secured;
@@ -17,6 +20,7 @@ mod tables;
 mod terminal;
 mod transfers;
 mod typing;
+mod words;
 
 use std::path::Path;
 use std::process::{Output, Stdio};

@@ -85,7 +85,7 @@ pub(super) async fn generated(source: &Server, target: &Server) -> Result<Vec<Fi
 
 /// Reports what differs from the start. `is_dumped`: the schema comes from the source's dump, so
 /// what it lacks is reported already.
-pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -> Vec<Finding> {
+pub fn differences(all: &[Difference<'_>], is_dumped: bool) -> Vec<Finding> {
     let lacks = |name: &str| {
         all.iter()
             .any(|found| found.target.is_none() && found.name == name)
@@ -142,21 +142,4 @@ pub(in crate::migrate) fn differences(all: &[Difference<'_>], is_dumped: bool) -
         ));
     }
     findings
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Difference, differences};
-
-    #[test]
-    fn a_dumped_definition_is_reported_if_it_differs_in_more_than_layout() {
-        for (target, count) in [(Some("SELECT 2"), 1), (Some(" SELECT\n  1"), 0), (None, 0)] {
-            let found = Difference {
-                name: "query of view public.v",
-                source: Some("SELECT 1"),
-                target,
-            };
-            assert_eq!(differences(&[found], true).len(), count, "{target:?}");
-        }
-    }
 }

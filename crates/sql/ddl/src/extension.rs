@@ -119,10 +119,9 @@ fn available(name: &str, version: Option<&str>) -> SqlResult<&'static Available>
     let found =
         extensions::available(name).ok_or_else(|| SqlError::unsupported(format!("the extension {name}")))?;
     match version.filter(|version| *version != found.version) {
-        Some(version) => Err(SqlError::new(
-            state::INVALID_PARAMETER_VALUE,
-            format!("extension \"{name}\" has no version \"{version}\""),
-        )
+        Some(version) => Err(SqlError::invalid_value(format!(
+            "extension \"{name}\" has no version \"{version}\""
+        ))
         .hint(format!("Its version is {}.", found.version))),
         None => Ok(found),
     }

@@ -203,13 +203,13 @@ impl Ddl<'_> {
             _ => "Temporary schemas cannot be replicated.",
         };
         let what = format!("cannot add schema \"{name}\" to publication");
-        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what).detail(kind))
+        Err(SqlError::invalid_value(what).detail(kind))
     }
 
     fn check_publishable(&self, oid: Oid, name: &QualifiedName) -> SqlResult<()> {
         if self.catalog.index(oid).is_some() {
             let what = format!("\"{}\" is an index", name.name);
-            return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            return Err(SqlError::wrong_object(what));
         }
         let kind = match self.catalog.object(oid) {
             None => "system table",
@@ -224,8 +224,7 @@ impl Ddl<'_> {
             }
         };
         let what = format!("cannot add relation \"{}\" to publication", name.name);
-        Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what)
-            .detail(format!("This operation is not supported for {kind}s.")))
+        Err(SqlError::invalid_value(what).detail(format!("This operation is not supported for {kind}s.")))
     }
 
     /// Unless the user is a superuser, the new owner must be able to create the publication.
@@ -331,15 +330,16 @@ fn set_options(publication: &mut Publication, options: &[Parameter]) -> SqlResul
         let name = option.name.value.as_str();
         if !seen.insert(name) {
             let what = "conflicting or redundant options";
-            return Err(SqlError::new(state::SYNTAX_ERROR, what));
+            return Err(SqlError::syntax(what));
         }
         match (&option.namespace, name) {
             (None, "publish") => publication.events = published_events(&option.text()?)?,
             (None, "publish_via_partition_root") => publication.is_via_root = option.boolean()?,
             _ => {
                 let what = format!("unrecognized publication parameter: \"{name}\"");
-                return Err(SqlError::new(state::SYNTAX_ERROR, what)
-                    .hint("The parameters are publish and publish_via_partition_root."));
+                return Err(
+                    SqlError::syntax(what).hint("The parameters are publish and publish_via_partition_root.")
+                );
             }
         }
     }
@@ -365,8 +365,7 @@ fn published_events(list: &str) -> SqlResult<Vec<Event>> {
                     "" => "invalid list syntax in parameter \"publish\"".to_owned(),
                     _ => format!("unrecognized value for publication option \"publish\": \"{other}\""),
                 };
-                return Err(SqlError::new(state::SYNTAX_ERROR, what)
-                    .hint("List any of insert, update, delete and truncate."));
+                return Err(SqlError::syntax(what).hint("List any of insert, update, delete and truncate."));
             }
         });
     }

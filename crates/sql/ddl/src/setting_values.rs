@@ -13,12 +13,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 /// The value of TimeZone for an offset east of UTC. It is a constant, so any catalog will do.
 pub fn zone_of_interval(offset: &ast::Expr, text: &str) -> SqlResult<String> {
-    let env = Env {
-        context: Arc::default(),
-        catalog: Arc::new(Catalog::new(0, [])),
-        params: Arc::new([]),
-        outer: Vec::new(),
-    };
+    let env = Env::new(Arc::default(), Arc::new(Catalog::new(0, [])));
     let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &[], text, Vec::new());
     let clause = Clause::Standalone("EXECUTE parameters");
     let interval = binder.with_table_row(None, clause, |binder| binder.expr(offset))?;

@@ -16,7 +16,7 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use meridian_sql_ir::store::{KeyValue, Scan, Transaction, pause};
+use meridian_sql_ir::store::{KeyValue, Scan, Transaction, last_key, pause};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::Random;
@@ -216,14 +216,7 @@ fn thin(ranges: &mut Vec<Range>, mut wanted: usize, random: &Random) {
 
 /// Divides a range between its start and its last key.
 async fn halves(txn: &dyn Transaction, (start, end): &Range) -> SqlResult<Vec<Range>> {
-    let scan = Scan {
-        start: start.clone(),
-        end: end.clone(),
-        limit: 1,
-        reverse: true,
-        ..Scan::default()
-    };
-    let Some((last, _)) = txn.scan(scan).await?.next().await?.pop() else {
+    let Some(last) = last_key(txn, start.clone(), end.clone()).await? else {
         return Ok(Vec::new());
     };
     let middle = middle(start, &last);

@@ -104,8 +104,7 @@ impl Store for ClientStore {
         async move {
             let token = parse_token(&token).ok_or_else(|| {
                 let what = format!("invalid input syntax for a commit token: \"{token}\"");
-                SqlError::new(state::INVALID_TEXT_REPRESENTATION, what)
-                    .hint("SHOW meridian.commit_token returns it before COMMIT.")
+                SqlError::invalid_text(what).hint("SHOW meridian.commit_token returns it before COMMIT.")
             })?;
             Ok(match self.client.outcome(token).await.map_err(error)? {
                 meridian_client::Outcome::Committed(timestamp) => Outcome::Committed(micros(timestamp)),
@@ -214,7 +213,7 @@ pub(crate) fn error(error: Error) -> SqlError {
         KvError::SnapshotTooOld { .. } => Refusal::SnapshotTooOld.error().detail(shown),
         KvError::Aborted { .. } => Refusal::Aborted.error().detail(shown),
         KvError::TransactionNotFound { .. } => Refusal::Aborted.with_message(shown),
-        KvError::LimitExceeded { .. } => SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, shown).hint(
+        KvError::LimitExceeded { .. } => SqlError::over_limit(shown).hint(
             "This is a limit of the store. Use shorter values in keys and indexes, or split the statement.",
         ),
         KvError::ReadOnly => SqlError::new(state::READ_ONLY_SQL_TRANSACTION, shown),

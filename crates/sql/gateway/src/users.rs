@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use meridian_access::catalogue::{NewKey, RECORD_KEY};
 use meridian_access::{Access, Catalogue, password};
 use meridian_rpc::KvError;
-use meridian_sql::error::state;
 use meridian_sql::roles::{Directory, Record, Roles, Verifier};
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::Timestamp;
@@ -146,8 +145,8 @@ impl Record for Users {
 
 fn refusal(error: KvError) -> SqlError {
     match error {
-        KvError::Invalid { what } => SqlError::new(state::INVALID_PARAMETER_VALUE, what),
-        KvError::LimitExceeded { .. } => SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, error.to_string()),
+        KvError::Invalid { what } => SqlError::invalid_value(what),
+        KvError::LimitExceeded { .. } => SqlError::over_limit(error.to_string()),
         _ => SqlError::internal(error.to_string()),
     }
 }

@@ -37,6 +37,14 @@ pub struct Begin {
 }
 
 impl Begin {
+    /// How the engine begins a transaction for its own reads.
+    pub fn only_reading() -> Self {
+        Self {
+            read_only: true,
+            ..Self::default()
+        }
+    }
+
     /// For the retry after this error. The winner of a conflict may have a timestamp in the future,
     /// and every retry before that time would lose again.
     pub fn after(error: &SqlError) -> Self {
@@ -112,6 +120,36 @@ pub trait ProgramPages: Send {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>>;
 }
 
+/// The first page of a range, with at most `limit` keys.
+pub async fn first_keys(
+    txn: &dyn Transaction,
+    start: Bytes,
+    end: Bytes,
+    limit: u64,
+) -> SqlResult<Vec<KeyValue>> {
+    let scan = Scan {
+        start,
+        end,
+        limit,
+        ..Scan::default()
+    };
+    let mut pages = txn.scan(scan).await?;
+    pages.next().await
+}
+
+/// The last key of a range.
+pub async fn last_key(txn: &dyn Transaction, start: Bytes, end: Bytes) -> SqlResult<Option<Bytes>> {
+    let scan = Scan {
+        start,
+        end,
+        limit: 1,
+        reverse: true,
+        for_update: false,
+    };
+    let mut pages = txn.scan(scan).await?;
+    Ok(pages.next().await?.pop().map(|(key, _)| key))
+}
+
 /// Reads all keys of a range.
 pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> SqlResult<Vec<KeyValue>> {
     let scan = Scan {
@@ -119,6 +157,11 @@ pub async fn read_range(txn: &dyn Transaction, (start, end): (Bytes, Bytes)) -> 
         end,
         ..Scan::default()
     };
+    read_all(txn, scan).await
+}
+
+/// Reads all pages of a scan.
+pub async fn read_all(txn: &dyn Transaction, scan: Scan) -> SqlResult<Vec<KeyValue>> {
     let mut pages = txn.scan(scan).await?;
     let mut all = Vec::new();
     loop {

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::Workspace;
@@ -42,7 +41,7 @@ fn too_many_writes() -> SqlError {
         "a transaction can write {} before cluster version {version}",
         store_limits()
     );
-    SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+    SqlError::over_limit(what)
         .detail("Each changed row is one key, and so is each of its index entries.")
         .hint("Upgrade all nodes and run kv-cli raise-version, or write fewer rows in one transaction.")
 }

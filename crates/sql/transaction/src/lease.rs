@@ -69,7 +69,7 @@ impl Lease {
             let number = known.unwrap_or(FIRST_AHEAD);
             let next = number
                 .checked_add(1)
-                .ok_or_else(|| SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, "no number for rows is left"))?;
+                .ok_or_else(|| SqlError::over_limit("no number for rows is left"))?;
             txn.put(keys::next_ahead(), next.to_be_bytes().to_vec().into())
                 .await?;
             let claim = is_renewed.then(|| resources.liveness.claim(&*txn, term_micros));

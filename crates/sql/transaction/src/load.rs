@@ -119,10 +119,7 @@ impl Chunks {
         if let Some(reading) = &self.reading {
             return Ok(reading.clone());
         }
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
+        let begin = Begin::only_reading();
         Ok(self.reading.insert(self.store.begin(begin).await?.into()).clone())
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Transaction, Validation, last_key};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
@@ -198,18 +198,9 @@ impl Snapshot {
             return Ok(());
         }
         let (start, end) = keys::entries(index.0, index.1);
-        let last = Scan {
-            start,
-            end,
-            limit: 1,
-            reverse: true,
-            for_update: false,
-        };
-        let page = self.txn.scan(last).await?.next().await?;
-        self.ceilings.lock().insert(
-            index,
-            page.first().map_or_else(Bytes::new, |(key, _)| successor(key)),
-        );
+        let last = last_key(&*self.txn, start, end).await?;
+        let ceiling = last.map_or_else(Bytes::new, |key| successor(&key));
+        self.ceilings.lock().insert(index, ceiling);
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! The options of CREATE ROLE and ALTER ROLE.
 
 use meridian_sql_parser::ast::{self, RoleAttribute, RoleOption};
-use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{Role, Verifier, is_predefined};
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -105,7 +104,7 @@ impl Edit<'_> {
                 RoleOption::Attribute(attribute, is_on) => set_attribute(role, *attribute, *is_on),
                 RoleOption::ConnectionLimit(limit @ ..-1) => {
                     let what = format!("invalid connection limit: {limit}");
-                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                    return Err(SqlError::invalid_value(what));
                 }
                 RoleOption::ConnectionLimit(limit) => role.connection_limit = u32::try_from(*limit).ok(),
                 RoleOption::Password(None) => role.verifier = None,
@@ -134,7 +133,7 @@ impl Edit<'_> {
         }
         if password.len() > MAX_PASSWORD_BYTES {
             let what = format!("a password can have at most {MAX_PASSWORD_BYTES} bytes");
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what));
+            return Err(SqlError::over_limit(what));
         }
         let verifier = self.record.verifier(password)?;
         if verifier.is_none() {

@@ -191,7 +191,7 @@ impl<'a> Edit<'a> {
                 "current"
             };
             let what = format!("{which} user cannot be renamed");
-            return Err(SqlError::new(state::FEATURE_NOT_SUPPORTED, what));
+            return Err(SqlError::no_feature(what));
         }
         if self.roles.get(old).is_none() {
             return Err(reserved(old).detail("Role names starting with \"pg_\" are reserved."));

@@ -92,10 +92,9 @@ impl Ddl<'_> {
             SqlError::new(state::DEPENDENT_OBJECTS_STILL_EXIST, what)
         });
         match name {
-            NotationName::Operator(_, _, None) => Err(SqlError::new(
-                state::SYNTAX_ERROR,
-                "postfix operators are not supported",
-            )),
+            NotationName::Operator(_, _, None) => {
+                Err(SqlError::syntax("postfix operators are not supported"))
+            }
             NotationName::Operator(operator, left, right) => {
                 let types = self.operand_types([left, right])?;
                 let Some(found) = binder.exact_operator(operator, &types)? else {
@@ -202,7 +201,7 @@ impl Ddl<'_> {
         let schema = self.schema_of_new(&qualified, false).await?;
         for option in unknown {
             let what = format!("operator attribute \"{option}\" not recognized");
-            self.warn(SqlError::new(state::SYNTAX_ERROR, what));
+            self.warn(SqlError::syntax(what));
         }
         if left.iter().chain(right).any(|ty| ty.setof) {
             return Err(invalid("SETOF type not allowed for operator argument"));
@@ -272,14 +271,14 @@ impl Ddl<'_> {
                     "{side} data type {} is a pseudo-type",
                     self.binder().type_name(ty)
                 );
-                return Err(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+                return Err(SqlError::wrong_object(what));
             }
         }
         self.require_either_type(from, to)?;
         self.require_type(from).and_then(|()| self.require_type(to))?;
         if [from, to].iter().any(|ty| self.catalog.domain(*ty).is_some()) {
             let what = "cast will be ignored because one of its types is a domain";
-            self.warn(SqlError::new(state::WRONG_OBJECT_TYPE, what));
+            self.warn(SqlError::wrong_object(what));
         }
         let function = function
             .as_ref()

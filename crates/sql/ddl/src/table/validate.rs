@@ -108,15 +108,7 @@ impl Ddl<'_> {
         if !has_it(old) {
             return Ok(false);
         }
-        let txn = self
-            .run
-            .session
-            .store
-            .begin(Begin {
-                read_only: true,
-                ..Begin::default()
-            })
-            .await?;
+        let txn = self.run.session.store.begin(Begin::only_reading()).await?;
         let found = txn.get(vec![keys::descriptor(old.oid)], false).await?;
         txn.rollback().await;
         let object = found

@@ -105,10 +105,7 @@ impl ExecutionContext {
 
     /// What the sessions of this process are doing, and what other processes have stored lately.
     async fn reports(&self, env: &Env) -> SqlResult<Vec<Report>> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
+        let begin = Begin::only_reading();
         // The snapshot of the statement may be old.
         let (txn, start) = (self.session.store.begin(begin).await?, keys::progress());
         let stored = read_range(&*txn, (start.clone().into(), keys::prefix_end(&start))).await;

@@ -77,11 +77,7 @@ impl ExecutionContext {
     /// The tables of another database. They are read at a snapshot of their own, so that its DDL
     /// does not conflict with a serializable reader of the view.
     async fn tables_by_storage(&self, database: u32, own: u32) -> SqlResult<BTreeMap<u32, Oid>> {
-        let begin = Begin {
-            read_only: true,
-            ..Begin::default()
-        };
-        let txn = self.session.store.begin(begin).await?;
+        let txn = self.session.store.begin(Begin::only_reading()).await?;
         let descriptor = |oid| keys::across(own, database, &keys::descriptor(Oid(oid)));
         let found = read_range(&*txn, (descriptor(0), descriptor(u32::MAX))).await;
         txn.rollback().await;

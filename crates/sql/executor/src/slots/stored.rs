@@ -17,11 +17,7 @@ const ATTEMPTS: usize = 100;
 
 /// A read-only transaction that sees all acknowledged commits, and its snapshot.
 pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)> {
-    let begin = Begin {
-        read_only: true,
-        ..Begin::default()
-    };
-    let txn = store.begin(begin).await?;
+    let txn = store.begin(Begin::only_reading()).await?;
     txn.get(vec![keys::catalog_version()], false).await?;
     let snapshot = txn.validation().and_then(|validation| validation.snapshot());
     Ok((txn, snapshot.ok_or_else(too_early)?))

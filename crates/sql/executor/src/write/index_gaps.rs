@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{KeyValue, Scan};
+use meridian_sql_ir::store::{KeyValue, first_keys};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::MAX_KEY_BYTES;
@@ -67,14 +67,7 @@ impl Writer<'_> {
                     return Ok(());
                 }
             }
-            let scan = Scan {
-                start: searched.1.clone(),
-                end: end.clone(),
-                limit: ROWS_PER_STEP,
-                reverse: false,
-                for_update: false,
-            };
-            let rows = txn.scan(scan).await?.next().await?;
+            let rows = first_keys(&**txn, searched.1.clone(), end.clone(), ROWS_PER_STEP).await?;
             searched.1 = match rows.last() {
                 Some((key, _)) => keys::prefix_end(key),
                 None => end.clone(),

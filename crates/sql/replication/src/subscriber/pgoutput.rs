@@ -84,7 +84,7 @@ pub fn parse_lsn(text: &str) -> SqlResult<u64> {
         .and_then(|(high, low)| half(high).zip(half(low)));
     halves.map(|(high, low)| (high << 32) | low).ok_or_else(|| {
         let what = format!("invalid input syntax for type pg_lsn: \"{text}\"");
-        SqlError::new(state::INVALID_TEXT_REPRESENTATION, what)
+        SqlError::invalid_text(what)
     })
 }
 

@@ -4,7 +4,6 @@ use meridian_sql_executor::slots::{PLUGIN, require_slot_user};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::function::{Descriptor, Implementation, WaitingSetCall};
 use meridian_sql_pg_catalog::declare::{AnyExecutionContext, run_of};
-use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::command::Options;
@@ -40,7 +39,7 @@ fn options(args: &[Datum]) -> SqlResult<Options> {
     let options: Option<Options> = args.chunks(2).map(option).collect();
     options.ok_or_else(|| {
         let what = format!("the options of {PLUGIN} must be pairs of a name and a value, without nulls");
-        SqlError::new(state::INVALID_PARAMETER_VALUE, what)
+        SqlError::invalid_value(what)
     })
 }
 
@@ -56,10 +55,7 @@ async fn changes(
     let context = &env.context;
     require_slot_user(context)?;
     let [Datum::Text(name), upto_lsn, upto_rows, rest @ ..] = args else {
-        return Err(SqlError::new(
-            state::NULL_VALUE_NOT_ALLOWED,
-            "slot name must not be null",
-        ));
+        return Err(SqlError::null_value("slot name must not be null"));
     };
     let output = Output::of(&options(rest)?)?;
     if consumes && let Some(rows) = run.consumed_earlier(name)? {

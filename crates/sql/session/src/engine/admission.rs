@@ -11,13 +11,12 @@ use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Scan, Transaction, read_all};
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::startup::Startup;
-use super::transaction::only_reading;
 use super::{Engine, EngineSession};
 
 /// The term of a count's claim.
@@ -147,7 +146,7 @@ impl Engine {
 
     /// The record of the database, and the settings of the user and of all roles.
     async fn read_records(&self, user: &str) -> SqlResult<(Database, Vec<RoleSettings>)> {
-        let txn = self.store.begin(only_reading()).await?;
+        let txn = self.store.begin(Begin::only_reading()).await?;
         let name = self.known_catalog().database.name.clone();
         let roles = [ALL_ROLES, user];
         let settings = RoleSettings::find(&*txn, &roles, false);
@@ -199,15 +198,7 @@ impl Engine {
             for_update: true,
             ..Scan::default()
         };
-        let (mut pages, mut others) = (txn.scan(scan).await?, Vec::<KeyValue>::new());
-        loop {
-            let page = pages.next().await?;
-            if page.is_empty() {
-                break;
-            }
-            others.extend(page);
-        }
-        drop(pages);
+        let mut others = read_all(&*txn, scan).await?;
         others.retain(|(key, _)| published.key.as_ref() != Some(key));
         let (mut all, mut ended) = (own, Vec::new());
         for (key, mut value) in others {

@@ -22,7 +22,6 @@ use self::store::DatabaseStore;
 use super::audit::recorded;
 use super::client::EngineSession;
 use super::removals::Removals;
-use super::transaction::only_reading;
 use super::{Engine, Monitor, Options};
 use crate::session::{Notice, Statement};
 use crate::syntax::redacted;
@@ -72,7 +71,7 @@ impl Engines {
         if name == self.first.database() {
             return Ok(self.first.clone());
         }
-        let txn = self.first.store.begin(only_reading()).await?;
+        let txn = self.first.store.begin(Begin::only_reading()).await?;
         let found = Database::find(&*txn, name, false).await;
         txn.rollback().await;
         match found? {
@@ -100,7 +99,7 @@ impl Engines {
     pub async fn read_all(&self) -> SqlResult<Vec<Arc<Engine>>> {
         // A database that is opened from now on may be newer than the snapshot.
         let mut dropped: BTreeSet<u32> = self.others.lock().keys().copied().collect();
-        let txn = self.first.store.begin(only_reading()).await?;
+        let txn = self.first.store.begin(Begin::only_reading()).await?;
         let found = Database::load_all(&*txn).await;
         txn.rollback().await;
         let found = found?;

@@ -8,13 +8,13 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Table};
-use meridian_sql_ir::store::{Scan, Transaction};
+use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
 use super::locks::{changed_tables, rows_of};
-use super::transaction::{TransactionState, only_reading};
+use super::transaction::TransactionState;
 
 /// The rows that a transaction block may discard: those from before its first such statement.
 pub(super) struct Discardable {
@@ -42,7 +42,7 @@ impl Engine {
         if open.discardable.is_some() || open.discarded().next().is_none() {
             return Ok(());
         }
-        let snapshot = self.transactions.begin(only_reading(), Vec::new()).await?;
+        let snapshot = self.transactions.begin(Begin::only_reading(), Vec::new()).await?;
         let catalog = open.before.clone();
         open.discardable = Some(Arc::new(Discardable { snapshot, catalog }));
         Ok(())

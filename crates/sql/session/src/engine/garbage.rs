@@ -7,12 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::liveness::Stamp;
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, first_keys};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Engine;
-use super::outbox::first_keys;
 use super::presence::TERM_MICROS;
 use super::replay::NoReplay;
 

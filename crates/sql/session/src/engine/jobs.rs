@@ -6,13 +6,12 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_jobs::{Job, Jobs, Kind};
 use meridian_sql_transaction::listed_layers;
 use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
-use super::transaction::only_reading;
 use super::{Engine, Engines};
 
 /// The jobs that a node runs for one database.
@@ -121,7 +120,7 @@ impl Engines {
                 ranges.push(((outer(start), outer(end)), &*engine.jobs.garbage));
             }
         }
-        let txn = self.first.store.begin(only_reading()).await?;
+        let txn = self.first.store.begin(Begin::only_reading()).await?;
         let mut found = txn.get(wanted, false).await?.into_iter();
         for engine in engines {
             let version = found.next().flatten();

@@ -7,7 +7,7 @@
 use bytes::{Buf, Bytes};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::records::try_commit;
-use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Begin, KeyValue, Transaction, Validation, first_keys};
 use meridian_sql_types::SqlResult;
 
 use super::Engine;
@@ -82,21 +82,4 @@ pub fn is_obsolete(mut found: &[u8], oldest_slot: Option<u64>, now: i64) -> bool
         return false;
     };
     now.saturating_sub(micros) >= KEPT_MICROS && oldest_slot.is_none_or(|position| position >= snapshot)
-}
-
-/// The first page of a range, with at most `limit` keys.
-pub(super) async fn first_keys(
-    txn: &dyn Transaction,
-    start: Bytes,
-    end: Bytes,
-    limit: u64,
-) -> SqlResult<Vec<KeyValue>> {
-    let scan = Scan {
-        start,
-        end,
-        limit,
-        ..Scan::default()
-    };
-    let mut pages = txn.scan(scan).await?;
-    pages.next().await
 }

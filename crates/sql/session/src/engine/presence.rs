@@ -22,7 +22,6 @@ use meridian_sql_types::{Context, Oid, SqlResult};
 use parking_lot::Mutex;
 
 use super::Engine;
-use super::transaction::only_reading;
 
 /// Statements that have run for so long are shown to other processes.
 const LONG_MICROS: i64 = 1_000_000;
@@ -215,7 +214,7 @@ impl Engine {
     /// Drops the temporary tables of processes that have died, and deletes their records.
     pub fn drop_abandoned(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
-            let txn = self.store.begin(only_reading()).await?;
+            let txn = self.store.begin(Begin::only_reading()).await?;
             let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
             self.learn(&catalog);
             let reports = read_prefix(&*txn, keys::progress()).await?;

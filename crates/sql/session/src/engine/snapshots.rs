@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, keys};
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -21,7 +21,7 @@ use super::block::Mark;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
 use super::replay::NoReplay;
-use super::transaction::{Concurrency, TransactionState, only_reading};
+use super::transaction::{Concurrency, TransactionState};
 
 /// The state of a transaction before a statement, if it can return there without a replay.
 pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
@@ -45,7 +45,7 @@ impl Engine {
         &self,
         likely: &Arc<Catalog>,
     ) -> SqlResult<(Arc<Catalog>, Option<u64>)> {
-        let txn = self.store.begin(only_reading()).await?;
+        let txn = self.store.begin(Begin::only_reading()).await?;
         let catalog = self.load_catalog(&*txn, likely).await?;
         Ok((
             catalog,

@@ -42,7 +42,7 @@ mod transaction;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::store::{Store, Transaction};
+use meridian_sql_ir::store::{Begin, Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::tally::DatabaseTally;
 use parking_lot::{Mutex, MutexGuard};
@@ -53,7 +53,6 @@ pub(super) use self::shown::Shown;
 use self::size_cache::SizeCache;
 pub(super) use self::transaction::{OwnSamples, TransactionStatistics};
 use super::Clock;
-use super::transaction::only_reading;
 
 /// The statistics of one database in this process.
 pub(super) struct Statistics {
@@ -96,6 +95,6 @@ impl Statistics {
 
     /// The latest snapshot. Dropping it ends it.
     async fn snapshot(&self) -> SqlResult<Box<dyn Transaction>> {
-        self.store.begin(only_reading()).await
+        self.store.begin(Begin::only_reading()).await
     }
 }

@@ -289,11 +289,3 @@ impl Engine {
         Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await
     }
 }
-
-/// How the engine begins a transaction for its own reads.
-pub(super) fn only_reading() -> Begin {
-    Begin {
-        read_only: true,
-        ..Begin::default()
-    }
-}

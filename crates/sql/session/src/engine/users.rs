@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::store::Begin;
 use meridian_sql_jobs::Job;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
@@ -15,7 +16,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::removals::Removals;
 use super::startup::Startup;
-use super::transaction::{TransactionState, only_reading};
+use super::transaction::TransactionState;
 use super::{Engine, Engines};
 
 impl EngineSession {
@@ -206,7 +207,7 @@ impl Engine {
         let Some(record) = self.directory.0.record().filter(|record| !record.is_followed()) else {
             return Ok(());
         };
-        let txn = self.store.begin(only_reading()).await?;
+        let txn = self.store.begin(Begin::only_reading()).await?;
         let found = txn.get(vec![record.key()], false).await;
         txn.rollback().await;
         record.learn(found?.pop().flatten())?;

@@ -23,13 +23,12 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{Acting, chunks_of, decode, entries, load_row};
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{Transaction, read_range};
+use meridian_sql_ir::store::{Begin, Transaction, read_range};
 use meridian_sql_types::{Context, SqlResult};
 
 pub use self::report::{Finding, Place, Verdict};
 pub use self::steps::{Position, Step};
 use super::Engine;
-use super::transaction::only_reading;
 
 impl Engine {
     /// Describes each entry of an index that has no row, and each row that lacks an entry in a
@@ -37,7 +36,7 @@ impl Engine {
     /// tests.
     pub fn verify(&self) -> BoxFuture<'_, SqlResult<Vec<String>>> {
         Box::pin(async move {
-            let txn = self.transactions.begin(only_reading(), Vec::new()).await?;
+            let txn = self.transactions.begin(Begin::only_reading(), Vec::new()).await?;
             let catalog = catalog::load(&*txn, &self.known_catalog()).await?;
             let mut wrong = Vec::new();
             for table in catalog.tables() {

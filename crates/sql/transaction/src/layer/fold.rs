@@ -72,11 +72,7 @@ async fn published(txn: &dyn Transaction) -> SqlResult<Vec<Layer>> {
 }
 
 async fn reader(shared: &Transactions) -> SqlResult<Box<dyn Transaction>> {
-    let begin = Begin {
-        read_only: true,
-        ..Begin::default()
-    };
-    shared.store().begin(begin).await
+    shared.store().begin(Begin::only_reading()).await
 }
 
 pub(crate) async fn fold_all(shared: &Arc<Transactions>) -> SqlResult<()> {

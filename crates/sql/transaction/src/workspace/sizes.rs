@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
 use smallvec::SmallVec;
@@ -98,7 +97,7 @@ impl Sizes {
         };
         if !size.is_within(Size::MAX) {
             let what = "the transaction changes too many objects of the schema";
-            return Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what)
+            return Err(SqlError::over_limit(what)
                 .detail(format!("Their definitions may have {}.", store_limits()))
                 .hint("Commit after every 1,000 objects."));
         }
@@ -145,5 +144,5 @@ pub(super) fn check_lengths(key_bytes: usize, value_bytes: usize) -> SqlResult<(
     } else {
         return Ok(());
     };
-    Err(SqlError::new(state::PROGRAM_LIMIT_EXCEEDED, what).hint(hint))
+    Err(SqlError::over_limit(what).hint(hint))
 }

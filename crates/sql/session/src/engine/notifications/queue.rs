@@ -19,7 +19,7 @@ use bytes::{BufMut, Bytes};
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::records::try_commit;
-use meridian_sql_ir::store::{Begin, Scan, Store, Transaction, Validation};
+use meridian_sql_ir::store::{Begin, Store, Transaction, Validation, last_key};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{INBOX_BYTES, Notification};
 use meridian_sql_types::{SqlError, SqlResult, random};
@@ -324,15 +324,8 @@ fn snapshot(txn: &dyn Transaction) -> SqlResult<u64> {
 async fn ends(txn: &dyn Transaction) -> SqlResult<Ends> {
     let (mut ends, mut end) = (Ends::new(), keys::prefix_end(&keys::notifications()));
     loop {
-        let scan = Scan {
-            start: keys::notifications(),
-            end,
-            limit: 1,
-            reverse: true,
-            for_update: false,
-        };
-        let page = txn.scan(scan).await?.next().await?;
-        let Some((lane, last)) = page.first().and_then(|(key, _)| split(key)) else {
+        let found = last_key(txn, keys::notifications(), end).await?;
+        let Some((lane, last)) = found.and_then(|key| split(&key)) else {
             return Ok(ends);
         };
         ends.insert(lane, last);

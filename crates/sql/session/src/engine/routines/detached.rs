@@ -18,7 +18,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult, interrupt};
 
 use super::spi::Kept;
 use super::{Spi, results};
-use crate::engine::transaction::{TransactionState, only_reading};
+use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, Options};
 
 /// How many such calls may enclose each other, or run concurrently for one session.
@@ -97,7 +97,7 @@ impl Sandbox {
             budget,
         );
         engine.learn(&Arc::new(meridian_sql_ir::catalog::Catalog::new(0, [])));
-        let open = engine.open(only_reading()).await?;
+        let open = engine.open(Begin::only_reading()).await?;
         store.is_closed.store(true, Ordering::Relaxed);
         Ok(Self { engine, open })
     }

@@ -9,13 +9,12 @@ use meridian_sql_executor::ExecutionContext;
 use meridian_sql_executor::sample::{Limits, REQUEST_COST, draw};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{Transaction, first_keys};
 use meridian_sql_monitor::database::Range;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
 use super::size_cache::Size;
-use crate::engine::outbox::first_keys;
 
 const PAGE_BYTES: i64 = 8_192;
 /// How many ranges are measured concurrently.

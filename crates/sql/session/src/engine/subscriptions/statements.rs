@@ -314,7 +314,7 @@ impl EngineSession {
                     let (skip, applied) = (lsn_text(new.skip), lsn_text(applied));
                     let what =
                         format!("skip WAL location (LSN {skip}) must be greater than origin LSN {applied}");
-                    return Err(SqlError::new(state::INVALID_PARAMETER_VALUE, what));
+                    return Err(SqlError::invalid_value(what));
                 }
             }
             SubscriptionChange::Owner(role) => new.owner = self.subscription_owner(role)?,

@@ -11,13 +11,13 @@ use futures::future::BoxFuture;
 use meridian_sql_executor::{Effects, rest_of_key};
 use meridian_sql_ir::catalog::{Index, Job, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::{KeyValue, Scan, Transaction};
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::pages::Checker;
 use super::report::{Finding, Place, Report, Verdict, is_transient};
 use super::rules::Rules;
-use crate::engine::transaction::{TransactionState, only_reading};
+use crate::engine::transaction::TransactionState;
 use crate::engine::{Engine, Engines};
 
 /// The limit of rows or entries in a page.
@@ -166,7 +166,7 @@ impl Engines {
                 {
                     continue;
                 }
-                let open = engine.open(only_reading()).await?;
+                let open = engine.open(Begin::only_reading()).await?;
                 open.txn.rollback().await;
                 let env = engine.verify_env(&open);
                 for ((key, value), place) in stored.iter().zip(&mut places) {
@@ -239,7 +239,7 @@ impl Engine {
     }
 
     async fn verify_step(&self, from: &Position) -> SqlResult<Step> {
-        let open = self.open(only_reading()).await?;
+        let open = self.open(Begin::only_reading()).await?;
         let env = self.verify_env(&open);
         let is_due =
             |table: &&Table| table.oid.0 >= from.table && !env.catalog.is_temporary_schema(table.schema);

@@ -9,11 +9,6 @@ const INVOKER: &str = "security_invoker";
 const CHECK_OPTION: &str = "check_option";
 
 impl View {
-    /// Whether this is the name of an option that only views have.
-    pub fn is_option(name: &str) -> bool {
-        [BARRIER, INVOKER, CHECK_OPTION].contains(&name)
-    }
-
     /// Gives an option a value, in lower case.
     pub fn set_option(&mut self, name: String, value: String) -> SqlResult<()> {
         let wrong = match name.as_str() {

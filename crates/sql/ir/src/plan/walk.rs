@@ -6,11 +6,6 @@ use super::{Modify, Operation, Plan, SubPlan};
 use crate::expr::{Expr, Kind};
 
 impl Plan {
-    /// One row without columns.
-    pub fn one_row() -> Self {
-        Self::Values(vec![Vec::new()])
-    }
-
     /// Calls `visit` for each input. The plans of subqueries are not inputs.
     pub fn for_each_input<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         with_stack(|| match self {

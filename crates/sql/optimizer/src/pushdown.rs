@@ -14,6 +14,7 @@ use crate::leakproof::is_leakproof;
 use crate::properties::{has_subquery, is_volatile};
 use crate::prune::substitute;
 use crate::rewrite::conditions::{count_nodes, is_repeatable};
+use crate::rewrite::nulls::rejected;
 use crate::{guards, pullup};
 
 /// A predicate with more nodes inlines only the definitions that make it no larger.
@@ -251,29 +252,6 @@ fn rejects_nulls(condition: &Expr, columns: &ColumnSet) -> bool {
     with_stack(|| match &condition.kind {
         Kind::And(operands) => operands.iter().any(|operand| rejects_nulls(operand, columns)),
         Kind::Or(operands) => operands.iter().all(|operand| rejects_nulls(operand, columns)),
-        Kind::Is(input, _) => propagates_nulls(input, columns),
-        Kind::Not(input) => match &input.kind {
-            Kind::IsNull(value) => propagates_nulls(value, columns),
-            _ => propagates_nulls(input, columns),
-        },
-        Kind::Quantified {
-            left,
-            function,
-            is_all: false,
-            ..
-        } => function.is_strict && propagates_nulls(left, columns),
-        _ => propagates_nulls(condition, columns),
-    })
-}
-
-/// Whether an expression is strict: NULL if all of these columns are.
-fn propagates_nulls(expr: &Expr, columns: &ColumnSet) -> bool {
-    with_stack(|| match &expr.kind {
-        Kind::Var(id) => columns.contains(id),
-        Kind::Cast { input, .. } | Kind::Not(input) => propagates_nulls(input, columns),
-        Kind::Call { function, args } => {
-            function.is_strict && args.iter().any(|arg| propagates_nulls(arg, columns))
-        }
-        _ => false,
+        _ => !rejected(condition).is_disjoint(columns),
     })
 }

@@ -28,7 +28,7 @@ mod indexes;
 pub(crate) mod lateral;
 mod limits;
 mod normalize;
-mod nulls;
+pub(crate) mod nulls;
 mod outer_joins;
 mod redundant;
 pub(crate) mod unique;

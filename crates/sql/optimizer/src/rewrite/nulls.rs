@@ -29,7 +29,8 @@ pub(super) fn add_rejected(condition: &Expr, columns: &mut ColumnSet) {
     });
 }
 
-fn rejected(condition: &Expr) -> ColumnSet {
+/// The columns that are not NULL if a condition is true.
+pub(crate) fn rejected(condition: &Expr) -> ColumnSet {
     let mut columns = ColumnSet::new();
     add_rejected(condition, &mut columns);
     columns

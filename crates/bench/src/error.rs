@@ -26,22 +26,9 @@ pub enum Error {
         /// The error of the operating system.
         source: std::io::Error,
     },
-    /// A program failed.
-    #[error("{program} failed: {why}")]
-    Command {
-        /// Its name.
-        program: String,
-        /// Its status, and the end of its output.
-        why: String,
-    },
-    /// A system failed to do something.
-    #[error("{system}: {what}")]
-    System {
-        /// Its name.
-        system: &'static str,
-        /// What failed, and why.
-        what: String,
-    },
+    /// A program or a system failed. The text names it, what failed, and why.
+    #[error("{0}")]
+    Failed(String),
     /// The arguments contradict each other, or this machine cannot do what they ask.
     #[error("{0}")]
     Usage(String),
@@ -56,9 +43,6 @@ impl Error {
 
     /// For `map_err` on a request to a system.
     pub fn system<E: std::fmt::Display>(system: &'static str, what: &'static str) -> impl FnOnce(E) -> Self {
-        move |error| Self::System {
-            system,
-            what: format!("{what}: {error}"),
-        }
+        move |error| Self::Failed(format!("{system}: {what}: {error}"))
     }
 }

@@ -184,10 +184,7 @@ async fn receive(mut values: WatchedValues, puts: Arc<Puts>) -> Failure {
 /// # Errors
 /// Clients cannot connect, a watch fails, or an acknowledged put has no event.
 pub async fn measure(system: &dyn System, load: WatchLoad) -> Result<Delivered> {
-    let failed = |what: String| Error::System {
-        system: system.kind().name(),
-        what,
-    };
+    let failed = |what: String| Error::Failed(format!("{}: {what}", system.kind()));
     let options = |count: usize| ClientOptions::new(load.region, count);
     let puts = Arc::new(Puts::default());
     let mut receivers = JoinSet::new();

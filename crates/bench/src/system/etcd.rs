@@ -122,10 +122,9 @@ async fn move_leader(clients: &BTreeMap<Region, SocketAddr>) -> Result<()> {
                 .map_err(failed("the leader does not move"))?;
         }
     }
-    Err(Error::System {
-        system: "etcd",
-        what: "the leader is not in region a yet".to_owned(),
-    })
+    Err(Error::Failed(
+        "etcd: the leader is not in region a yet".to_owned(),
+    ))
 }
 
 #[tonic::async_trait]

@@ -63,7 +63,7 @@ impl Servers {
             &config,
             &configuration(&options.regions, &options.meridian, &addresses),
         )?;
-        let mut init = command(&options, "init", &config)?;
+        let mut init = command(&options.programs.meridian()?, "init", &config);
         init.args(is_secure.then_some("--secure"));
         output_of(init).await?;
         let mut nodes = Nodes::new(&options)?;
@@ -115,7 +115,7 @@ impl Servers {
         } else {
             ("warn", Signal::TERM)
         };
-        let mut serve = command(&self.options, "serve", config)?;
+        let mut serve = command(&self.options.programs.meridian()?, "serve", config);
         serve.args(["--node", name, "--log", log, "--listen", &listening.to_string()]);
         let threads = self.options.meridian.threads;
         serve.args(threads.map(|threads| format!("--threads={threads}")));
@@ -125,7 +125,7 @@ impl Servers {
 
     async fn until_ready(&mut self, name: &str, config: &Path) -> Result<()> {
         let check = || async {
-            let mut health = command(&self.options, "health", config)?;
+            let mut health = command(&self.options.programs.meridian()?, "health", config);
             health.args(["--node", name]);
             output_of(health).await.map(drop)
         };
@@ -166,10 +166,11 @@ impl Servers {
     }
 }
 
-fn command(options: &StartOptions, what: &str, config: &Path) -> Result<Command> {
-    let mut command = Command::new(options.programs.meridian()?);
+/// A command of the program `meridian`.
+pub(crate) fn command(program: &Path, what: &str, config: &Path) -> Command {
+    let mut command = Command::new(program);
     command.arg(what).arg("--config").arg(config);
-    Ok(command)
+    command
 }
 
 fn write(config: &Path, text: &str) -> Result<()> {

@@ -27,7 +27,7 @@ pub(crate) use disk::Disk;
 pub(crate) use etcd::Etcd;
 pub use firewall::{Block, Firewall};
 pub use kind::SystemKind;
-pub(crate) use meridian::Servers;
+pub(crate) use meridian::{Servers, command};
 pub(crate) use nodes::Nodes;
 pub use process::{Process, output_of, wait_until_ready};
 pub use programs::{Programs, default_dir};

@@ -92,10 +92,7 @@ async fn admin(routes: &Routes) -> Result<SqlSession> {
 }
 
 fn not_ready(what: String) -> Error {
-    Error::System {
-        system: "postgres",
-        what,
-    }
+    Error::Failed(format!("postgres: {what}"))
 }
 
 #[tonic::async_trait]

@@ -88,10 +88,11 @@ impl Process {
     pub fn check(&mut self) -> Result<()> {
         match self.child.try_wait() {
             Ok(None) => Ok(()),
-            Ok(Some(status)) => Err(Error::Command {
-                program: self.name.clone(),
-                why: format!("{status}; its log ends with:\n{}", last_lines(&self.log)),
-            }),
+            Ok(Some(status)) => Err(Error::Failed(format!(
+                "{} failed: {status}; its log ends with:\n{}",
+                self.name,
+                last_lines(&self.log)
+            ))),
             Err(error) => Err(Error::io("query the process", &self.log)(error)),
         }
     }
@@ -135,10 +136,9 @@ where
             return Ok(());
         };
         if Instant::now() > deadline {
-            return Err(Error::Command {
-                program: what.to_owned(),
-                why: format!("not ready after a minute: {error}"),
-            });
+            return Err(Error::Failed(format!(
+                "{what} failed: not ready after a minute: {error}"
+            )));
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -158,10 +158,12 @@ pub async fn output_of(command: Command) -> Result<String> {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let all = [output.stdout, output.stderr].concat();
-    Err(Error::Command {
-        program: program.display().to_string(),
-        why: format!("{}\n{}", output.status, tail(&String::from_utf8_lossy(&all))),
-    })
+    Err(Error::Failed(format!(
+        "{} failed: {}\n{}",
+        program.display(),
+        output.status,
+        tail(&String::from_utf8_lossy(&all))
+    )))
 }
 
 fn last_lines(path: &Path) -> String {

@@ -114,10 +114,10 @@ impl CallProbe {
                     record_latency(&mut self.latencies, began.elapsed());
                 }
                 other => {
-                    return Err(Error::System {
-                        system: "meridian",
-                        what: format!("the server did not refuse an empty call: {:?}", other.map(|_| ())),
-                    });
+                    return Err(Error::Failed(format!(
+                        "meridian: the server did not refuse an empty call: {:?}",
+                        other.map(|_| ())
+                    )));
                 }
             }
         }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use meridian::config::{File, Role};
@@ -18,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::output::note;
 use crate::procfs;
 use crate::system::{
-    self, ClientOptions, Process, System, SystemKind, free_addresses, meridian_client, output_of,
+    self, ClientOptions, Process, System, SystemKind, command, free_addresses, meridian_client, output_of,
     wait_until_ready,
 };
 
@@ -166,12 +165,6 @@ impl Cluster {
         let running = nodes.filter_map(|(name, _)| self.processes.get(name));
         running.map(Process::pid).collect()
     }
-}
-
-fn command(program: &Path, what: &str, config: &Path) -> Command {
-    let mut command = Command::new(program);
-    command.arg(what).arg("--config").arg(config);
-    command
 }
 
 #[tonic::async_trait]

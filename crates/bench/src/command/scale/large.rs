@@ -44,9 +44,10 @@ pub(super) async fn measure_loading(cluster: &Cluster, args: &ScaleArgs) -> Resu
             let value_bytes = args.value_bytes as usize;
             load_users(cluster, None, batch, value_bytes, args.seed ^ loaded).await?;
             let readable = time_to_read(cluster, Instant::now(), loaded).await?;
-            readable.ok_or_else(|| Error::System {
-                system: "meridian",
-                what: format!("key {loaded} cannot be read a minute after it was written"),
+            readable.ok_or_else(|| {
+                Error::Failed(format!(
+                    "meridian: key {loaded} cannot be read a minute after it was written"
+                ))
             })?;
         }
         let keys_per_s = ((keys - first) as f64 / began.elapsed().as_secs_f64()).round();

@@ -61,10 +61,9 @@ pub(super) async fn time_to_read(cluster: &Cluster, began: Instant, loaded: u64)
         match timeout(ATTEMPT_TIMEOUT, client.get(key.clone())).await {
             Ok(Ok(Some(_))) => return Ok(Some(seconds(began))),
             Ok(Ok(None)) => {
-                return Err(Error::System {
-                    system: "meridian",
-                    what: "a write that was acknowledged before the crash is lost".to_owned(),
-                });
+                return Err(Error::Failed(
+                    "meridian: a write that was acknowledged before the crash is lost".to_owned(),
+                ));
             }
             Ok(Err(_)) | Err(_) => sleep(PAUSE).await,
         }

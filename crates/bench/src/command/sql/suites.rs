@@ -71,9 +71,8 @@ pub(super) fn print_suites(running: &RunningSystems, args: &SqlArgs, results: &[
 pub(super) fn require_success(results: &[QueryResult]) -> Result<()> {
     match results.iter().filter(|result| result.failure.is_some()).count() {
         0 => Ok(()),
-        failures => Err(Error::System {
-            system: "sql",
-            what: format!("{failures} of the queries failed; the reasons are above"),
-        }),
+        failures => Err(Error::Failed(format!(
+            "sql: {failures} of the queries failed; the reasons are above"
+        ))),
     }
 }

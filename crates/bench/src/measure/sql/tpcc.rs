@@ -58,10 +58,11 @@ pub async fn check_tpcc(system: &dyn System, size: Variables) -> Result<()> {
         };
         let wrong = session.query_first(query).await?;
         if wrong != "0" {
-            return Err(Error::System {
-                system: system.kind().name(),
-                what: format!("{wrong} rows break TPC-C's condition that {}", check.name),
-            });
+            return Err(Error::Failed(format!(
+                "{}: {wrong} rows break TPC-C's condition that {}",
+                system.kind(),
+                check.name
+            )));
         }
     }
     Ok(())

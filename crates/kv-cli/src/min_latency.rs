@@ -49,13 +49,6 @@ impl MinLatency {
                 at if at == home || at == region => self.delay(home, region),
                 other => self.round_trip(home, other) + self.delay(home, region),
             })
-            .map(|time| {
-                if home == region {
-                    time
-                } else {
-                    time.max(self.delay(home, region))
-                }
-            })
             .collect();
         acknowledged.sort();
         let majority = self.replicas.len() / 2;

@@ -73,12 +73,7 @@ pub(super) async fn stop(client: &Client) -> Result<(), Failure> {
 
 /// Like [`reach_present`], but fails if the archive is off or takes unusually long.
 pub(super) async fn reach_present_soon(client: &Client) -> Result<Timestamp, Failure> {
-    let Some(settings) = client.archive().await? else {
-        return Err(
-            Failure::failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
-        );
-    };
-    let max_wait = CATCH_UP_TIMEOUT + Settings::from(settings).interval;
+    let max_wait = CATCH_UP_TIMEOUT + settings(client).await?.interval;
     timeout(max_wait, reach_present(client))
         .await
         .unwrap_or_else(|_| {
@@ -113,4 +108,10 @@ async fn reach_present(client: &Client) -> Result<Timestamp, Failure> {
             _ => sleep(POLL).await,
         }
     }
+}
+
+pub(super) async fn settings(client: &Client) -> Result<Settings, Failure> {
+    client.archive().await?.map(Settings::from).ok_or_else(|| {
+        Failure::failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
+    })
 }

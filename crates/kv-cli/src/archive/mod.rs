@@ -72,19 +72,14 @@ impl<'a> Running<'a> {
 
     /// The archive that the options name, or else the cluster's. Its paths are absolute.
     async fn locate(&self, source: &Source) -> Result<Location, Failure> {
-        let asked = async {
-            let settings = self.client().await?.archive().await?;
-            settings.ok_or_else(|| {
-                Failure::failed("the cluster does not archive").advise("begin with: kv-cli archive start URL")
-            })
-        };
+        let asked = async { control::settings(self.client().await?).await };
         let mut location = match &source.archive {
             Some(url) => Location::new(objects::resolve(url, Path::new(""))),
             None => {
                 let settings = asked
                     .await
                     .map_err(|failure| failure.advise("or name an archive with --archive URL"))?;
-                archive::Settings::from(settings).location()
+                settings.location()
             }
         };
         location.key_file = source

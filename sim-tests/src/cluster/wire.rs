@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use hyper_util::rt::TokioIo;
-use meridian_rpc::network::tuned;
+use meridian_rpc::network::{Connect, channel_over, tuned};
 use meridian_rpc::{Dialer, listen::Io};
 use meridian_types::NodeName;
 use parking_lot::Mutex;
@@ -63,11 +62,11 @@ impl SimDialer {
     pub fn channel(&self, host: &str) -> Option<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{host}:{PORT}")).ok()?;
         let (host, dialer) = (Arc::<str>::from(host), self.clone());
-        let connector = tower::service_fn(move |_| {
+        let connect: Connect = Box::new(move |_| {
             let (host, dialer) = (host.clone(), dialer.clone());
-            async move { dialer.connect(host).await.map(TokioIo::new) }
+            Box::pin(async move { Ok(Box::pin(dialer.connect(host).await?) as Io) })
         });
-        Some(tuned(endpoint).connect_with_connector_lazy(connector))
+        Some(channel_over(&tuned(endpoint), connect))
     }
 
     async fn connect(&self, host: Arc<str>) -> io::Result<Wire> {

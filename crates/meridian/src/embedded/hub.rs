@@ -6,9 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use hyper_util::rt::TokioIo;
 use meridian_rpc::listen::Io;
-use meridian_rpc::network::tuned;
+use meridian_rpc::network::{Connect, channel_over, tuned};
 use meridian_rpc::{Dialer, Identity, Listener, LocalNodes, Network};
 use meridian_types::{ClusterId, NodeName};
 use parking_lot::Mutex;
@@ -156,11 +155,11 @@ impl Dialer for HubDialer {
             .filter(|region| **region != self.region)?;
         let endpoint = Endpoint::from_shared(format!("http://{node}")).ok()?;
         let (dialer, node, region) = (self.clone(), node.clone(), region.clone());
-        let connector = tower::service_fn(move |_| {
+        let connect: Connect = Box::new(move |_| {
             let (dialer, node, region) = (dialer.clone(), node.clone(), region.clone());
-            async move { dialer.connect(&node, &region).await.map(TokioIo::new) }
+            Box::pin(async move { Ok(dialer.connect(&node, &region).await?) })
         });
-        Some(tuned(endpoint).connect_with_connector_lazy(connector))
+        Some(channel_over(&tuned(endpoint), connect))
     }
 }
 

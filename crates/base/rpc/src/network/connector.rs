@@ -1,11 +1,11 @@
-//! Opens encrypted TCP connections.
+//! Opens connections other than plain TCP: encrypted, embedded or simulated ones.
 
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -37,10 +37,9 @@ impl Encryption {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
-        endpoint.connect_with_connector_lazy(Connector {
-            tcp,
-            encryption: self.clone(),
-        })
+        let encryption = self.clone();
+        let connect: Connect = Box::new(move |uri| encryption.clone().connect(tcp.clone(), uri).boxed());
+        channel_over(endpoint, connect)
     }
 
     async fn encrypt(&self, host: &str, stream: TcpStream) -> io::Result<Io> {
@@ -49,33 +48,36 @@ impl Encryption {
             Self::Node { tls, .. } => Box::pin(tls.connect(host, stream).await?),
         })
     }
-}
 
-#[derive(Clone)]
-struct Connector {
-    tcp: HttpConnector,
-    encryption: Encryption,
-}
-
-impl Connector {
-    async fn connect(self, uri: Uri) -> Result<TokioIo<Io>, BoxError> {
+    async fn connect(self, tcp: HttpConnector, uri: Uri) -> Result<Io, BoxError> {
         let host = uri.host().unwrap_or_default().to_owned();
-        let stream = self.tcp.clone().oneshot(uri.clone()).await?.into_inner();
-        let error = match self.encryption.encrypt(&host, stream).await {
-            Ok(encrypted) => return Ok(TokioIo::new(encrypted)),
+        let stream = tcp.clone().oneshot(uri.clone()).await?.into_inner();
+        let error = match self.encrypt(&host, stream).await {
+            Ok(encrypted) => return Ok(encrypted),
             Err(error) => error,
         };
-        if let Encryption::Node {
+        if let Self::Node {
             is_required: false, ..
-        } = &self.encryption
+        } = &self
         {
             tracing::info!(%uri, %error, "the node cannot be called with TLS yet; using an open connection");
-            let stream = self.tcp.oneshot(uri).await?.into_inner();
-            return Ok(TokioIo::new(Box::pin(stream)));
+            let stream = tcp.oneshot(uri).await?.into_inner();
+            return Ok(Box::pin(stream));
         }
         Err(format!("TLS with {host} failed: {error}").into())
     }
 }
+
+/// Opens a connection for a channel.
+pub type Connect = Box<dyn Fn(Uri) -> BoxFuture<'static, Result<Io, BoxError>> + Send>;
+
+/// A channel that calls `connect` on first use, and again after its connection breaks. It is not
+/// generic, because tonic compiles its client again for each type of connector.
+pub fn channel_over(endpoint: &Endpoint, connect: Connect) -> Channel {
+    endpoint.connect_with_connector_lazy(Connector(connect))
+}
+
+struct Connector(Connect);
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<Io>;
@@ -87,6 +89,6 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        self.clone().connect(uri).boxed()
+        (self.0)(uri).map_ok(TokioIo::new).boxed()
     }
 }

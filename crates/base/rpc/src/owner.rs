@@ -59,9 +59,7 @@ impl Owners {
         if let Some(owner) = self.known(stream) {
             return Ok(owner);
         }
-        let map = self.map();
-        let mut candidates = map.candidates(stream);
-        candidates.sort_by_cached_key(|node| self.network.links().fitness(node));
+        let candidates = self.fittest_first(stream);
         match search::find(&self.network, stream, &candidates).await {
             Ok(found) => {
                 self.learn(stream, &found.node.0, found.epoch);
@@ -79,6 +77,13 @@ impl Owners {
                 )
             }
         }
+    }
+
+    /// The stream's candidates. Within an `async fn`, calling crates would compile the sort again.
+    fn fittest_first(&self, stream: StreamId) -> Vec<NodeName> {
+        let mut candidates = self.map().candidates(stream);
+        candidates.sort_by_cached_key(|node| self.network.links().fitness(node));
+        candidates
     }
 
     /// Asks the stream's candidates even if an owner is cached, so that one of them opens it.

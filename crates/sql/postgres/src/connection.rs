@@ -154,18 +154,21 @@ impl Connection {
 
     /// Handles one message. Fails when the connection ends.
     async fn step(&mut self) -> Result<(), Stop> {
+        let is_answered = self.is_ready || self.is_due;
         let request = match self.interrupts.transaction_deadline {
             None => self.next().await?,
             Some(deadline) => until(deadline, Box::pin(self.next())).await?,
         };
         self.check_not_terminated()?;
-        // The rest of a failed COPY can follow ReadyForQuery, and the session stays idle meanwhile.
-        let is_rest_of_copy = matches!(
-            request,
-            Request::CopyData(_) | Request::CopyDone | Request::CopyFail(_)
-        );
-        if !is_rest_of_copy && std::mem::take(&mut self.is_ready) {
+        if is_answered {
             self.interrupts.forget();
+        }
+        // Flush and the rest of a failed COPY can follow ReadyForQuery, and leave the session idle.
+        let begins_work = !matches!(
+            request,
+            Request::Flush | Request::CopyData(_) | Request::CopyDone | Request::CopyFail(_)
+        );
+        if begins_work && std::mem::take(&mut self.is_ready) {
             self.interrupts.transaction_deadline =
                 match self.channel.session.timeout_ms("transaction_timeout") {
                     0 => None,

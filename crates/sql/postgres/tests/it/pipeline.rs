@@ -13,6 +13,8 @@ pub struct Raw {
     pub stream: TcpStream,
     pub out: BytesMut,
     input: BytesMut,
+    /// The pid and the secret key, for cancel requests.
+    key: (i32, i32),
 }
 
 impl Raw {
@@ -21,6 +23,7 @@ impl Raw {
             stream: TcpStream::connect(server.address).await.unwrap(),
             out: BytesMut::new(),
             input: BytesMut::new(),
+            key: (0, 0),
         };
         frontend::startup_message([("user", "alice")], &mut raw.out).unwrap();
         raw.answers().await;
@@ -108,6 +111,10 @@ impl Raw {
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         if self.input.len() <= length {
             return None;
+        }
+        if kind == b'K' {
+            let mut key = &self.input[5..];
+            self.key = (key.get_i32(), key.get_i32());
         }
         let mut message = self.input.split_to(length + 1);
         message.advance(5);
@@ -224,15 +231,34 @@ async fn statements_without_rows_say_so() {
 }
 
 #[tokio::test]
-async fn the_rest_of_a_failed_copy_leaves_the_session_idle() {
+async fn flush_and_the_rest_of_a_failed_copy_leave_the_session_idle() {
     let server = Running::open().await;
     let mut client = Raw::connect(&server).await;
     client.query("BEGIN; SELECT quick_idle_timeout");
     frontend::copy_done(&mut client.out);
+    frontend::flush(&mut client.out);
     client.send().await;
     let mut answers = Vec::new();
     let closed = client.stream.read_to_end(&mut answers);
     let closed = tokio::time::timeout(std::time::Duration::from_secs(60), closed).await;
     closed.expect("the idle timeout does not apply").unwrap();
     assert!(String::from_utf8_lossy(&answers).contains("25P03"));
+}
+
+#[tokio::test]
+async fn a_cancel_request_after_flush_spares_the_next_statement() {
+    let server = Running::open().await;
+    let mut client = Raw::connect(&server).await;
+    frontend::flush(&mut client.parse("", "BEGIN").out);
+    client.send().await;
+    client.stream.read_buf(&mut client.input).await.unwrap();
+
+    let mut request = BytesMut::new();
+    frontend::cancel_request(client.key.0, client.key.1, &mut request);
+    let mut other = TcpStream::connect(server.address).await.unwrap();
+    other.write_all(&request).await.unwrap();
+    other.read_to_end(&mut Vec::new()).await.unwrap();
+
+    client.bind("", "").execute("", 0).sync();
+    assert_eq!(client.answers().await, "parsed, bound, BEGIN, ready T");
 }

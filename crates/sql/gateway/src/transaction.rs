@@ -251,8 +251,9 @@ impl Transaction for ClientTransaction {
     fn rollback(&self) -> BoxFuture<'_, ()> {
         async move {
             self.has_ended.store(true, Relaxed);
-            // Nothing is applied, even if this fails.
-            let _ = self.txn.rollback().await;
+            if let Err(error) = self.txn.rollback().await {
+                tracing::debug!(%error, "a rollback has failed; none of its writes is applied");
+            }
         }
         .boxed()
     }

@@ -543,6 +543,7 @@ async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
         ("TABLE s.one", "ALTER SCHEMA s RENAME TO z"),
         ("TABLE above", "ALTER VIEW above RENAME TO below"),
         ("SELECT f()", "ALTER FUNCTION f RENAME TO g"),
+        (restricted, "ALTER TABLE s.one OWNER TO pg_read_all_data"),
         (restricted, "ALTER POLICY p ON s.one USING (true)"),
         (restricted, "ALTER TABLE s.one DISABLE ROW LEVEL SECURITY"),
     ] {

@@ -205,7 +205,7 @@ fn stored_views_are_exempt_from_newer_checks() {
 }
 
 #[test]
-fn a_change_in_a_stored_view_keeps_its_text() {
+fn a_change_in_a_stored_view_keeps_its_text_with_qualified_names() {
     let change = "DELETE FROM item RETURNING (id)";
     let query = format!("WITH one AS (SELECT TOP 1 2), gone AS ({change} -- all\n) SELECT id FROM gone");
     let Object::View(view) = view(0, &["id"], &query) else {
@@ -214,7 +214,8 @@ fn a_change_in_a_stored_view_keeps_its_text() {
     let (catalog, context) = (catalog_with(Vec::new()), Arc::default());
     let mut binder = Binder::new(&BUILTINS, &catalog, &context, &[PUBLIC], "", Vec::new());
     let stored = binder.view_definition(&view).unwrap().0.stored();
-    assert!(stored.contains(&format!("gone AS ( {change} )")), "{stored}");
+    let qualified = "gone AS ( DELETE FROM public.item RETURNING (id) )";
+    assert!(stored.contains(qualified), "{stored}");
 }
 
 #[test]

@@ -51,7 +51,12 @@ impl ClientStore {
 
 impl Store for ClientStore {
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
-        async move { Ok(Box::new(ClientTransaction::begin(&self.client, begin).await?) as Box<dyn Transaction>) }.boxed()
+        Box::pin(async move {
+            if begin.backs_off {
+                self.sleep(Begin::BACKOFF_MS).await;
+            }
+            Ok(Box::new(ClientTransaction::begin(&self.client, begin).await?) as Box<dyn Transaction>)
+        })
     }
 
     fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
@@ -210,7 +215,7 @@ pub(crate) fn error(error: Error) -> SqlError {
         // The protocol reports a lock as a conflict without a timestamp.
         KvError::Conflict { key, with } if with.0 == 0 => Refusal::Locked(key.0.clone()).error(),
         KvError::Conflict { key, with } => Refusal::Conflict(key.0.clone(), with.0).error(),
-        KvError::SnapshotTooOld { .. } => Refusal::SnapshotTooOld.error().detail(shown),
+        KvError::SnapshotTooOld { min_start } => Refusal::SnapshotTooOld(min_start.0).error().detail(shown),
         KvError::Aborted { .. } => Refusal::Aborted.error().detail(shown),
         KvError::TransactionNotFound { .. } => Refusal::Aborted.with_message(shown),
         KvError::LimitExceeded { .. } => SqlError::over_limit(shown).hint(

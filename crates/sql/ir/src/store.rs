@@ -31,12 +31,17 @@ pub struct Begin {
     pub is_traced: bool,
     /// Wait until the snapshot has the commits up to this timestamp of the store.
     pub min_start: Option<u64>,
+    /// Pause first, so that a retry loop does not spin while the cause of its refusals lasts.
+    pub backs_off: bool,
     /// Read the snapshot with this timestamp, which another transaction has read. Needs
     /// `read_only`.
     pub at: Option<u64>,
 }
 
 impl Begin {
+    /// The pause of [`Self::backs_off`].
+    pub const BACKOFF_MS: u64 = 5;
+
     /// How the engine begins a transaction for its own reads.
     pub fn only_reading() -> Self {
         Self {
@@ -49,7 +54,8 @@ impl Begin {
     /// and every retry before that time would lose again.
     pub fn after(error: &SqlError) -> Self {
         Self {
-            min_start: error.refusal().and_then(Refusal::written_at),
+            min_start: error.refusal().and_then(Refusal::min_start),
+            backs_off: error.refusal().and_then(Refusal::written_at).is_none(),
             ..Self::default()
         }
     }

@@ -237,6 +237,7 @@ impl Commit {
             return false;
         }
         let Some(key) = refusal.key() else {
+            self.waits.newest = self.waits.newest.max(refusal.min_start().unwrap_or_default());
             self.pause_ms = Some((1 << self.refusals.keyless) - 1);
             self.needs_storage = true;
             return true;

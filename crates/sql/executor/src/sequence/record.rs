@@ -113,12 +113,14 @@ impl Record {
                 });
             }
             // The commit ends the lock.
-            let written_at = match txn.commit().await {
+            let retry = match txn.commit().await {
                 Ok(()) => return Ok(result),
-                Err(error) if error.is_refusal() => error.refusal().and_then(Refusal::written_at),
+                Err(error) if error.is_refusal() => Begin::after(&error),
                 Err(error) => return Err(error),
             };
-            begin.min_start = begin.min_start.max(written_at);
+            begin.min_start = begin.min_start.max(retry.min_start);
+            // The first refusal is followed by a wait for the lock.
+            begin.backs_off = retry.backs_off && locker.is_some();
             if locker.is_none() {
                 let session = random::identifier().max(1);
                 locker = store.locker(LockerId { session, scope: 0 });

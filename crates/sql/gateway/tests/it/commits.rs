@@ -246,3 +246,21 @@ async fn conflicts_name_the_row() {
         Some("Another transaction has changed the definition of table \"account\".")
     );
 }
+
+/// After a handover, the new owner refuses all snapshots before a time that can lie in the future.
+#[tokio::test]
+async fn a_retry_begins_at_the_floor_of_a_new_owner() {
+    let server = Server::open_fake().await;
+    let (client, store) = (server.connect().await, server.store());
+    let create = "CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE s";
+    client.batch_execute(create).await.unwrap();
+    // The fake's clock is a counter, which jumps only if a transaction asks for a later start.
+    let now = async || store.put("clock", "").await.unwrap().timestamp;
+    for statement in ["INSERT INTO t VALUES (1)", "SELECT nextval('s')"] {
+        let min_start = now().await.saturating_add(Duration::from_secs(10));
+        let refusal = KvError::SnapshotTooOld { min_start };
+        server.fake().inject([Fault::Refuse(refusal)]);
+        client.batch_execute(statement).await.unwrap();
+        assert!(now().await >= min_start, "{statement}");
+    }
+}

@@ -114,6 +114,7 @@ impl Engine {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced(job)) => {
                     (pace, failures) = (pace.advanced(), 0);
+                    begin.backs_off = false;
                     if let Some(background) = background {
                         background
                             .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));

@@ -85,7 +85,7 @@ impl Contender {
         }
         self.note(refusal, usage);
         if refusal.key().is_none() {
-            return Ok(written_at);
+            return Ok(refusal.min_start().unwrap_or_default());
         }
         if open.locking_snapshot().is_none() {
             self.back_off(engine).await;

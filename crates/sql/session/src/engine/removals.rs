@@ -97,7 +97,8 @@ impl Removals {
                     conflicts += 1;
                     begin = Begin::after(&error);
                 }
-                result => result?,
+                Err(error) => return Err(error),
+                Ok(()) => begin.backs_off = false,
             }
         }
         Ok(())

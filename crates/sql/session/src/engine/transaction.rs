@@ -150,6 +150,7 @@ impl Engine {
         let held = old.scope.held.clone();
         let begin = Begin {
             min_start: old.begin.min_start.max(held.take_outdated()),
+            backs_off: false,
             ..old.begin
         };
         let expected = old.workspace.read_keys();

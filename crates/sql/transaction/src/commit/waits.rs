@@ -40,7 +40,7 @@ pub(super) struct Waits {
     fences: Vec<Lock>,
     /// An attempt has failed since it locked them.
     pub(super) was_refused: bool,
-    /// The newest write of the keys that it has locked.
+    /// The newest write of the keys that it has locked, or a later start that an owner demands.
     pub(super) newest: u64,
     row_lock_rounds: usize,
     /// It has locked the tables of its layer, and with them all rows.

@@ -51,7 +51,7 @@ fn each_refusal_has_its_next_step() {
             (Refusal::Conflict(row(7, 1), 11), later),
             (Refusal::Conflict(row(7, 1), 10), earlier),
             (Refusal::Locked(row(7, 1)), locked),
-            (Refusal::SnapshotTooOld, keyless),
+            (Refusal::SnapshotTooOld(11), keyless),
             (Refusal::Aborted, keyless),
             (Refusal::UnknownVersion, keyless),
             (Refusal::LocksUnavailable, keyless),

@@ -198,7 +198,7 @@ impl Txn {
                 return Err(Refusal::Aborted.error());
             }
             if since < state.forgotten {
-                return Err(Refusal::SnapshotTooOld.error());
+                return Err(Refusal::SnapshotTooOld(0).error());
             }
             if let Some((key, at)) = state.change(span, since, u64::MAX) {
                 return Err(Refusal::Conflict(key, at).error());

@@ -11,8 +11,9 @@ pub enum Refusal {
     Conflict(Bytes, u64),
     /// Another session holds a lock on this key.
     Locked(Bytes),
-    /// The owners no longer know all writes since the snapshot.
-    SnapshotTooOld,
+    /// An owner knows only the writes since this timestamp. After a change of owner, it can lie in
+    /// the future.
+    SnapshotTooOld(u64),
     /// The store has ended its transaction, as it does when the owner of a range changes.
     Aborted,
     /// A query processor has just started, and does not know the cluster version yet.
@@ -38,6 +39,14 @@ impl Refusal {
     pub fn written_at(&self) -> Option<u64> {
         match self {
             Self::Conflict(_, written_at) => Some(*written_at),
+            _ => None,
+        }
+    }
+
+    /// The timestamp before which every snapshot would be refused again.
+    pub fn min_start(&self) -> Option<u64> {
+        match self {
+            Self::Conflict(_, timestamp) | Self::SnapshotTooOld(timestamp) => Some(*timestamp),
             _ => None,
         }
     }

@@ -187,6 +187,7 @@ impl Engine {
                 Ok(()) => break,
                 Err(error) => note_conflict(&open, error)?,
             }
+            self.store.sleep(Begin::BACKOFF_MS).await;
         }
         open.release_locks().await;
         Ok(())
@@ -232,8 +233,8 @@ fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
     if !error.is_refusal() {
         return Err(error);
     }
-    if let Some(written_at) = error.refusal().and_then(Refusal::written_at) {
-        open.scope.held.note_outdated(written_at);
+    if let Some(min_start) = error.refusal().and_then(Refusal::min_start) {
+        open.scope.held.note_outdated(min_start);
     }
     Ok(())
 }

@@ -294,6 +294,9 @@ impl Journal {
         let disk_id = self.identity.disk_id.to_bytes();
         let is_younger = state.is_younger_than_disk(&request.sources);
         let stream = self.stream(state, id).map_err(KvError::invalid)?;
+        let undo = stream.before();
+        let was_rejoining = is_younger && stream.log.on_disk_older_than_stream();
+        // Only now: a disk that is being rebuilt answers for no acknowledgements.
         let acknowledged = request.acknowledged.map(Position::from).unwrap_or_default();
         if stream
             .log
@@ -301,8 +304,6 @@ impl Journal {
         {
             return Err(self.stop_outdated(state, id, acknowledged.epoch, acknowledged.lsn));
         }
-        let undo = stream.before();
-        let was_rejoining = is_younger && stream.log.on_disk_older_than_stream();
         if was_rejoining {
             tracing::info!(stream = %id, disk = %self.identity.disk_id, "the stream began after the disk was replaced");
         }

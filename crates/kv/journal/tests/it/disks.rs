@@ -187,3 +187,22 @@ async fn a_fence_detects_an_older_copy_of_a_disk() {
     assert!(node.started.stopped.await.unwrap().is_err());
     is_refused_until_replaced(&other).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_fence_detects_a_copy_of_a_replaced_disk_from_before_the_stream() {
+    let world = World::default();
+    let (files, node) = rebuilt(&world).await;
+    let fence = |sources| FenceRequest {
+        stream: SUCCESSOR,
+        epoch: 2,
+        owner: "a2".to_owned(),
+        sources,
+        acknowledged: Some(position(1, 2)),
+    };
+    // In a stream that is older than this disk, the lost disk may have acknowledged the entries.
+    let answer = world.client("j1").fence(fence(source(3))).await.unwrap();
+    assert!(answer.into_inner().rejoining);
+    assert!(world.client("j1").fence(fence(source(4))).await.is_err());
+    assert!(node.started.stopped.await.unwrap().is_err());
+    is_refused_until_replaced(&files).await;
+}

@@ -144,11 +144,23 @@ impl Reporter {
         }
         let is_current = self.is_quorum_of_meta(&agreeing, &map);
         let (journals, mut has_news) = (self.journals.all(&map), false);
+        let mut has_lagging_feed = false;
         for replica in self.replicas.values_mut() {
+            has_lagging_feed |= replica.standing.has_lagging_feed();
             replica.judge(&journals, map.cluster_version >= ClusterVersion::ELASTIC);
             has_news |= is_current && replica.standing.confirm();
         }
+        if has_lagging_feed {
+            self.find_owners(&map).await;
+        }
         has_news
+    }
+
+    /// Only an owner brings a journal node up to date, and an unused or ended stream may have none.
+    async fn find_owners(&self, map: &RangeMap) {
+        let find = |stream| timeout(PAUSE, self.owners.find_again(stream));
+        let owners = join_all(map.streams().into_iter().map(find)).await;
+        tracing::debug!(?owners, "a feed lags behind another journal node");
     }
 
     /// Whether these journal nodes are a quorum of the meta stream, so that one of them holds each

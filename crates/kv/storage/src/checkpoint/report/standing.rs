@@ -100,6 +100,11 @@ impl Standing {
             && self.holds_start(&self.written) == Some(false)
     }
 
+    /// Whether a journal node is ahead of the feed with which the replica has caught up.
+    pub fn has_lagging_feed(&self) -> bool {
+        !self.overtaken_by.is_empty() && self.holds_start(&self.reported) == Some(true)
+    }
+
     /// The round has found the range map current. Returns whether there is news to report.
     pub fn confirm(&mut self) -> bool {
         let is_new = self.written != self.reported;
@@ -153,6 +158,18 @@ mod tests {
         report(&mut standing, 500);
         standing.note_verdict(&"c".into(), Verdict::Continued);
         assert!(standing.judge(&journals(), false));
+    }
+
+    #[test]
+    fn a_feed_lags_if_a_checkpoint_after_catching_up_is_overtaken() {
+        let mut standing = Standing::default();
+        standing.note_caught_up(|| [(StreamId(1), Lsn(900))].into());
+        for (lsn, lags) in [(500, false), (900, true)] {
+            report(&mut standing, lsn);
+            assert!(!standing.has_lagging_feed());
+            standing.note_verdict(&"c".into(), Verdict::Overtaken);
+            assert_eq!(standing.has_lagging_feed(), lags);
+        }
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl Reporter {
             replica.judge(&journals, map.cluster_version >= ClusterVersion::ELASTIC);
             has_news |= is_current && replica.standing.confirm();
         }
-        if has_lagging_feed {
+        if has_lagging_feed && map.cluster_version >= ClusterVersion::ELASTIC {
             self.find_owners(&map).await;
         }
         has_news

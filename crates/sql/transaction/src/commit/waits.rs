@@ -228,8 +228,6 @@ impl Commit {
         let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
         let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
             let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
-            // The holders of the tables may be waiting for the rows of earlier rounds.
-            self.waits.end().await;
             self.wait_for_holders(tables).await?;
             self.waits.has_tables = true;
             return Ok(true);
@@ -256,12 +254,13 @@ impl Commit {
         }
         self.waits.row_lock_rounds += 1;
         self.needs_storage |= self.waits.row_lock_rounds >= UNVALIDATED_ROUNDS;
-        self.waits.unlock_fences().await;
         self.wait_for_holders(wanted).await.map(|()| true)
     }
 
     /// Locks rows or tables.
     async fn wait_for_holders(&mut self, locks: Vec<Lock>) -> SqlResult<()> {
+        // The holders may be waiting for its fences, or for its rows of earlier rounds.
+        self.waits.end().await;
         let wait = if self.settings.is_patient {
             LockWait::Patiently
         } else {

@@ -32,7 +32,7 @@ const WHOLE_LISTING_BYTES: usize = 3 << 20;
 
 #[derive(Default)]
 pub(super) struct Waits {
-    /// Has the transaction's session, but ends with the commit.
+    /// Has the transaction's session, but ends with the commit, or before it waits for rows.
     pub(super) locker: Option<Arc<dyn Locker>>,
     session: u64,
     /// It was refused because of a fence, so it queues for them.
@@ -182,7 +182,7 @@ impl Commit {
     }
 
     /// The owners do not see the keys of a layer, so it waits for their locks itself (R24). Returns
-    /// whether it had to, and has given up its fences.
+    /// whether it had to, and has given up its earlier locks.
     pub(super) async fn wait_for_row_locks(&mut self) -> SqlResult<bool> {
         let Some(layer) = self
             .partitioned

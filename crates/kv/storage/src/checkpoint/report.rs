@@ -272,6 +272,9 @@ impl Reported {
             self.has_asked_for_checkpoint = true;
             shared.checkpoints.request();
         }
+        if is_placed && is_elastic && self.standing.count_lagging_round() {
+            shared.checkpoints.request();
+        }
     }
 }
 

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_types::{Lsn, NodeName, Position, StreamId};
 
+/// A lagging feed has so many rounds to catch up before the replica tries another checkpoint.
+const LAGGING_ROUNDS: usize = 8;
+
 /// The last entry of each stream in a checkpoint. Empty without one.
 pub(super) type Positions = BTreeMap<StreamId, Position>;
 
@@ -31,6 +34,8 @@ pub(super) struct Standing {
     /// trim without counting this replica.
     caught_up_at: Option<BTreeMap<StreamId, Lsn>>,
     is_recoverable: bool,
+    /// The rounds with a lagging feed since the last checkpoint that they caused.
+    lagging_rounds: usize,
 }
 
 fn reaches(checkpoint: &Positions, mut wanted: impl Iterator<Item = (StreamId, Lsn)>) -> bool {
@@ -105,6 +110,16 @@ impl Standing {
         !self.overtaken_by.is_empty() && self.holds_start(&self.reported) == Some(true)
     }
 
+    /// Counts a round if the feed lags. Returns whether another checkpoint is due, because only a
+    /// newer one shows that the feed has caught up.
+    pub fn count_lagging_round(&mut self) -> bool {
+        if !self.has_lagging_feed() {
+            return false;
+        }
+        self.lagging_rounds = (self.lagging_rounds + 1) % LAGGING_ROUNDS;
+        self.lagging_rounds == 0
+    }
+
     /// The round has found the range map current. Returns whether there is news to report.
     pub fn confirm(&mut self) -> bool {
         let is_new = self.written != self.reported;
@@ -170,6 +185,22 @@ mod tests {
             standing.note_verdict(&"c".into(), Verdict::Overtaken);
             assert_eq!(standing.has_lagging_feed(), lags);
         }
+    }
+
+    #[test]
+    fn a_lagging_feed_asks_for_checkpoints_until_one_is_continued() {
+        let requests = |standing: &mut Standing| {
+            (0..2 * LAGGING_ROUNDS)
+                .filter(|_| standing.count_lagging_round())
+                .count()
+        };
+        let mut standing = Standing::default();
+        standing.note_caught_up(|| [(StreamId(1), Lsn(900))].into());
+        report(&mut standing, 900);
+        standing.note_verdict(&"c".into(), Verdict::Overtaken);
+        assert_eq!(requests(&mut standing), 2);
+        report(&mut standing, 901);
+        assert_eq!(requests(&mut standing), 0);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_types::{Epoch, StreamId, Timestamp};
+use meridian_types::{Epoch, NodeName, Position, StreamId, Timestamp};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -119,7 +119,7 @@ pub(crate) async fn locate_or_take_over(
     }
     let epoch = second.promised().next();
     tracing::info!(%stream, %epoch, "taking over");
-    match fence::win(&ctx, stream, epoch, &second.knowledge(&ctx)).await {
+    match fence::win(&ctx, stream, epoch, &second.knowledge()).await {
         Ok(fence) => read(&ctx, stream, &state, fence).await,
         Err(why) => Verdict::Failed(why),
     }
@@ -185,17 +185,22 @@ pub(crate) async fn consider_fencing_again(
     }
     let would_accept = |replica: &usize| survey.would_accept_after_fence(*replica, current);
     if highest > current || refusing.iter().any(would_accept) {
-        // How far each replica had persisted the log is in every append of this owner.
-        let (epoch, known) = (highest.next(), survey.replaced_disks());
+        let (epoch, known) = (highest.next(), survey.knowledge());
         Verdict::ShouldFence(FencePlan { epoch, known })
     } else {
         Verdict::KeepEpoch
     }
 }
 
-/// Fences as the stream's owner.
-pub(crate) async fn fence_again(ctx: Arc<Context>, stream: StreamId, plan: FencePlan) -> Verdict {
-    let FencePlan { epoch, known } = plan;
+/// Fences as the stream's owner, to which the replicas have `acknowledged` these positions.
+pub(crate) async fn fence_again(
+    ctx: Arc<Context>,
+    stream: StreamId,
+    plan: FencePlan,
+    acknowledged: Vec<(NodeName, Position)>,
+) -> Verdict {
+    let FencePlan { epoch, mut known } = plan;
+    known.note_acknowledged(acknowledged);
     tracing::info!(%stream, %epoch, "fencing again");
     match fence::win(&ctx, stream, epoch, &known).await {
         Ok(fence) => Verdict::Refenced(fence),

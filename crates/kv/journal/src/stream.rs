@@ -66,6 +66,36 @@ pub struct Acked {
     pub replicas: Arc<Replicas>,
     /// The persisted lsn of each.
     pub lsns: Vec<Lsn>,
+    /// The highest lsn of each in this epoch. An owner reports 0 for a replaced disk, which may be
+    /// an older copy of the one that acknowledged.
+    pub highest: Vec<Lsn>,
+}
+
+impl Acked {
+    /// The report that follows `before`. It allocates only for a new epoch or other replicas.
+    pub fn after(
+        before: Option<Self>,
+        epoch: Epoch,
+        appended: Lsn,
+        replicas: Arc<Replicas>,
+        lsns: Vec<Lsn>,
+    ) -> Self {
+        let mut highest = match before.filter(|before| before.epoch == epoch) {
+            Some(before) if Arc::ptr_eq(&before.replicas, &replicas) => before.highest,
+            Some(before) => replicas.lsns(&before.replicas.positions(&before.highest)),
+            None => lsns.clone(),
+        };
+        for (highest, lsn) in highest.iter_mut().zip(&lsns) {
+            *highest = Lsn::max(*highest, *lsn);
+        }
+        Self {
+            epoch,
+            appended,
+            replicas,
+            lsns,
+            highest,
+        }
+    }
 }
 
 /// The synced facts about a stream, other than its entries. A base file may contain only these.

@@ -98,6 +98,8 @@ struct Replica {
     state: ReplicaState,
     /// The last entry that it has persisted and that equals the owner's, in this epoch.
     matched: Lsn,
+    /// The highest `matched` of this epoch, on any of its disks.
+    highest_matched: Lsn,
     /// The next entry to send.
     next: Lsn,
     /// The committed lsn that the replica can infer from what was sent to it.
@@ -113,6 +115,7 @@ impl Replica {
             is_in_use: false,
             state: ReplicaState::Probing { in_flight: false },
             matched: Lsn(0),
+            highest_matched: Lsn(0),
             next: agreeing.next(),
             known_committed: Lsn(0),
             rejoin: None,
@@ -249,6 +252,18 @@ impl Replication {
     /// The last entry that the replica has persisted, as far as the owner knows.
     pub fn matched(&self, replica: usize) -> Lsn {
         self.replicas.get(replica).map_or(Lsn(0), |peer| peer.matched)
+    }
+
+    /// The last entry that the replica has acknowledged in this epoch, even if it has reported a
+    /// replaced disk since: that disk may be an older copy of the one that acknowledged.
+    pub fn acknowledged(&self, replica: usize) -> Position {
+        Position {
+            epoch: self.epoch,
+            lsn: self
+                .replicas
+                .get(replica)
+                .map_or(Lsn(0), |peer| peer.highest_matched),
+        }
     }
 
     /// The committed lsn that the replica can infer once it has received what was sent to it (R16).
@@ -446,6 +461,7 @@ impl Replication {
         }
         let peer = self.replicas.get_mut(replica)?;
         peer.matched = peer.matched.max(position.lsn);
+        peer.highest_matched = peer.highest_matched.max(position.lsn);
         peer.next = peer.next.max(peer.matched.next());
         peer.state = ReplicaState::Streaming;
         let committed = self
@@ -519,4 +535,19 @@ impl Replication {
 /// `log`. Entries of this log with an epoch above `last.epoch` cannot be there.
 fn agreeing_end(log: &EpochRuns, last: Position, limit: Lsn) -> Lsn {
     log.last_not_above(last.epoch, limit.min(last.lsn))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledgement_outlasts_the_report_of_a_replaced_disk() {
+        let mut owner = Replication::new(Epoch(1), EpochRuns::default(), Voters::of(0..3), &[None; 3]);
+        let opened = owner.append();
+        owner.on_reply(0, Epoch(1), Reply::Matched(opened));
+        let disk = DiskId::from_slice(&[1; 16]).unwrap();
+        owner.on_reply(0, Epoch(1), Reply::Rejoining { disk });
+        assert_eq!((owner.matched(0), owner.acknowledged(0)), (Lsn(0), opened));
+    }
 }

@@ -115,6 +115,14 @@ impl OwnerLog {
         names.map(|(replica, name)| (name, self.replication.matched(*replica)))
     }
 
+    /// What each replica has acknowledged in this epoch, for the next fence to detect older disks.
+    pub(super) fn acknowledged(&self) -> Vec<(NodeName, Position)> {
+        let names = self.names.iter();
+        names
+            .map(|(replica, name)| (name.clone(), self.replication.acknowledged(*replica)))
+            .collect()
+    }
+
     /// Takes the position of the epoch's first record, `Opened`. [`Self::push`] must follow.
     pub(super) fn begin_epoch(&mut self, fence: &Fence) -> Position {
         for (replica, disk) in &fence.fenced.rejoin {

@@ -35,7 +35,7 @@ pub(super) async fn win(
     ctx.journals.connect(ctx.replicas(stream));
     let mut round = FenceRound::new(epoch, ctx.voters(stream), known.rejoining.clone());
     let call = |replica: usize| {
-        let acknowledged = known.acknowledged.get(&replica).copied();
+        let acknowledged = known.acknowledged.get(&ctx.journals.name(replica)).copied();
         journals::fence(ctx, replica, stream, epoch, acknowledged)
     };
     // A voter can be rebuilt only if all others answer the fence, however far away they are.

@@ -20,8 +20,19 @@ pub(crate) struct ReplicaKnowledge {
     pub(super) rejoining: Vec<(usize, DiskId)>,
     /// Whether one of them is a voter.
     pub(super) rebuilds_voter: bool,
-    /// How far each replica had persisted the log, according to the appends that the others hold.
-    pub(super) acknowledged: BTreeMap<usize, Position>,
+    /// How far each replica had persisted the log, according to the others or to an owner.
+    pub(super) acknowledged: BTreeMap<NodeName, Position>,
+}
+
+impl ReplicaKnowledge {
+    /// Keeps the highest position of each node. Lsn 0 proves nothing, so it must not hide the
+    /// position of an earlier epoch.
+    pub(super) fn note_acknowledged(&mut self, positions: impl IntoIterator<Item = (NodeName, Position)>) {
+        for (node, at) in positions.into_iter().filter(|(_, at)| at.lsn.0 > 0) {
+            let highest = self.acknowledged.entry(node).or_default();
+            *highest = at.max(*highest);
+        }
+    }
 }
 
 /// The answers of at least a quorum.
@@ -121,30 +132,24 @@ impl Survey {
     }
 
     /// What the fence needs to know.
-    pub(super) fn knowledge(&self, ctx: &Context) -> ReplicaKnowledge {
-        let mut known = self.replaced_disks();
-        for view in self.views.values() {
-            for acked in &view.acked {
-                let Some(replica) = ctx.journals.find(&acked.node) else {
-                    continue;
-                };
-                let highest = known.acknowledged.entry(replica).or_default();
-                *highest = Position::new(view.acked_epoch, acked.lsn).max(*highest);
-            }
-        }
-        known
-    }
-
-    /// What the fence needs to know to rebuild replicas.
-    pub(super) fn replaced_disks(&self) -> ReplicaKnowledge {
-        ReplicaKnowledge {
+    pub(super) fn knowledge(&self) -> ReplicaKnowledge {
+        let mut known = ReplicaKnowledge {
             rejoining: self.rejoining.clone().into_iter().collect(),
             rebuilds_voter: self
                 .rejoining
                 .keys()
                 .any(|replica| self.voters.contains(*replica)),
             acknowledged: BTreeMap::new(),
+        };
+        for view in self.views.values() {
+            known.note_acknowledged(view.acked.iter().map(|acked| {
+                (
+                    NodeName(acked.node.clone()),
+                    Position::new(view.acked_epoch, acked.lsn),
+                )
+            }));
         }
+        known
     }
 
     /// The owner if it is not gone, or the successor that it has handed the stream over to.
@@ -264,4 +269,18 @@ async fn ask(ctx: &Context, stream: StreamId, node: &NodeName) -> Option<KnownOw
         node: NodeName(answer.owner),
         epoch: Epoch(answer.epoch),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_epoch_without_acknowledgements_hides_no_earlier_ones() {
+        let (mut known, node) = (ReplicaKnowledge::default(), NodeName::from("j1"));
+        for (epoch, lsn) in [(1, 5), (2, 0), (1, 3)] {
+            known.note_acknowledged([(node.clone(), Position::new(epoch, lsn))]);
+        }
+        assert_eq!(known.acknowledged[&node], Position::new(1, 5));
+    }
 }

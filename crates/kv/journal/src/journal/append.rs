@@ -216,12 +216,8 @@ impl Journal {
                     has_just_fenced: false,
                     last_heard: None,
                 };
-                stream.acked = Some(Acked {
-                    epoch,
-                    appended: matched.lsn,
-                    replicas,
-                    lsns,
-                });
+                let before = stream.acked.take();
+                stream.acked = Some(Acked::after(before, epoch, matched.lsn, replicas, lsns));
                 let decision = Decision {
                     stream: id,
                     undo,

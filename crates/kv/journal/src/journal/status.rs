@@ -117,7 +117,10 @@ impl Journal {
             bytes: stream.index.bytes(),
             rejoining: stream.log.is_rejoining().is_some(),
             base: stream.base().map(internal::LogBase::from),
-            acked: acked_by_name(stream),
+            acked: stream
+                .acked
+                .as_ref()
+                .map_or_else(Vec::new, |acked| acked.replicas.positions(&acked.highest)),
             acked_epoch: stream.acked.as_ref().map_or(0, |acked| acked.epoch.0),
             ..StreamState::default()
         }

@@ -206,3 +206,22 @@ async fn a_fence_detects_a_copy_of_a_replaced_disk_from_before_the_stream() {
     assert!(node.started.stopped.await.unwrap().is_err());
     is_refused_until_replaced(&files).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_remembers_the_highest_acknowledgements_of_an_epoch() {
+    let (world, files) = on_older_copy().await;
+    let _node = world.start("j1", &files).await;
+    let mut link = Link::open(world.client("j1"), "a1").await;
+    for (epoch, reported, remembered) in [(1, 2, 2), (1, 0, 2), (2, 0, 0)] {
+        link.send(vec![append(epoch, (1, 2), Vec::new(), reported)], Vec::new())
+            .await;
+        assert!(link.replies().await.is_ok());
+        let request = StateRequest {
+            streams: vec![STREAM],
+            sources: Vec::new(),
+        };
+        let state = world.client("j1").state(request).await.unwrap().into_inner();
+        let lsns = state.streams[0].acked.iter().map(|acked| acked.lsn);
+        assert_eq!(lsns.max(), Some(remembered));
+    }
+}

@@ -146,7 +146,8 @@ impl Task {
                 self.recovery = Some(takeover::consider_fencing_again(ctx, stream, epoch, refusing).boxed());
             }
             Some(Fencing::Begin(plan)) => {
-                self.recovery = Some(takeover::fence_again(ctx, stream, plan).boxed());
+                let acknowledged = owner.log().acknowledged();
+                self.recovery = Some(takeover::fence_again(ctx, stream, plan, acknowledged).boxed());
             }
             None => {}
         }

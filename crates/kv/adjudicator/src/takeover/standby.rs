@@ -4,7 +4,8 @@
 //! ```text
 //! committed ──every `read_along_entries`──> headers ──> StandbyLog ──takeover──> recover::read reads the rest
 //! ```
-//! It reads only committed entries, in the background, and nothing of a stream with few entries.
+//! It reads only committed entries, in the background, and nothing of a stream that is retired or
+//! has few entries.
 
 use std::sync::Arc;
 
@@ -47,6 +48,12 @@ impl StandbyLog {
     /// Reads what is committed, until the future is dropped. A later call continues from there.
     pub(crate) async fn follow(self, ctx: Arc<Context>, stream: StreamId) {
         loop {
+            if ctx.map.borrow().is_retired(stream) {
+                // A retired stream gets no more commits, and its entries may be trimmed.
+                sleep(limits::OUTCOME_RETENTION).await;
+                self.forget_before(horizon(&ctx));
+                continue;
+            }
             let committed = ctx.committed.last(stream).unwrap_or_default();
             let due = Lsn(self
                 .read_up_to(committed)

@@ -7,10 +7,10 @@ use meridian_protocol::conflict::CommittedWrite;
 use meridian_rpc::convert;
 use meridian_rpc::error::{KvError, KvResult};
 use meridian_rpc::internal::{
-    self, DeletedRange, DeletingAttempt, HandOverHead, HandOverPart, HandedWrite, ReadRange, StreamFloor,
-    StreamLsn,
+    self, DeletedRange, DeletingAttempt, HandOverHead, HandOverPart, HandedWrite, ReadRange, ReplicaPosition,
+    StreamFloor, StreamLsn,
 };
-use meridian_types::{Attempt, Key, KeyRange, Lsn, StreamId, Timestamp};
+use meridian_types::{Attempt, Key, KeyRange, Lsn, NodeName, Position, StreamId, Timestamp};
 use prost::Message;
 
 use crate::lock_messages;
@@ -37,6 +37,14 @@ pub(crate) fn to_parts(handed: &HandedOver) -> Vec<HandOverPart> {
         raise_floor: handed.raise_floor.0,
         grace_ms: u64::try_from(handed.grace.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX),
         is_sealed: handed.is_sealed,
+        acknowledged: handed
+            .acknowledged
+            .iter()
+            .map(|(node, at)| ReplicaPosition {
+                node: node.0.clone(),
+                lsn: at.lsn.0,
+            })
+            .collect(),
         raised: handed
             .raised
             .iter()
@@ -156,6 +164,7 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
         .ok_or_else(|| KvError::invalid("the entry that released the stream is not named"))?;
     let lsn = |after: StreamLsn| (StreamId(after.stream), Lsn(after.lsn));
     let floor = |raised: StreamFloor| (StreamId(raised.stream), Timestamp(raised.floor));
+    let position = |acked: ReplicaPosition| (NodeName(acked.node), Position::new(released.epoch, acked.lsn));
     Ok(HandedOver {
         stream: StreamId(head.stream),
         released: released.into(),
@@ -170,6 +179,7 @@ fn head_from_wire(head: HandOverHead) -> KvResult<HandedOver> {
         locks: Vec::new(),
         grace: Duration::from_millis(head.grace_ms),
         is_sealed: head.is_sealed,
+        acknowledged: head.acknowledged.into_iter().map(position).collect(),
     })
 }
 
@@ -196,7 +206,7 @@ fn vote_from_wire(vote: internal::HandedVote) -> KvResult<HandedVote> {
 #[cfg(test)]
 mod tests {
     use meridian_protocol::locks::{LockAction, LockerRequest};
-    use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, Position, TxnId};
+    use meridian_types::{Epoch, Lock, LockMode, LockWait, LockerId, TxnId};
 
     use super::*;
 
@@ -239,6 +249,7 @@ mod tests {
             raised: [(StreamId(2), Timestamp(12))].into(),
             grace: Duration::from_millis(16),
             is_sealed: true,
+            acknowledged: vec![(NodeName::from("j1"), Position::new(5, 4))],
             locks: vec![LockerRequest {
                 locker: LockerId {
                     session: 14,

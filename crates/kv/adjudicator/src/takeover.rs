@@ -127,15 +127,19 @@ pub(crate) async fn locate_or_take_over(
 
 /// Takes over immediately, as the successor that the previous owner named: there is no owner to
 /// look for. If another candidate was faster, this one continues like any other.
+/// `acknowledged` comes from that owner, so that older disks are detected without a survey.
 pub(crate) async fn take_handed_over(
     ctx: Arc<Context>,
     stream: StreamId,
     epoch: Epoch,
+    acknowledged: Vec<(NodeName, Position)>,
     state: TakeoverState,
     rng: StdRng,
 ) -> Verdict {
     tracing::info!(%stream, %epoch, "taking over from an owner that hands over");
-    match fence::win(&ctx, stream, epoch, &ReplicaKnowledge::default()).await {
+    let mut known = ReplicaKnowledge::default();
+    known.note_acknowledged(acknowledged);
+    match fence::win(&ctx, stream, epoch, &known).await {
         Ok(fence) => read(&ctx, stream, &state, fence).await,
         Err(why) => {
             tracing::info!(%stream, why, "not taken over at once");

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use meridian_adjudicator::Config;
 use meridian_journal::StartError;
-use meridian_rpc::internal::SplitRange;
 use meridian_rpc::internal::change_request::Change;
-use meridian_types::NodeName;
-use tokio::time::sleep;
+use meridian_rpc::internal::{HandOverHead, HandOverPart, ReplicaPosition, SplitRange};
+use meridian_types::{NodeName, Position};
+use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, Txn};
 use super::real_journal::RealJournal;
@@ -97,4 +97,31 @@ async fn a_node_with_an_older_copy_of_its_disk_stops_and_the_others_continue() {
         .await;
     journal.kill(&cluster, "j2").await;
     write_everywhere(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handover_stops_a_node_that_lacks_what_the_last_owner_says_it_acknowledged() {
+    let (mut cluster, mut journal) = cluster().await;
+    write_everywhere(&mut cluster).await;
+    let (owner, epoch) = cluster.locate("a1").await;
+    let head = HandOverHead {
+        stream: 1,
+        released: Some(Position::new(epoch, 1_000).into()),
+        acknowledged: vec![ReplicaPosition {
+            node: "j1".to_owned(),
+            lsn: 1_000,
+        }],
+        ..HandOverHead::default()
+    };
+    let part = HandOverPart {
+        head: Some(head),
+        is_last: true,
+        ..HandOverPart::default()
+    };
+    let mut successor = cluster.client(if owner == "a1" { "a2" } else { "a1" });
+    let answer = successor.hand_over(futures::stream::iter([part])).await;
+    assert!(answer.unwrap().into_inner().accepted);
+    let stopped = timeout(Duration::from_secs(60), journal.stopped(&cluster, "j1"));
+    let why = stopped.await.unwrap();
+    assert!(why.contains("up to entry 1000"), "{why}");
 }

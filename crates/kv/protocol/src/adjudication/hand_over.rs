@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, KnownKeys, Lsn, Position, StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, KnownKeys, Lsn, NodeName, Position, StreamId, Timestamp};
 
 use super::close::RaisedFloors;
 use super::prepares::TouchedKeys;
@@ -59,6 +59,8 @@ pub struct HandedOver {
     pub grace: Duration,
     /// The stream is sealed, and the state is for the streams that follow it.
     pub is_sealed: bool,
+    /// What each journal node has acknowledged in the epoch of `released`.
+    pub acknowledged: Vec<(NodeName, Position)>,
 }
 
 impl HandedOver {

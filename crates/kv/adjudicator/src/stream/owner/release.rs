@@ -81,6 +81,7 @@ impl Owner {
         HandedOver {
             locks: self.locks.hand_over(),
             grace: self.locks.grace_left(),
+            acknowledged: self.log.acknowledged(),
             ..self.adjudication.hand_over(self.ctx.config.hand_over_bytes)
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use meridian_protocol::adjudication::HandedOver;
 use meridian_rpc::internal::HandOverAnswer;
-use meridian_types::{Epoch, NodeName, StreamId};
+use meridian_types::{Epoch, NodeName, Position, StreamId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -152,7 +152,7 @@ impl Task {
                 let node = self.ctx.env.node.clone();
                 self.step_down(Some(KnownOwner { node, epoch }));
                 // The commits that the seal has interrupted need its answers before they can go on.
-                self.take_over_in(epoch);
+                self.take_over_in(epoch, state.acknowledged.clone());
                 self.has_sealed = end.is_some();
                 if let Some(end) = end {
                     map_reports::sealed(&self.ctx, self.stream, end, Some(state));
@@ -246,7 +246,7 @@ impl Task {
 
     /// Takes over with the state of the previous owner.
     fn take_over_with(&mut self, state: Arc<HandedOver>) {
-        self.take_over_in(state.released.epoch.next());
+        self.take_over_in(state.released.epoch.next(), state.acknowledged.clone());
         self.handover.receive(state, Instant::now());
     }
 
@@ -259,12 +259,12 @@ impl Task {
             .find(|node| !map.is_drained(node));
         let is_heir = first.as_ref() == Some(&self.ctx.env.node) && !self.ctx.is_slow();
         if is_heir && self.ctx.inheritance.is_fresh(self.stream, &map) {
-            self.take_over_in(Epoch(1));
+            self.take_over_in(Epoch(1), Vec::new());
         }
     }
 
     /// Takes over without looking for an owner, because the epoch before this one is over.
-    fn take_over_in(&mut self, epoch: Epoch) {
+    fn take_over_in(&mut self, epoch: Epoch, acknowledged: Vec<(NodeName, Position)>) {
         let at = Instant::now();
         self.handover.begin_claim(epoch, at);
         self.known_owner = None;
@@ -272,7 +272,8 @@ impl Task {
         self.retry_at = None;
         self.role = Role::Recovering;
         let (state, rng) = (self.takeover_state(), self.ctx.env.rng());
-        let takeover = takeover::take_handed_over(self.ctx.clone(), self.stream, epoch, state, rng);
+        let takeover =
+            takeover::take_handed_over(self.ctx.clone(), self.stream, epoch, acknowledged, state, rng);
         self.recovery = Some(takeover.boxed());
     }
 

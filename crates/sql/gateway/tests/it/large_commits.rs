@@ -22,6 +22,7 @@ use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::OpenGate;
+use crate::nodes::answer;
 use crate::server::{Server, code, error, rows};
 use crate::waits::script::eventually;
 
@@ -420,6 +421,54 @@ async fn a_large_commit_waits_for_one_holder_after_another_and_then_for_its_tabl
     let (_, locked) = join(rows(&a, "UPDATE t SET n = 2"), holders).await;
     assert_eq!(locked, ["2"]);
     assert_eq!(rows(&a, SUMS).await, ["200|400"]);
+}
+
+#[tokio::test]
+async fn a_large_commit_releases_its_rows_before_it_waits_for_more() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let c = cluster.servers[1].connect_with("").await;
+    let pid = rows(&a, "SELECT pg_backend_pid()").await.remove(0);
+    let is_awaited = format!("SELECT pg_backend_pid() = ANY (pg_blocking_pids({pid}))");
+    rows(&b, "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE").await;
+    let holders = async {
+        eventually(&b, &is_awaited, "t").await;
+        rows(&c, "BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE").await;
+        rows(&b, "ROLLBACK").await;
+        eventually(&c, &is_awaited, "t").await;
+        rows(&c, "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT; ROLLBACK").await
+    };
+    join(rows(&a, "UPDATE t SET n = 2"), holders).await;
+    assert_eq!(rows(&a, SUMS).await, ["200|400"]);
+}
+
+#[tokio::test]
+async fn a_large_commit_is_retried_after_a_deadlock_unless_its_client_holds_a_lock() {
+    let waiters = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    let block = "BEGIN; UPDATE t SET n = n + 1; COMMIT";
+    let locking = "BEGIN; SELECT pg_advisory_xact_lock(1); UPDATE t SET n = n + 1; COMMIT";
+    for (statements, expected, sums) in [
+        ("UPDATE t SET n = n + 1", "", "200|400"),
+        (block, "", "200|400"),
+        (locking, "error 40P01", "200|200"),
+    ] {
+        let (cluster, a, b) = Cluster::open("").await;
+        let c = cluster.servers[1].connect_with("").await;
+        rows(&b, "BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE").await;
+        rows(&c, "BEGIN; SELECT FROM t WHERE id = 2 FOR UPDATE").await;
+        // The commit gets row 1 ahead of `c`, and closes the cycle by waiting for row 2.
+        let holders = async {
+            eventually(&b, waiters, "1").await;
+            let release = async {
+                eventually(&b, waiters, "2").await;
+                rows(&b, "ROLLBACK").await
+            };
+            let lock = rows(&c, "SELECT FROM t WHERE id = 1 FOR UPDATE; ROLLBACK");
+            join(lock, release).await
+        };
+        let (found, _) = join(answer(&a, statements), holders).await;
+        assert_eq!(found, expected, "{statements}");
+        assert_eq!(rows(&b, SUMS).await, [sums], "{statements}");
+    }
 }
 
 #[tokio::test]

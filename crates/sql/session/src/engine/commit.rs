@@ -12,7 +12,7 @@ use meridian_sql_jobs::Kind;
 use meridian_sql_transaction::retry::{Next, Rerun};
 use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::error::Refusal;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult, interrupt};
 use meridian_types::LockWait;
@@ -109,6 +109,17 @@ impl EngineSession {
             Err(error) if error.is_refusal() => {
                 *kept = Some(attempt);
                 Ok(Some(error))
+            }
+            // A commit waits for locks before it is sent. The cycle may also pass through the locks
+            // from earlier conflicts, so all are released before the retry.
+            Err(error)
+                if error.code == state::DEADLOCK_DETECTED
+                    && !open.locks_writes()
+                    && !open.has_requested_locks() =>
+            {
+                open.release_locks().await;
+                *kept = Some(attempt);
+                Ok(Some(Refusal::LocksUnavailable.error()))
             }
             Err(error) => {
                 // It may be committed, so it must not be rolled back.

@@ -123,6 +123,11 @@ impl TransactionState {
         Ok(())
     }
 
+    /// Whether the transaction or its session holds a lock that the client has asked for.
+    pub(super) fn has_requested_locks(&self) -> bool {
+        self.scope.held.has_promised() || !self.locks.all().is_empty()
+    }
+
     /// Whether it holds a key in such a mode.
     fn holds(&self, key: &Bytes, is_wanted: fn(LockMode) -> bool) -> bool {
         let mut modes = LockMode::ALL.into_iter().filter(|mode| is_wanted(*mode));
@@ -139,7 +144,7 @@ impl TransactionState {
         let waiting = Waiting::for_commit(context, Tenure::Firm);
         match self.scope.held.take(locks, Vec::new(), waiting).await {
             Ok(grant) => Ok(grant.map_or(0, |grant| grant.newest.0)),
-            Err(error) if self.scope.held.has_promised() || !self.locks.all().is_empty() => Err(error),
+            Err(error) if self.has_requested_locks() => Err(error),
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }
     }

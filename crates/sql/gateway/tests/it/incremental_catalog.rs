@@ -495,7 +495,9 @@ async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
             AS 'DECLARE n int := (SELECT a FROM v); BEGIN RETURN n + f(); END'";
     run(&mut here, schema).await;
     let tables = "CREATE SCHEMA s; CREATE TABLE s.one AS SELECT 1 AS a; CREATE TABLE s.two (a int);
-        ALTER TABLE s.one ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON s.one USING (false)";
+        ALTER TABLE s.one ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON s.one USING (false);
+        CREATE TABLE pair (a int, b int, c varchar(5)); INSERT INTO pair VALUES (1, 2, 'x');
+        CREATE VIEW duo AS SELECT 1 AS a, 2 AS b";
     run(&mut here, tables).await;
     run(&mut here, "PREPARE p AS TABLE v").await;
     // Cached plans must count, too.
@@ -548,6 +550,31 @@ async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
         (restricted, "ALTER TABLE s.one DISABLE ROW LEVEL SECURITY"),
     ] {
         assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_serializable_block_has_no_write_skew_through_the_name_of_a_column() {
+    for (block, change) in [
+        (
+            "SELECT a FROM pair",
+            "ALTER TABLE pair RENAME a TO z; ALTER TABLE pair RENAME b TO a",
+        ),
+        (
+            "SELECT a FROM pair",
+            "ALTER TABLE pair DROP a; ALTER TABLE pair ADD a int",
+        ),
+        (
+            "SELECT a FROM duo",
+            "ALTER VIEW duo RENAME COLUMN a TO z; ALTER VIEW duo RENAME COLUMN b TO a",
+        ),
+    ] {
+        assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
+    }
+    let unreplayable = "SELECT a FROM pair; SAVEPOINT s; ROLLBACK TO s";
+    for action in ["ADD z int", "DROP b", "RENAME b TO z", "ALTER c TYPE text"] {
+        let change = format!("ALTER TABLE pair {action}");
+        assert_eq!(code_after_change(unreplayable, &change).await, None, "{change}");
     }
 }
 

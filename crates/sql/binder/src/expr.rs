@@ -105,12 +105,12 @@ impl Binder<'_> {
             ExprKind::Star(parts) => self.star_reference(parts, location),
             ExprKind::Default => Err(SqlError::syntax("DEFAULT is not allowed in this context")),
             ExprKind::Indirection { base, path } => self.indirection(base, path),
-            ExprKind::Unary { operator, operand } => self.unary(operator, operand),
+            ExprKind::Unary { operator, operand } => self.unary(operator, operand, location),
             ExprKind::Binary {
                 left,
                 operator,
                 right,
-            } => self.binary(left, operator, right),
+            } => self.binary(left, operator, right, location),
             ExprKind::And(operands) => self.conditions(operands, "AND").map(Expr::and),
             ExprKind::Or(operands) => self.conditions(operands, "OR").map(Expr::or),
             ExprKind::Not(operand) => self.condition_of(operand, "NOT").map(not),
@@ -147,7 +147,7 @@ impl Binder<'_> {
                 operator,
                 quantifier,
                 array,
-            } => self.quantified(left, operator, array, *quantifier == Quantifier::All),
+            } => self.quantified(left, operator, array, *quantifier == Quantifier::All, location),
             ExprKind::QuantifiedSubquery {
                 left,
                 operator,

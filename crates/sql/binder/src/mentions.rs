@@ -48,8 +48,8 @@ pub(crate) struct Mentions {
     pub(crate) join_columns: BTreeSet<RangeColumn>,
     /// The ranges whose whole rows are used as values.
     pub(crate) whole_rows: BTreeSet<usize>,
-    /// User-defined operators, by their last operands.
-    pub(crate) operators: HashMap<ExprKey, Arc<Routine>>,
+    /// User-defined operators, by their locations.
+    pub(crate) operators: HashMap<u32, Arc<Routine>>,
     /// What it needs without naming it: the primary keys that GROUP BY relies on, and casts.
     pub(crate) keys: BTreeSet<Oid>,
 }
@@ -143,11 +143,6 @@ impl Mentions {
     /// The bound form of a node that contains its operands.
     pub(crate) fn operation(&self, expr: &ast::Expr) -> Option<&Expr> {
         self.calls.get(&expr_key(expr)).or_else(|| self.bound(expr))
-    }
-
-    /// The user-defined operator that has this as its last operand.
-    pub(crate) fn operator(&self, last: &ast::Expr) -> Option<&Routine> {
-        Some(self.operators.get(&expr_key(last))?)
     }
 
     pub(crate) fn reference(&self, expr: &ast::Expr) -> Option<Reference> {
@@ -453,8 +448,8 @@ impl Binder<'_> {
         self.note(|mentions| mentions.objects.extend([(location, oid)]));
     }
 
-    pub(crate) fn mention_operator(&self, last: &ast::Expr, operator: &Arc<Routine>) {
-        self.note(|mentions| mentions.operators.extend([(expr_key(last), operator.clone())]));
+    pub(crate) fn mention_operator(&self, Location(location): Location, operator: &Arc<Routine>) {
+        self.note(|mentions| mentions.operators.extend([(location, operator.clone())]));
     }
 
     pub(crate) fn mention_variable(&self, Location(location): Location, slot: usize, parts: usize) {

@@ -60,9 +60,14 @@ impl Binder<'_> {
         self.catalog.extension_schema(name)
     }
 
-    pub(crate) fn unary(&mut self, operator: &ast::Operator, written: &ast::Expr) -> SqlResult<Expr> {
+    pub(crate) fn unary(
+        &mut self,
+        operator: &ast::Operator,
+        written: &ast::Expr,
+        location: ast::Location,
+    ) -> SqlResult<Expr> {
         let operand = self.expr(written)?;
-        if let Some(found) = self.written_operator(operator, written, &[&operand])? {
+        if let Some(found) = self.written_operator(operator, location, &[&operand])? {
             return self.apply_operator(&found, vec![operand]);
         }
         match &*self.symbol(operator)? {
@@ -76,6 +81,7 @@ impl Binder<'_> {
         left: &ast::Expr,
         operator: &ast::Operator,
         right: &ast::Expr,
+        location: ast::Location,
     ) -> SqlResult<Expr> {
         let symbol = self.symbol(operator)?;
         if let Some(other) = other_than_null(left, right)
@@ -90,9 +96,9 @@ impl Binder<'_> {
         {
             return self.compare_subquery(left, &symbol, None, query);
         }
-        let (last, mut left, mut right) = (right, self.operand(left)?, self.operand(right)?);
+        let (mut left, mut right) = (self.operand(left)?, self.operand(right)?);
         if let (Operand::Value(left), Operand::Value(right)) = (&mut left, &mut right)
-            && let Some(found) = self.written_operator(operator, last, &[&*left, &*right])?
+            && let Some(found) = self.written_operator(operator, location, &[&*left, &*right])?
         {
             return self.apply_operator(&found, vec![left.take(), right.take()]);
         }

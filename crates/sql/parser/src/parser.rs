@@ -39,6 +39,7 @@ use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
+pub use self::expr::qualifiable_operator_length;
 use crate::ast::Location;
 use crate::lexer::{Kind, Token, Tokens};
 use crate::{Parsed, limits};

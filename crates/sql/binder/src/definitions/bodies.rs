@@ -39,14 +39,18 @@ impl<'a> Binder<'a> {
         self.variables = Some(inputs);
         let tree = tree.unwrap_or(Tree::Change);
         let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
-        if matches!(definition.tree, Tree::Change) && !definition.mentions.operators.is_empty() {
-            return Err(
-                SqlError::unsupported("a user's operator in a change within BEGIN ATOMIC")
-                    .hint("Call its function, or give the body as a string."),
-            );
-        }
         definition.original = text.to_owned();
         definition.routine = Some(routine);
+        if !definition.mentions.operators.is_empty() {
+            let mut deparser = definition.deparser(definition.names);
+            definition.print(&mut deparser, &[]);
+            if let Some(name) = deparser.unqualified_operator {
+                let what = "a user's operator with a standard symbol in a change within BEGIN ATOMIC";
+                return Err(SqlError::unsupported(what).hint(format!(
+                    "Write it as {name}, with parentheses for its precedence."
+                )));
+            }
+        }
         Ok((definition, query))
     }
 

@@ -10,7 +10,7 @@ use crate::is_polymorphic;
 
 impl Names<'_> {
     /// The symbol of an operator, with its schema unless the search path finds it.
-    fn operator(&self, operator: &Routine) -> String {
+    pub(super) fn operator(&self, operator: &Routine) -> String {
         // It may have moved since the definition was bound.
         let schema = self
             .catalog
@@ -48,7 +48,7 @@ impl Deparser<'_> {
             _ => return None,
         };
         let (mentions, style) = (self.mentions, self.names.style);
-        let operator = mentions.operator(last)?;
+        let operator = mentions.operators.get(&expr.location.0)?;
         self.depend_on(operator.oid, 0);
         let (symbol, types) = (self.names.operator(operator), operator.input_types());
         let left = left.map(|left| self.typed_operand(left, types.first().copied()));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_sql_ir::catalog::routine::Mode;
 use meridian_sql_ir::catalog::{FIRST_OID, Routine};
 use meridian_sql_ir::expr::Kind;
-use meridian_sql_parser::{ast, string_length};
+use meridian_sql_parser::{ast, qualifiable_operator_length, string_length};
 use meridian_sql_types::Oid;
 
 use super::precedence::{Class, Fragment};
@@ -132,6 +132,27 @@ impl Deparser<'_> {
                 && let Some(present) = self.naming_literal(literal)
             {
                 edits.insert(*location as usize, (length, present));
+            }
+        }
+        // Without `OPERATOR(…)`, a symbol such as `*` would take other operands.
+        let qualifying = super::Names {
+            search_path: &[],
+            ..names
+        };
+        for (location, operator) in BTreeMap::from_iter(&mentions.operators) {
+            let start = *location as usize;
+            let Some(rest) = text_at(start) else { continue };
+            let name = qualifying.operator(operator);
+            self.depend_on(operator.oid, 0);
+            if let Some(length) = qualifiable_operator_length(rest) {
+                let gap = if text[..start].ends_with([' ', '(']) {
+                    ""
+                } else {
+                    " "
+                };
+                edits.insert(start, (length, format!("{gap}{name}")));
+            } else {
+                self.unqualified_operator = Some(name);
             }
         }
         let (mut printed, mut end) = (String::new(), part.start);

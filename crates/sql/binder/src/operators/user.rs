@@ -84,15 +84,17 @@ impl Binder<'_> {
             .function)
     }
 
-    /// The same where the operator is written out before `last`, its last operand.
+    /// The same where the operator is written out at `location`.
     pub(crate) fn written_operator(
         &self,
         operator: &ast::Operator,
-        last: &ast::Expr,
+        location: ast::Location,
         operands: &[&Expr],
     ) -> SqlResult<Option<Arc<Routine>>> {
         let found = self.user_operator(operator, operands)?;
-        found.iter().for_each(|found| self.mention_operator(last, found));
+        found
+            .iter()
+            .for_each(|found| self.mention_operator(location, found));
         Ok(found)
     }
 
@@ -166,6 +168,7 @@ impl Binder<'_> {
         operator: &ast::Operator,
         written: &ast::Expr,
         is_all: bool,
+        location: ast::Location,
     ) -> SqlResult<Expr> {
         let (left, array) = (self.expr(left)?, self.expr(written)?);
         let element = Expr::new(
@@ -174,7 +177,7 @@ impl Binder<'_> {
         );
         let is_array = array.ty.oid == Oid::UNKNOWN || element.ty.oid != array.ty.oid;
         let found = match is_array {
-            true => self.written_operator(operator, written, &[&left, &element])?,
+            true => self.written_operator(operator, location, &[&left, &element])?,
             false => None,
         };
         let Some(found) = found else {

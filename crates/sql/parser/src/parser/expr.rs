@@ -6,7 +6,7 @@ use super::Parser;
 use super::calls::{built_in_call, keyword_call};
 use super::primary::{cast, number};
 use crate::ast::*;
-use crate::lexer::Kind;
+use crate::lexer::{Kind, Lexer};
 use crate::limits;
 
 /// From the loosest binding to the tightest.
@@ -48,6 +48,21 @@ fn symbol_precedence(symbol: &str) -> Precedence {
         "^" => Precedence::Power,
         _ => Precedence::Other,
     }
+}
+
+/// The length of the operator with which a text begins, if `OPERATOR(…)` can take its place without
+/// a change of precedence.
+pub fn qualifiable_operator_length(text: &str) -> Option<usize> {
+    let mut lexer = Lexer::new(text, crate::Options::default());
+    let mut token = lexer.token().ok()?;
+    if token.symbol == "operator" {
+        while token.symbol != ")" {
+            token = lexer.token().ok().filter(|next| next.kind != Kind::End)?;
+        }
+    } else if token.kind != Kind::Operator || symbol_precedence(token.symbol) != Precedence::Other {
+        return None;
+    }
+    Some(token.end as usize)
 }
 
 impl Parser<'_> {

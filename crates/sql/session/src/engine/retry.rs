@@ -4,7 +4,7 @@ use meridian_sql_ir::catalog::{Catalog, Column, Object, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
 use super::client::EngineSession;
@@ -157,12 +157,8 @@ fn is_outdated(old: &Object, before: &Catalog, latest: &Catalog) -> bool {
 /// `now`. A name that is gone passes: nothing records which columns were read, and dropping an
 /// unused one must fail no transaction.
 fn has_other_meaning(old: &Column, now: &Object) -> bool {
-    let type_of = |column: &Column| match column.ty.oid {
-        Oid::VARCHAR => Oid::TEXT,
-        other => other,
-    };
     let named = now.columns().find(|column| column.name == old.name);
-    named.is_some_and(|now| (old.id, type_of(old), &old.collation) != (now.id, type_of(now), &now.collation))
+    named.is_some_and(|now| (old.id, &old.collation) != (now.id, &now.collation))
 }
 
 /// Whether a table has other rows or policies, or a view or routine computes something else.

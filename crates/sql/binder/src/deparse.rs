@@ -66,8 +66,6 @@ pub(crate) struct Deparser<'a> {
     /// The objects and columns that were printed.
     pub(crate) dependencies: BTreeSet<(Oid, u32)>,
     pub(crate) system_columns: Vec<String>,
-    /// A user's operator that was left as it was written, by its qualified name.
-    pub(crate) unqualified_operator: Option<String>,
     range_names: HashMap<usize, String>,
     column_names: HashMap<RangeColumn, String>,
     /// The ranges of this query and the enclosing ones.
@@ -96,7 +94,6 @@ impl<'a> Deparser<'a> {
             reshapes_from: None,
             dependencies: BTreeSet::new(),
             system_columns: Vec::new(),
-            unqualified_operator: None,
             range_names: HashMap::new(),
             column_names: HashMap::new(),
             ranges_in_scope: Vec::new(),

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine, definition_text};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{Dml, QueryBody, Statement};
+use meridian_sql_parser::qualifiable_operator_length;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Definition, Tree};
@@ -39,18 +40,16 @@ impl<'a> Binder<'a> {
         self.variables = Some(inputs);
         let tree = tree.unwrap_or(Tree::Change);
         let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
+        // A change in WITH is exempt, because earlier releases accept such an operator there.
+        let length = |start: &u32| text.get(*start as usize..).and_then(qualifiable_operator_length);
+        let mut operators = definition.mentions.operators.keys();
+        if matches!(definition.tree, Tree::Change) && operators.any(|start| length(start).is_none()) {
+            let what = "a user's operator with a standard symbol in a change within BEGIN ATOMIC";
+            let hint = "Write it as OPERATOR(schema.symbol), with parentheses for its precedence.";
+            return Err(SqlError::unsupported(what).hint(hint));
+        }
         definition.original = text.to_owned();
         definition.routine = Some(routine);
-        if !definition.mentions.operators.is_empty() {
-            let mut deparser = definition.deparser(definition.names);
-            definition.print(&mut deparser, &[]);
-            if let Some(name) = deparser.unqualified_operator {
-                let what = "a user's operator with a standard symbol in a change within BEGIN ATOMIC";
-                return Err(SqlError::unsupported(what).hint(format!(
-                    "Write it as {name}, with parentheses for its precedence."
-                )));
-            }
-        }
         Ok((definition, query))
     }
 

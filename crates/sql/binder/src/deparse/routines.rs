@@ -135,24 +135,16 @@ impl Deparser<'_> {
             }
         }
         // Without `OPERATOR(…)`, a symbol such as `*` would take other operands.
-        let qualifying = super::Names {
+        let qualifying = Names {
             search_path: &[],
             ..names
         };
-        for (location, operator) in BTreeMap::from_iter(&mentions.operators) {
+        for (location, operator) in &mentions.operators {
             let start = *location as usize;
-            let Some(rest) = text_at(start) else { continue };
-            let name = qualifying.operator(operator);
-            self.depend_on(operator.oid, 0);
-            if let Some(length) = qualifiable_operator_length(rest) {
-                let gap = if text[..start].ends_with([' ', '(']) {
-                    ""
-                } else {
-                    " "
-                };
-                edits.insert(start, (length, format!("{gap}{name}")));
-            } else {
-                self.unqualified_operator = Some(name);
+            if let Some(length) = text_at(start).and_then(qualifiable_operator_length) {
+                self.depend_on(operator.oid, 0);
+                let gap = when(!text[..start].ends_with([' ', '(']), " ");
+                edits.insert(start, (length, format!("{gap}{}", qualifying.operator(operator))));
             }
         }
         let (mut printed, mut end) = (String::new(), part.start);

@@ -8,6 +8,8 @@
 
 use std::cell::Cell;
 
+use crate::cluster::processor;
+
 thread_local! {
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
     static NOW_NS: Cell<Option<u64>> = const { Cell::new(None) };
@@ -25,7 +27,7 @@ pub fn set_now(nanos: u64) {
 
 /// The time of this thread's clocks; `None` outside a simulation.
 pub fn now() -> Option<u64> {
-    NOW_NS.get()
+    Some(NOW_NS.get()? + u64::try_from(processor::read_clock().as_nanos()).unwrap_or_default())
 }
 
 /// Fills `buffer`. False outside a simulation.

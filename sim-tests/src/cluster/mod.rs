@@ -14,6 +14,7 @@ mod placement;
 pub mod points;
 pub mod postgres;
 pub mod process;
+pub mod processor;
 pub mod sockets;
 pub mod stores;
 pub mod time;

@@ -12,15 +12,16 @@
 //!
 //! Caveats: a message takes one or two steps longer than the latency of the network. A process
 //! pauses between two polls of its tasks, never in the middle of one. Whatever a task does between
-//! two awaits happens in one instant.
+//! two awaits happens in one instant, unless [`processor`] charges for it.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 
+use super::processor;
 use super::time::TICK;
 
 /// A running process. Dropping it kills it: its memory is gone, and the system closes its
@@ -31,6 +32,8 @@ pub struct Process {
     runtime: Runtime,
     /// How long the process has been paused.
     missed: Duration,
+    /// How much of its last computation is still to pass.
+    busy: Duration,
 }
 
 impl Process {
@@ -46,6 +49,7 @@ impl Process {
             main: Some(Box::pin(main)),
             runtime,
             missed: Duration::ZERO,
+            busy: Duration::ZERO,
         })
     }
 
@@ -56,6 +60,11 @@ impl Process {
 
     /// Runs the process for one step. Returns whether it is still running.
     pub fn step(&mut self) -> bool {
+        if !self.busy.is_zero() {
+            self.busy = self.busy.saturating_sub(TICK);
+            self.skip_step();
+            return true;
+        }
         let missed = std::mem::take(&mut self.missed);
         let Some(main) = &mut self.main else { return false };
         let step = async {
@@ -66,10 +75,15 @@ impl Process {
                 biased;
                 () = main => false,
                 () = tokio::time::sleep(TICK) => true,
+                () = poll_fn(processor::poll_exhausted) => {
+                    self.missed = TICK;
+                    true
+                }
             }
         };
         // The panic hook records the panic.
         let is_running = catch_unwind(AssertUnwindSafe(|| self.runtime.block_on(step))).unwrap_or_default();
+        self.busy = processor::end_step();
         if !is_running {
             self.exit();
         }

@@ -32,13 +32,16 @@ pub enum Failure {
     AllLate,
     /// Nothing: ranges split, move and merge, and another node replaces this one.
     Changes,
+    /// SQL statements compute without end at the node. No range may move.
+    Runaways,
 }
 
 const DROPPED: Cut = Cut::Connections(Block::Dropped);
 const REFUSED: Cut = Cut::Connections(Block::Refused);
 
-/// Consecutive cases take these in turn. Those named `link-` hit only one link of the node.
-pub const FAILURES: [(&str, Failure); 21] = [
+/// Consecutive cases take these in turn, except the last, which is costly and runs only by name.
+/// Those named `link-` hit only one link of the node.
+pub const FAILURES: [(&str, Failure); 22] = [
     ("out-dropped", Failure::Outward(DROPPED)),
     ("late", Failure::Slow(Gray::Late)),
     ("changes", Failure::Changes),
@@ -60,6 +63,7 @@ pub const FAILURES: [(&str, Failure); 21] = [
     ("link-out-lost", Failure::Outward(Cut::Oneway)),
     ("link-in-lost", Failure::Inward(Cut::Oneway)),
     ("crash", Failure::Crash),
+    ("runaways", Failure::Runaways),
 ];
 
 /// Of every 32 seeds of an ordinary series, these are outages.
@@ -113,7 +117,9 @@ impl Plan {
         let rng = &mut StdRng::seed_from_u64(derive(seed, "plan outage"));
         let [has_regions, spares_owner, is_apart] = [1, 2, 4].map(|bit| case & bit != 0);
         let named = FAILURES.into_iter().find(|(known, _)| Some(*known) == name);
-        let (name, failure) = named.unwrap_or(FAILURES[(case % FAILURES.len() as u64) as usize]);
+        let (name, failure) = named.unwrap_or(FAILURES[(case % (FAILURES.len() as u64 - 1)) as usize]);
+        // Runaway statements must share a process with the owner.
+        let is_apart = is_apart && failure != Failure::Runaways;
         let mut plan = Self {
             regions: if has_regions { Regions::NEAR } else { Regions::ONE },
             node_counts: NodeCounts::redundant(has_regions, is_apart),
@@ -125,6 +131,9 @@ impl Plan {
             ..undisturbed(seed)
         };
         plan.balance.enabled = false;
+        if failure == Failure::Runaways {
+            plan.node_counts.for_sql(1);
+        }
         let keys_per_range = plan.keys / *pick(rng, &[1, 2, 4]);
         plan.ranges = Ranges::at(accounts(&plan).into_iter().step_by(keys_per_range).skip(1));
         plan.clients = clients(&plan);
@@ -132,7 +141,7 @@ impl Plan {
             (Failure::Changes, _) => &["adjudicator-2"],
             (Failure::Slow(Gray::HangingDisk), false) => &["journal-1", "storage-1"],
             (Failure::Slow(Gray::HangingDisk), true) => &["journal-2", "journal-3", "storage-2"],
-            (_, false) => &["adjudicator-1"],
+            (Failure::Runaways, _) | (_, false) => &["adjudicator-1"],
             (_, true) => &["journal-2", "journal-3", "storage-2", "query-2"],
         };
         let node = plan
@@ -204,8 +213,9 @@ fn outage(plan: &Plan, failure: Failure, node: String, is_link: bool, rng: &mut 
     if is_link {
         peers = vec![pick(rng, &peers).clone()];
     }
+    let are_all_healthy = is_link || failure == Failure::Runaways;
     let is_healthy =
-        |host: &&ClientHost| is_link || host.endpoints.iter().all(|router| node_of(router) != node);
+        |host: &&ClientHost| are_all_healthy || host.endpoints.iter().all(|router| node_of(router) != node);
     let clients = plan.clients.hosts.iter().filter(is_healthy).flat_map(|host| {
         let detour = detour(plan, host, &node);
         host.workers.iter().map(move |(_, name)| (name.clone(), detour))

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+
 use super::{CALM_LIMIT, Simulation};
+use crate::cluster::processor;
 use crate::events::Event;
 use crate::faults::{Cut, Gray};
 use crate::invariants::Violation;
 use crate::invariants::progress::{AVOIDANCE, Demand, Promise};
 use crate::plan::{Failure, Outage};
+use crate::sql::runaways;
 use crate::workload::Pace;
 
 /// The clients connect, and all ranges get their owners.
@@ -24,6 +28,7 @@ const DOWN: Duration = Duration::from_millis(3_500);
 const UP: Duration = Duration::from_secs(6);
 /// Starved processes run for one such slice in ten.
 const SLICE: Duration = Duration::from_millis(40);
+const HARMLESS: &str = "runaway statements delay nobody, and can be cancelled";
 
 impl Simulation {
     pub(super) fn run_outage(&mut self, outage: &Outage) -> Result<(), Violation> {
@@ -50,7 +55,10 @@ impl Simulation {
                     before: measured_until - BASELINE..measured_until,
                     detour,
                 },
-                Failure::Changes => Promise::Seamless,
+                Failure::Runaways if takeovers > 0 => {
+                    return Err(Violation::new(HARMLESS, format!("{takeovers} takeovers"), []));
+                }
+                Failure::Changes | Failure::Runaways => Promise::Seamless,
                 Failure::Starvation | Failure::AllLate if takeovers == 0 => continue,
                 Failure::Starvation | Failure::AllLate => {
                     let what = format!("{takeovers} takeovers");
@@ -84,6 +92,7 @@ impl Simulation {
             Failure::Slow(gray) => self.slow_down(node, gray, AVOIDANCE + LASTING),
             Failure::AllLate => self.slow_down(&[node, &outage.peers].concat(), Gray::Late, AVOIDANCE),
             Failure::Starvation => self.starve(),
+            Failure::Runaways => self.run_away(),
             Failure::Changes => {
                 let control = self.workload.control.clone();
                 control.is_operating.set(true);
@@ -128,6 +137,24 @@ impl Simulation {
         }
         self.cluster.nodes.iter().for_each(|node| node.resume());
         Ok(())
+    }
+
+    /// Polls the SQL sessions between the steps, while computation takes time.
+    fn run_away(&mut self) -> Result<(), Violation> {
+        let shared = self.shared.clone();
+        let mut sessions = Box::pin(runaways::run(&shared));
+        let end = shared.time.elapsed() + LASTING;
+        processor::set_charging(true);
+        while shared.time.elapsed() < end {
+            if let Some(result) = sessions.as_mut().now_or_never() {
+                let measured = result.map_err(|error| Violation::new(HARMLESS, error.to_string(), []))?;
+                self.measured.push(measured);
+                processor::set_charging(false);
+                return Ok(());
+            }
+            self.step()?;
+        }
+        Err(Violation::new(HARMLESS, "a statement has not ended", []))
     }
 
     fn takeovers(&self) -> usize {

@@ -68,6 +68,7 @@ mod notes;
 mod payments;
 mod piles;
 mod rooms;
+pub mod runaways;
 mod seats;
 mod session;
 mod stock;

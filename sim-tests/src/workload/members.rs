@@ -71,6 +71,9 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>, joins: Joins) -> turm
             continue;
         };
         if roles.contains(&Role::Storage) {
+            if shared.awaits_first_query_processor(node) {
+                continue;
+            }
             shared.members.removes_storage.set(true);
         }
         let answer = client.decommission_node(node).await;

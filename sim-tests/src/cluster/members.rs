@@ -78,13 +78,14 @@ impl Shared {
         self.state_of(node) >= Some(MemberState::Leaving) && self.newest_map().duty_of(&node.into()).is_none()
     }
 
-    /// Whether the node's region has no query processor yet, and one is still to join. That one would
-    /// wait for ever if the region lost its storage nodes, and the cluster cannot know of it.
+    /// Whether the node's region has no active query processor yet, and one is still to join. If the
+    /// region lost its storage nodes, that one would wait for another, which no plan has.
     pub fn awaits_first_query_processor(&self, node: &str) -> bool {
         let region_of = |node: &str| Some(self.file_of(node).node(node).ok()?.region.clone());
         let mut queries = self.plan.node_counts.nodes();
         queries.retain(|(name, roles)| roles.contains(&Role::Query) && region_of(name) == region_of(node));
-        !queries.is_empty() && queries.iter().all(|(name, _)| self.state_of(name).is_none())
+        let is_coming = |name: &str| self.state_of(name) < Some(MemberState::Active);
+        !queries.is_empty() && queries.iter().all(|(name, _)| is_coming(name))
     }
 
     /// Whether every stream has a quorum without any one of its journal nodes.

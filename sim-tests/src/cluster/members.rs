@@ -78,8 +78,8 @@ impl Shared {
         self.state_of(node) >= Some(MemberState::Leaving) && self.newest_map().duty_of(&node.into()).is_none()
     }
 
-    /// Whether the node's region has no active query processor yet, and one is still to join. If the
-    /// region lost its storage nodes, that one would wait for another, which no plan has.
+    /// Whether the node's region has no active query processor yet, and one is still to join. If
+    /// the region lost its storage nodes, that one would wait for another, which no plan has.
     pub fn awaits_first_query_processor(&self, node: &str) -> bool {
         let region_of = |node: &str| Some(self.file_of(node).node(node).ok()?.region.clone());
         let mut queries = self.plan.node_counts.nodes();

@@ -36,7 +36,7 @@ pub enum Promise {
         /// How much longer each transaction takes, because it needs another region.
         detour: Duration,
     },
-    /// A planned change or runaway statements: no transaction fails, or takes more than half a second.
+    /// A planned change or runaway statements: no transaction fails, or takes over half a second.
     Seamless,
 }
 

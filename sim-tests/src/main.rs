@@ -8,6 +8,7 @@
 //! sim-tests --mutations             breaks one rule after the other: every one must be caught
 //! sim-tests --scenario large        60 nodes: what commits, idling and takeovers cost
 //! sim-tests --scenario outage       one node or link fails: the other clients must go on
+//! sim-tests --scenario round-trips  how often SQL transactions wait for another region
 //! ```
 #![deny(unsafe_code)]
 
@@ -20,7 +21,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use sim_tests::driver::{self, Job};
 use sim_tests::invariants::coverage;
 use sim_tests::mutation::Mutation;
@@ -110,7 +111,8 @@ impl Args {
         let mutation = self.mutation.map(|mutation| format!("--mutation={mutation}"));
         let scenario = self
             .scenario
-            .map(|scenario| format!("--scenario={scenario:?}").to_lowercase());
+            .and_then(|scenario| scenario.to_possible_value())
+            .map(|scenario| format!("--scenario={}", scenario.get_name()));
         let fault = self.fault.as_ref().map(|fault| format!("--fault={fault}"));
         [mutation, scenario, fault].into_iter().flatten()
     }
@@ -135,7 +137,7 @@ fn main() -> ExitCode {
             .for_each(|seed| println!("{:?}", args.plan(seed)));
         return ExitCode::SUCCESS;
     }
-    let runs_once = matches!(args.scenario, Some(Scenario::Small | Scenario::Large));
+    let runs_once = args.scenario.is_some_and(|scenario| scenario != Scenario::Outage);
     let passed = match args.seed.or(runs_once.then_some(0)) {
         Some(seed) => one(&args, seed),
         None if args.mutations => all_mutations(&args),

@@ -2,6 +2,7 @@
 
 mod costs;
 mod outage;
+mod round_trips;
 mod scenario;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use crate::history::{Outcome, Txn};
 use crate::invariants::clients::convergence::agree;
 use crate::invariants::progress::Demand;
 use crate::invariants::{self, Evidence, Log, Violation, i10_archive};
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 use crate::seams;
 use crate::trace::{self, Trace};
 use crate::workload::{AUDITOR, Phase, Workload};
@@ -189,8 +190,10 @@ impl Simulation {
         }
         tracing::info!("phase: chaos");
         self.faults.begin();
-        if self.shared.plan.scenario.is_some() {
-            self.run_scenario()?;
+        match self.shared.plan.scenario {
+            Some(Scenario::RoundTrips) => self.count_round_trips()?,
+            Some(_) => self.run_scenario()?,
+            None => {}
         }
         if let Some(outage) = self.shared.plan.outage.clone() {
             self.run_outage(&outage)?;

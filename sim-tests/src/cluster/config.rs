@@ -8,7 +8,7 @@ use meridian_types::ClusterVersion;
 
 use super::sockets::PORT;
 use super::{MAX_CLOCK_ERROR, Role};
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 
 /// Limits that a run would never reach at their defaults, by their bits in [`Plan::tight_limits`].
 const TIGHT: [fn(&mut ServiceSettings); 13] = [
@@ -51,7 +51,11 @@ pub fn file(plan: &Plan, joining: Option<(String, Vec<Role>)>) -> Result<File, S
         file.cluster.ranges = plan.ranges.sections(&plan.regions);
     }
     file.cluster.archive = plan.has_archive().then(|| plan.archive.settings.clone());
+    let default_lead = file.cluster.settings.lead;
     file.cluster.settings = agreed(plan);
+    if plan.scenario == Some(Scenario::RoundTrips) {
+        file.cluster.settings.lead = default_lead;
+    }
     for node in &mut file.nodes {
         node.settings = settings(plan);
         if node.has(Role::Storage) {

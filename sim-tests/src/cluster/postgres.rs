@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::Role;
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 
 /// How many connections may wait for a process to accept them.
 const BACKLOG: usize = 256;
@@ -36,7 +36,10 @@ impl Ports {
             .insert(node.to_owned(), Port { backlog, ending });
         Simulated {
             pipes: Arc::new(Mutex::new(pipes)),
-            load_rows: LOAD_ROWS,
+            load_rows: match plan.scenario {
+                Some(Scenario::RoundTrips) => meridian_sql::engine::Options::default().load_rows,
+                _ => LOAD_ROWS,
+            },
             transactions: plan.large.map(|large| large.thresholds).unwrap_or_default(),
             cleanup_interval: Duration::from_secs(if plan.large.is_some() { 1 } else { 2 }),
         }

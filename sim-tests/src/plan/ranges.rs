@@ -69,6 +69,14 @@ impl Ranges {
         }
     }
 
+    /// Ranges that begin at these ascending keys, all owned in one region.
+    pub(super) fn owned_in(region: Region, splits: Vec<Key>) -> Self {
+        Self {
+            preferred: vec![Some(region); splits.len() + 1],
+            splits,
+        }
+    }
+
     /// Keys at which ranges may begin for these clients: within the keys of a workload, and between
     /// workloads.
     pub(super) fn borders_of(clients: &Clients, keys: usize) -> Vec<Key> {

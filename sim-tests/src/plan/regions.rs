@@ -104,6 +104,19 @@ impl Regions {
         }),
     };
 
+    /// The latency to and from region `b` in [`Self::FAR`].
+    pub const FAR_WAY: Duration = Duration::from_millis(60);
+
+    /// Region `b` is far away. The witness is beside `a`, so a quorum there takes hardly any time.
+    pub const FAR: Self = Self {
+        distances: Some(Distances {
+            a_b: Self::FAR_WAY,
+            a_witness: Duration::from_millis(1),
+            b_witness: Self::FAR_WAY,
+            spread: Duration::ZERO,
+        }),
+    };
+
     /// Chooses the regions of a seed.
     pub(super) fn new(rng: &mut StdRng) -> Self {
         let are_several = rng.random_bool(0.4);

@@ -22,6 +22,7 @@ use super::{
     Regions, Shards, WorkloadKind,
 };
 use crate::cluster::Role;
+use crate::sql::round_trips;
 use crate::workload::accounts;
 
 /// The clients in each active region.
@@ -39,6 +40,8 @@ pub enum Scenario {
     Large,
     /// A small cluster in which one node or link fails. Pauses are measured instead of messages.
     Outage,
+    /// Three nodes. Counts the round trips of SQL transactions that are far from their owners.
+    RoundTrips,
 }
 
 impl Scenario {
@@ -48,13 +51,14 @@ impl Scenario {
             Self::Small => (NodeCounts::apart(6, 4, 6, 2), 64, 4),
             Self::Large => (NodeCounts::apart(12, 16, 24, 6), 256, 16),
             Self::Outage => return Plan::of_outage(seed, seed, None),
+            Self::RoundTrips => return far_from_owners(seed),
         };
         let mut plan = Plan {
             scenario: Some(self),
             regions: Regions::NEAR,
             node_counts,
             keys: 512,
-            clients: clients(),
+            clients: clients(CLIENTS),
             think: Duration::from_millis(300),
             ..undisturbed(seed)
         };
@@ -76,9 +80,30 @@ impl Scenario {
     }
 }
 
-fn clients() -> Clients {
+fn far_from_owners(seed: u64) -> Plan {
+    let mut plan = Plan {
+        scenario: Some(Scenario::RoundTrips),
+        regions: Regions::FAR,
+        node_counts: NodeCounts::redundant(true, false),
+        ranges: Ranges::owned_in(Region::A, round_trips::borders()),
+        keys: 64,
+        clients: clients(1),
+        think: Duration::from_millis(300),
+        joins: None,
+        growth: None,
+        placing: None,
+        ..undisturbed(seed)
+    };
+    plan.node_counts.for_sql(2);
+    // The balancer would move the ranges to the client's region.
+    plan.balance.enabled = false;
+    plan
+}
+
+/// So many clients in each active region.
+fn clients(count: usize) -> Clients {
     let host = |(region, router): (Region, &'static str)| ClientHost {
-        workers: (1..=CLIENTS)
+        workers: (1..=count)
             .map(|number| (WorkloadKind::Bank, format!("bank-{region}{number}")))
             .collect(),
         region,

@@ -113,8 +113,13 @@ impl SqlClients {
 
     /// The key of the fourth of six accounts, if theirs is the first table.
     pub(super) fn middle_account() -> Key {
+        Self::row_of_first_table(4)
+    }
+
+    /// The key of a row in the table that is created first, if its primary key is an `int`.
+    pub fn row_of_first_table(id: i32) -> Key {
         let mut key = keys::index(FIRST_OID, 1);
-        encoding::key::append(&Datum::Int4(4), false, &mut key);
+        encoding::key::append(&Datum::Int4(id), false, &mut key);
         key.into()
     }
 

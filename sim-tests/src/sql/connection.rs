@@ -23,6 +23,8 @@ pub(super) enum Request<'a> {
     Simple { data: &'a str },
     /// In the extended protocol.
     Unnamed,
+    /// In the extended protocol, divided at its semicolons, with one Sync after the last part.
+    Pipeline,
     /// As a statement that is prepared once, with these integers.
     Prepared(&'a [Datum]),
 }
@@ -96,11 +98,26 @@ impl Connection {
     }
 
     fn encode(&mut self, text: &str, request: Request<'_>) -> io::Result<()> {
+        match request {
+            Request::Simple { .. } => return frontend::query(text, &mut self.output),
+            Request::Unnamed => self.encode_execution(text, None)?,
+            Request::Prepared(values) => self.encode_execution(text, Some(values))?,
+            Request::Pipeline => {
+                for statement in text.split(';') {
+                    self.encode_execution(statement, None)?;
+                }
+            }
+        }
+        frontend::sync(&mut self.output);
+        Ok(())
+    }
+
+    /// Without values, the statement is the unnamed one.
+    fn encode_execution(&mut self, text: &str, values: Option<&[Datum]>) -> io::Result<()> {
         let output = &mut self.output;
-        let (name, values, is_known) = match request {
-            Request::Simple { .. } => return frontend::query(text, output),
-            Request::Unnamed => (String::new(), &[][..], false),
-            Request::Prepared(values) => {
+        let (name, values, is_known) = match values {
+            None => (String::new(), &[][..], false),
+            Some(values) => {
                 let known = self.prepared.iter().position(|known| known == text);
                 (
                     known.unwrap_or(self.prepared.len()).to_string(),
@@ -118,9 +135,7 @@ impl Connection {
             Ok(IsNull::No)
         };
         frontend::bind("", &name, [], values, write, [], output).map_err(|_| io::ErrorKind::InvalidInput)?;
-        frontend::execute("", 0, output)?;
-        frontend::sync(output);
-        Ok(())
+        frontend::execute("", 0, output)
     }
 
     /// Takes the messages up to ReadyForQuery.

@@ -68,6 +68,7 @@ mod notes;
 mod payments;
 mod piles;
 mod rooms;
+pub mod round_trips;
 pub mod runaways;
 mod seats;
 mod session;

@@ -1,0 +1,200 @@
+//! The transactions whose round trips are counted, with their goals.
+
+/// The number of ranges that divide the table `scattered`.
+pub(super) const RANGES: i32 = 4;
+/// How many ids of that table each range has.
+pub(super) const RANGE_IDS: i32 = 10_000_000;
+/// In a statement, this stands for a number that no other attempt has.
+pub(super) const UNIQUE: char = '#';
+
+/// The borders of ranges are keys of the first table.
+pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY);
+    CREATE TABLE stock (id int PRIMARY KEY, sold int, note text);
+    CREATE TABLE item (id int PRIMARY KEY);
+    CREATE TABLE sale (id serial PRIMARY KEY, item int NOT NULL REFERENCES item);
+    CREATE TABLE review (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), item int NOT NULL REFERENCES item);
+    CREATE TABLE reading (id serial PRIMARY KEY, n int);
+    INSERT INTO stock SELECT n, 0, '' FROM generate_series(1, 500) n;
+    INSERT INTO item SELECT generate_series(1, 120)";
+
+/// A request whose answer the client awaits.
+pub(super) enum Step {
+    /// Opens another connection.
+    Connect,
+    /// A statement in the extended protocol.
+    Extended(String),
+    /// Statements in one message of the simple protocol.
+    Simple(String),
+    /// Statements in the extended protocol, with one Sync after the last.
+    Pipeline(String),
+    /// COPY with its data.
+    Copy(String, String),
+}
+
+pub(super) struct Case {
+    pub(super) name: String,
+    /// The most round trips in the default mode, and under READ COMMITTED.
+    pub(super) goals: [usize; 2],
+    pub(super) steps: Vec<Step>,
+}
+
+pub(super) fn all() -> Vec<Case> {
+    [single(), sized(1), sized(10)].into_iter().flatten().collect()
+}
+
+/// The transactions that have only one size.
+fn single() -> Vec<Case> {
+    let read = "SELECT * FROM stock WHERE id = 1";
+    let join = "SELECT count(*) FROM stock JOIN item USING (id)";
+    let for_update = "SELECT * FROM stock WHERE id = 1 FOR UPDATE";
+    let tables = "LOCK TABLE stock, scattered";
+    let advisory = "SELECT pg_advisory_xact_lock(#)";
+    let shared = "SELECT pg_advisory_xact_lock_shared(#)";
+    let (update, insert) = (update(1), insert(1));
+    let (update, insert) = (update.as_str(), insert.as_str());
+    let undone = ["SAVEPOINT s", update, "ROLLBACK TO s", insert];
+    vec![
+        case("autocommit update", [1, 1], each([update])),
+        case("autocommit insert", [1, 1], each([insert])),
+        case("connecting", [0, 0], vec![Step::Connect]),
+        case("autocommit reads", [0, 0], each([read, join])),
+        case("block of reads", [0, 0], committed([read, join])),
+        case(
+            "autocommit update, read of that row",
+            [1, 1],
+            each([update, read]),
+        ),
+        case("LISTEN", [0, 0], each(["LISTEN channel#"])),
+        case("NOTIFY", [1, 1], each(["NOTIFY news"])),
+        case(
+            "CREATE TABLE",
+            [1, 2],
+            each(["CREATE TABLE t# (id int PRIMARY KEY)"]),
+        ),
+        case("ALTER TABLE", [1, 2], each(["ALTER TABLE review ADD c# int"])),
+        case("update, ROLLBACK", [0, 1], rolled_back([update])),
+        case("update, ROLLBACK TO, insert", [1, 2], committed(undone)),
+        case("two updates of one row", [1, 2], committed([update, update])),
+        case(
+            "FOR UPDATE, update of that row",
+            [2, 2],
+            committed([for_update, update]),
+        ),
+        case("LOCK TABLE of two, ROLLBACK", [1, 1], rolled_back([tables])),
+        case("LOCK TABLE of two, insert", [2, 2], committed([tables, insert])),
+        case("advisory lock, ROLLBACK", [1, 1], rolled_back([advisory])),
+        case("advisory lock, insert", [2, 2], committed([advisory, insert])),
+        case(
+            "shared advisory lock, insert",
+            [2, 2],
+            committed([shared, insert]),
+        ),
+    ]
+}
+
+/// Of these, only updates that arrive one by one may cost more when there are more of them.
+fn sized(times: usize) -> Vec<Case> {
+    let [few, updates, inserts, scattered, locked, copied] =
+        [5, 11, 12, 20, 50, 200].map(|size| size * times);
+    // From about 10,000 keys on, a commit is large and takes several steps.
+    let loaded = (1_000 * times).min(9_000);
+    let together = Vec::from_iter((1..=few).map(update)).join("; ");
+    let copy = Step::Copy(
+        "COPY sale (item) FROM STDIN".to_owned(),
+        "1\n2\n".repeat(copied / 2),
+    );
+    vec![
+        case(
+            format!("block of {few} inserts with serial keys and a foreign key"),
+            [1, 1],
+            committed((1..=few).map(insert)),
+        ),
+        case(
+            format!("block of {few} inserts with UUID keys and a foreign key"),
+            [1, 1],
+            committed((1..=few).map(|item| format!("INSERT INTO review (item) VALUES ({item})"))),
+        ),
+        case(
+            format!("{few} updates in one message"),
+            [1, 2],
+            vec![Step::Simple(together.clone())],
+        ),
+        case(
+            format!("{few} updates in a pipeline"),
+            [1, 2],
+            vec![Step::Pipeline(together)],
+        ),
+        case(
+            format!("block of {updates} updates and {inserts} inserts"),
+            [1, updates + 1],
+            committed((1..=updates).map(update).chain((1..=inserts).map(insert))),
+        ),
+        case(
+            format!("block inserting {scattered} rows at once into {RANGES} ranges"),
+            [1, 2],
+            committed([format!(
+                "INSERT INTO scattered SELECT n % {RANGES} * {RANGE_IDS} + # * 1000 + n \
+                 FROM generate_series(1, {scattered}) n"
+            )]),
+        ),
+        case(
+            format!("FOR UPDATE of {locked} rows, update of these"),
+            [2, 2],
+            committed([
+                format!("SELECT id FROM stock WHERE id <= {locked} FOR UPDATE"),
+                format!("UPDATE stock SET note = '#' WHERE id <= {locked}"),
+            ]),
+        ),
+        case(
+            format!("COPY of {copied} rows with serial keys and a foreign key"),
+            [2, 2],
+            vec![copy],
+        ),
+        case(
+            format!("{loaded} rows with a serial key"),
+            [2, 2],
+            each([format!(
+                "INSERT INTO reading (n) SELECT generate_series(1, {loaded})"
+            )]),
+        ),
+    ]
+}
+
+fn case(name: impl Into<String>, goals: [usize; 2], steps: Vec<Step>) -> Case {
+    Case {
+        name: name.into(),
+        goals,
+        steps,
+    }
+}
+
+/// Sets two columns, because a mere addition takes another path.
+fn update(id: usize) -> String {
+    format!("UPDATE stock SET sold = sold + 1, note = '#' WHERE id = {id}")
+}
+
+fn insert(item: usize) -> String {
+    format!("INSERT INTO sale (item) VALUES ({item}) RETURNING id")
+}
+
+fn each(texts: impl IntoIterator<Item = impl Into<String>>) -> Vec<Step> {
+    texts
+        .into_iter()
+        .map(|text| Step::Extended(text.into()))
+        .collect()
+}
+
+fn committed(texts: impl IntoIterator<Item = impl Into<String>>) -> Vec<Step> {
+    block(each(texts), "COMMIT")
+}
+
+fn rolled_back(texts: impl IntoIterator<Item = impl Into<String>>) -> Vec<Step> {
+    block(each(texts), "ROLLBACK")
+}
+
+fn block(steps: Vec<Step>, end: &str) -> Vec<Step> {
+    [each(["BEGIN"]), steps, each([end])]
+        .into_iter()
+        .flatten()
+        .collect()
+}

@@ -191,11 +191,8 @@ const SQL_SETTING: &str = "sql.";
 fn cluster_settings(regions: &Regions, options: &MeridianOptions) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     if regions.have_delays() {
-        // The same as in the embedded cluster: a lead that keeps reads in both regions local, and a
-        // lease of at least four round trips.
+        // As in the embedded cluster, a lease lasts at least four round trips.
         let lease_ms = (regions.longest_round_trip().as_millis() * 4).max(1_000);
-        let lead = "{ auto = { floor_ms = 0, ceiling_ms = 250 } }";
-        settings.insert("lead".to_owned(), lead.to_owned());
         settings.insert("lease_ms".to_owned(), lease_ms.to_string());
     }
     let given = options

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Compares builds of Meridian on a machine whose speed keeps changing.
 
-Each build runs its own `kv-bench run`, with its own cluster. They take short turns on the processors
+Each build runs its own `kv-bench`, with its own cluster. They take short turns on the processors
 (SIGSTOP and SIGCONT), so all meet the same machine. Prints medians of the ratios to the first build,
 with the lowest and the highest. Latencies include the pauses, and are not shown. Needs Linux.
 
-    crates/bench/paired.py --workload put,hot old/kv-bench new/kv-bench
+    crates/bench/paired.py --workload put,hot,point-read old/kv-bench new/kv-bench
 """
 
 import argparse
@@ -18,11 +18,15 @@ from performance.turns import take_turns
 
 # The pauses of more builds would come near the cluster's timeouts.
 MAX_BUILDS = 4
+# The workloads of `kv-bench run`, apart from YCSB's. All others are those of `kv-bench sql`.
+KEY_VALUE = ("put", "get", "txn", "hot", "scan", "bank")
 
 
 def measure(builds, workload, args):
     """One result of each build."""
-    options = ["run", "--system", "meridian", "--json", "--workload", workload, "--clients", str(args.clients)]
+    is_key_value = workload in KEY_VALUE or workload.startswith("ycsb-")
+    options = ["run", "--system", "meridian"] if is_key_value else ["sql", "--systems", "meridian", "--scale", str(args.scale)]
+    options += ["--json", "--workload", workload, "--clients", str(args.clients)]
     options += ["--keys", str(args.keys), "--seconds", str(args.seconds * len(builds)), "--warm-up", str(len(builds))]
     runs = take_turns([shlex.split(build) + options for build in builds])
     return [result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)]
@@ -44,6 +48,7 @@ def main():
     parser.add_argument("--workload", default="put,get,txn,hot")
     parser.add_argument("--clients", type=int, default=64)
     parser.add_argument("--keys", type=int, default=10_000)
+    parser.add_argument("--scale", type=int, default=1, help="branches or warehouses of workloads in SQL")
     parser.add_argument("--seconds", type=float, default=4, help="for each build in each run")
     parser.add_argument("--runs", type=int, default=4)
     args = parser.parse_args()

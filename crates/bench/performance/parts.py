@@ -1,4 +1,4 @@
-"""What is measured. The sizes and times let `PARTS` end within 11 minutes on two slow cores."""
+"""What is measured. The sizes and times are small, so that `PARTS` ends soon on two slow cores."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -49,13 +49,19 @@ ALL = [
         "sql",
         [
             kv_bench(
-                "sql --workload point-read,join,range,aggregate,point-update,tpcb",
+                "sql --workload point-read,point-read-text,join,range,aggregate,"
+                "read-beside-writer,point-update,insert,tpcb",
                 "--keys 20000 --scale 10 --clients 64,1 --rounds 3 --seconds 0.8 --warm-up 0.3",
             ),
             # With many clients, a transaction would take as long as one of those rounds.
             kv_bench(
-                "sql --workload tpcc --keys 100 --rows 100000 --scale 10 --clients 64,1",
-                "--seconds 4 --warm-up 2",
+                "sql --workload tpcc,tpcc-read-committed --keys 100 --rows 100000 --scale 10",
+                "--clients 64,1 --seconds 4 --warm-up 2",
+            ),
+            kv_bench(
+                "sql --workload",
+                ",".join(tables.ROUTINES),
+                "--keys 100 --clients 1 --seconds 2 --warm-up 0.5",
             ),
         ],
         tables.sql,
@@ -73,8 +79,9 @@ ALL = [
                 "compare --workload put,get --keys 1000 --clients 1 --seconds 2 --warm-up 1", DELAYS
             ),
             kv_bench(
-                "sql --workload point-read,point-update,tpcb --keys 1000 --clients 1",
-                "--seconds 2 --warm-up 1",
+                "sql --workload point-read,point-update,tpcb,tpcb-read-committed,"
+                "five-inserts,five-inserts-read-committed",
+                "--keys 1000 --clients 1 --seconds 2 --warm-up 1",
                 DELAYS,
             ),
         ],

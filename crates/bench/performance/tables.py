@@ -10,6 +10,8 @@ SYSTEMS = ("meridian", "etcd", "postgres")
 SQL_SYSTEMS = ("meridian", "postgres")
 CLIENTS = (1, 64)
 WIDTH = 100
+# The workloads that are compared by processor time.
+ROUTINES = ("plpgsql-loop", "row-trigger")
 
 
 def table(header: list[str], rows: Iterable[list[str]]) -> str:
@@ -72,8 +74,16 @@ def sql(rows: list[Row]) -> str:
             cells += [rates, figure(speedup(rows, workload, clients))]
         return cells
 
+    def processor_time(workload: str) -> list[str]:
+        own, postgres = (
+            median(rows, "server_cpu_us_per_op", system=it, workload=workload) for it in SQL_SYSTEMS
+        )
+        return [workload, f"{figure(own)} / {figure(postgres)}", figure(own / postgres)]
+
     header = ["workload", "1 client", "ratio", "64 clients", "ratio"]
-    return table(header, map(line, distinct(rows, "workload")))
+    rates = table(header, (line(it) for it in distinct(rows, "workload") if it not in ROUTINES))
+    header = ["workload", "the servers' processor time, µs", "ratio: less is better"]
+    return f"{rates}\n\n{table(header, map(processor_time, ROUTINES))}"
 
 
 def suite_ratio(rows: list[Row], suite: str) -> float:

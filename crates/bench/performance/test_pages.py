@@ -25,8 +25,16 @@ def throughput(workloads, command=0, regions=(None,)):
         {"system": system, "workload": workload, "clients": clients, "region": region}
         | {"ops_per_s": RATES[system] * (factor if system == "meridian" else 1)}
         | {"p50_ms": 1.0, "p99_ms": 2.0, "errors": 0, "command": command}
+        | {"server_cpu_us_per_op": 1e6 / RATES[system]}
         for workload, clients, region, factor, system in cases
     ]
+
+
+def throughput_of(part, regions=(None,)):
+    """Has the workloads that the part's commands name, so that the page gets its real length."""
+    lists = (command.split("--workload ")[1].split()[0] for command in PARTS[part].commands)
+    each = (throughput(names.replace(",", " "), at, regions) for at, names in enumerate(lists))
+    return list(itertools.chain.from_iterable(each))
 
 
 def results():
@@ -40,7 +48,7 @@ def results():
             | {"sent_to_event_p99_ms": 3.0 if watchers else None, "share_of_unwatched": 0.9}
             for system, clients, watchers in itertools.product(RATES, (1, 64), (0, 1000))
         ],
-        "sql": throughput("point-read join range aggregate point-update tpcb tpcc"),
+        "sql": throughput_of("sql"),
         "queries": [
             {"system": "meridian", "workload": "load", "p50_ms": 900},
             {"system": "postgres", "workload": "load", "p50_ms": 200},
@@ -50,7 +58,7 @@ def results():
                 for it in suites
             ),
         ],
-        "regions": throughput("put get", 0, "ab") + throughput("point-read tpcb", 1, "ab"),
+        "regions": throughput_of("regions", "ab"),
         "overload": [step | {"load": it, "answers_per_s": at} for at, it in enumerate(loads)],
         "recovery": [
             {"log_mb": 64, "read_s": 0.3, "written_s": 0.8, "rebuilt_s": None},
@@ -74,6 +82,8 @@ class Pages(unittest.TestCase):
         for line in (
             "| get | 64 | 500 / 100 / 1,000 | 0.50 (0.25 to 2.0) | 2.0 / 2.0 / 2.0 |",
             "| tpcc | 500 / 1,000 | 0.50 | 500 / 1,000 | 0.50 |",
+            "| row-trigger | 2,000 / 1,000 | 2.0 |",
+            "| tpcb-read-committed | 1.0 / 1.0 | 1.0 / 1.0 |",
             "| loading their tables and indexes | 4.5 | - |",
             "| put | 2.0 / 10 / 1.0 | 2.0 / 10 / 1.0 |",
             "| 0.5 again | 8.0 | 0 | 0 | 0 | 0 | 0 |",

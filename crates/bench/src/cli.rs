@@ -159,6 +159,7 @@ mod tests {
                 SqlWorkload::value_variants()
                     .iter()
                     .copied()
+                    .filter(|workload| *workload <= SqlWorkload::TenStatements)
                     .map(sql::Choice::Operation)
             )
         );

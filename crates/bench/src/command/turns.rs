@@ -13,7 +13,7 @@ use crate::measure::{LoadOptions, Measured, ResourceUsage, measure};
 use crate::output::{note, note_errors, print};
 use crate::report::json_line;
 use crate::system::{Regions, System};
-use crate::workload::sql::{SqlSize, SqlWorkload, Variables, tpcc};
+use crate::workload::sql::{Isolation, SqlSize, SqlWorkload, Variables, tpcc};
 use crate::workload::{DataSize, Workload};
 
 /// What the clients do, with the size of its data.
@@ -21,7 +21,7 @@ use crate::workload::{DataSize, Workload};
 pub(super) enum Work {
     Keys(Workload, DataSize),
     Sql(SqlWorkload, SqlSize),
-    Tpcc(Variables),
+    Tpcc(Isolation, Variables),
 }
 
 impl Work {
@@ -29,7 +29,7 @@ impl Work {
         match self {
             Self::Keys(workload, _) => workload.name(),
             Self::Sql(workload, _) => workload.name(),
-            Self::Tpcc(_) => tpcc::NAME,
+            Self::Tpcc(isolation, _) => tpcc::name(isolation),
         }
     }
 
@@ -38,7 +38,7 @@ impl Work {
         let measured = match self {
             Self::Keys(workload, size) => measure(system, &of_clients, workload, size, load).await?,
             Self::Sql(workload, size) => measure_sql(system, &of_clients, workload, size, load).await?,
-            Self::Tpcc(size) => measure_tpcc(system, &of_clients, size, load).await?,
+            Self::Tpcc(isolation, size) => measure_tpcc(system, &of_clients, isolation, size, load).await?,
         };
         if matches!(self, Self::Keys(Workload::Bank, _)) {
             check_bank(system, regions).await?;

@@ -175,19 +175,36 @@ async fn every_offered_operation_has_one_result() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_sql_workload_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let line = "kv-bench sql --systems dev --clients 1 --seconds 2 --warm-up 0 --keys 500 --scale 2";
-    let Action::Sql(args) = parsed(line, dir.path()) else {
+    let line = "kv-bench sql --systems dev --clients 1 --warm-up 0 --keys 500 --scale 2";
+    let Action::Sql(mut args) = parsed(line, dir.path()) else {
         panic!("{line}");
     };
+    let all = SqlWorkload::value_variants();
+    args.workload = all.iter().copied().map(sql::Choice::Operation).collect();
     let running = sql::start(&args).await.unwrap();
-    let results = sql::measure_all(&running, &args, |_| ()).await.unwrap();
-    running.stop().await;
-    assert_eq!(results.len(), SqlWorkload::value_variants().len());
-    for result in &results {
-        assert!(result.ops_per_s > 0.0 && result.errors == 0, "{result:?}");
-        let has_transactions = ["tpcb", "simple-update", "ten-statements"].contains(&result.workload);
+    for &workload in all {
+        args.workload = vec![sql::Choice::Operation(workload)];
+        args.rounds.seconds = Duration::from_millis(300);
+        // On a busy machine, one operation can outlast a short round.
+        let result = loop {
+            let result = sql::measure_all(&running, &args, |_| ()).await.unwrap().remove(0);
+            assert_eq!(result.errors, 0, "{result:?}");
+            if result.ops_per_s > 0.0 || args.rounds.seconds.as_secs() > 5 {
+                break result;
+            }
+            args.rounds.seconds *= 5;
+        };
+        assert!(result.ops_per_s > 0.0, "{result:?}");
+        assert_eq!(SqlWorkload::from_str(result.workload, false), Ok(workload));
+        let blocks = ["tpcb", "simple-update", "ten-statements", "five-inserts"];
+        let has_transactions = blocks.iter().any(|name| result.workload.starts_with(name));
         assert_eq!(result.aborts_per_commit.is_some(), has_transactions, "{result:?}");
     }
+    let session = connect(running.systems[0].as_ref(), "public").await.unwrap();
+    let audited = "SELECT count(*) > 0 AND count(*) = (SELECT count(*) FROM payment) FROM audit";
+    assert_eq!(session.query_first(audited).await.unwrap(), "t");
+    drop(session);
+    running.stop().await;
 }
 
 /// All files load, and each query gives the same answer in all of its runs.
@@ -220,16 +237,18 @@ async fn every_query_of_the_suites_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tpcc_stays_consistent_and_its_checks_find_a_lost_line() {
     let dir = tempfile::tempdir().unwrap();
-    let line = "kv-bench sql --systems dev --workload tpcc --rows 2000 --scale 2 --keys 100 --clients 3 --seconds 4 --warm-up 0";
+    let line = "kv-bench sql --systems dev --workload tpcc,tpcc-read-committed --rows 2000 --scale 2 --keys 100 \
+                --clients 3 --seconds 4 --warm-up 0";
     let Action::Sql(args) = parsed(line, dir.path()) else {
         panic!("{line}");
     };
     let running = sql::start(&args).await.unwrap();
     let results = sql::measure_all(&running, &args, |_| ()).await.unwrap();
-    assert!(
-        results[0].ops_per_s > 0.0 && results[0].errors == 0,
-        "{results:?}"
-    );
+    let workloads: Vec<&str> = results.iter().map(|result| result.workload).collect();
+    assert_eq!(workloads, ["tpcc", "tpcc-read-committed"]);
+    for result in &results {
+        assert!(result.ops_per_s > 0.0 && result.errors == 0, "{result:?}");
+    }
     sql::check_consistency(&running, &args).await.unwrap();
     let session = connect(running.systems[0].as_ref(), "tpcc").await.unwrap();
     let lose = "DELETE FROM order_line WHERE (warehouse, district, order_id, line) = (1, 1, 1, 1)";

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use super::super::args::{CommonArgs, RoundsArgs, seconds};
 use crate::measure::sql::queries::Limits;
 use crate::system::SystemKind;
-use crate::workload::sql::{SqlSize, SqlWorkload, Suite, Variables, tpcc};
+use crate::workload::sql::{Isolation, SqlSize, SqlWorkload, Suite, Variables, tpcc};
 
 /// With pgbench's largest scale here, the numbers of accounts are still integers of 32 bits.
 const MAX_ROWS: i32 = 2_000_000;
@@ -20,7 +20,7 @@ pub enum Choice {
     /// Clients repeat one operation.
     Operation(SqlWorkload),
     /// Clients run TPC-C's transactions.
-    Tpcc,
+    Tpcc(Isolation),
     /// One client times each query of a suite.
     Suite(Suite),
 }
@@ -33,7 +33,8 @@ impl ValueEnum for Choice {
                 .copied()
                 .map(Choice::Operation);
             let suites = Suite::value_variants().iter().copied().map(Choice::Suite);
-            operations.chain([Choice::Tpcc]).chain(suites).collect()
+            let tpcc = [Isolation::Default, Isolation::ReadCommitted].map(Choice::Tpcc);
+            operations.chain(tpcc).chain(suites).collect()
         });
         &ALL
     }
@@ -41,9 +42,12 @@ impl ValueEnum for Choice {
     fn to_possible_value(&self) -> Option<PossibleValue> {
         match self {
             Self::Operation(workload) => workload.to_possible_value(),
-            Self::Tpcc => {
-                let help = "TPC-C's five transactions, and its consistency checks afterwards";
-                Some(PossibleValue::new(tpcc::NAME).help(help))
+            Self::Tpcc(isolation) => {
+                let help = match isolation {
+                    Isolation::Default => "TPC-C's five transactions, and its consistency checks afterwards",
+                    Isolation::ReadCommitted => "`tpcc` with `meridian.read_committed`",
+                };
+                Some(PossibleValue::new(tpcc::name(*isolation)).help(help))
             }
             Self::Suite(suite) => suite.to_possible_value(),
         }
@@ -87,11 +91,26 @@ pub struct SqlArgs {
 }
 
 impl SqlArgs {
+    /// The chosen workloads that repeat one operation.
+    pub fn operations(&self) -> impl Iterator<Item = SqlWorkload> {
+        self.workload.iter().filter_map(|choice| match choice {
+            Choice::Operation(workload) => Some(*workload),
+            Choice::Tpcc(_) | Choice::Suite(_) => None,
+        })
+    }
+
+    /// Whether TPC-C is chosen, at any level.
+    pub fn has_tpcc(&self) -> bool {
+        self.workload
+            .iter()
+            .any(|choice| matches!(choice, Choice::Tpcc(_)))
+    }
+
     /// The chosen suites of queries.
     pub fn suites(&self) -> impl Iterator<Item = Suite> {
         self.workload.iter().filter_map(|choice| match choice {
             Choice::Suite(suite) => Some(*suite),
-            Choice::Operation(_) | Choice::Tpcc => None,
+            Choice::Operation(_) | Choice::Tpcc(_) => None,
         })
     }
 

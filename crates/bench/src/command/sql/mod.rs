@@ -58,7 +58,7 @@ async fn measure_and_print(running: &RunningSystems, args: &SqlArgs) -> Result<(
 /// # Errors
 /// A consistency condition does not hold.
 pub async fn check_consistency(running: &RunningSystems, args: &SqlArgs) -> Result<()> {
-    if args.workload.contains(&Choice::Tpcc) {
+    if args.has_tpcc() {
         for system in &running.systems {
             check_tpcc(system.as_ref(), args.variables()).await?;
             note(&format!("{}: TPC-C's consistency conditions hold", system.kind()));
@@ -83,16 +83,13 @@ pub async fn start(args: &SqlArgs) -> Result<RunningSystems> {
     };
     let most_clients = args.rounds.most_clients();
     let running = RunningSystems::start_with(&args.systems, &args.common, most_clients, meridian).await?;
-    let has_operations = args
-        .workload
-        .iter()
-        .any(|choice| matches!(choice, Choice::Operation(_)));
+    let operations: Vec<SqlWorkload> = args.operations().collect();
     for system in &running.systems {
-        if has_operations {
+        if !operations.is_empty() {
             note(&format!("{}: creating the tables", system.kind()));
-            load_tables(system.as_ref(), args.size()).await?;
+            load_tables(system.as_ref(), &operations, args.size()).await?;
         }
-        if args.workload.contains(&Choice::Tpcc) {
+        if args.has_tpcc() {
             note(&format!("{}: loading {}", system.kind(), tpcc::TABLES.name));
             load(system.as_ref(), tpcc::NAME, tpcc::TABLES, args.variables()).await?;
         }
@@ -114,7 +111,7 @@ pub async fn measure_all(
         let work = match *choice {
             Choice::Operation(SqlWorkload::Get) => Work::Keys(Workload::Get, args.common.data_size()),
             Choice::Operation(workload) => Work::Sql(workload, args.size()),
-            Choice::Tpcc => Work::Tpcc(args.variables()),
+            Choice::Tpcc(isolation) => Work::Tpcc(isolation, args.variables()),
             Choice::Suite(_) => continue,
         };
         for clients in &args.rounds.clients {

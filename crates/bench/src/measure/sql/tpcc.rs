@@ -2,7 +2,6 @@
 //! The transactions are correct under READ COMMITTED as well as under snapshot isolation.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
@@ -10,13 +9,13 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
 use super::scripts::connect;
-use super::{Problem, until_committed};
+use super::{Problem, connect_with, until_committed};
 use crate::error::{Error, Result};
 use crate::load::{Failure, Success, Worker};
 use crate::measure::{LoadOptions, Measured, run};
 use crate::system::{Region, SqlSession, System, message_of};
 use crate::workload::sql::tpcc::{self, Customer, DISTRICTS, District, Line, Terminal, Transaction};
-use crate::workload::sql::{Step, Variables};
+use crate::workload::sql::{Isolation, Step, Variables};
 
 type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
@@ -28,6 +27,7 @@ type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 pub async fn measure_tpcc(
     system: &dyn System,
     regions: &[Option<Region>],
+    isolation: Isolation,
     size: Variables,
     load: LoadOptions,
 ) -> Result<Measured> {
@@ -38,7 +38,8 @@ pub async fn measure_tpcc(
         let addresses = addresses.iter().cycle().zip(indices).take(load.clients);
         let clients = addresses.map(async |(address, index)| {
             let terminal = Terminal::new(size, load.seed, load.number, index);
-            let client = TpccClient::connect(*address, size, terminal).await?;
+            let session = connect_with(*address, isolation).await?;
+            let client = TpccClient::prepare(session, size, terminal).await?;
             Ok::<_, Error>(Box::new(client) as Box<dyn Worker>)
         });
         by_region.push(try_join_all(clients).await?);
@@ -85,8 +86,7 @@ impl Worker for TpccClient {
 }
 
 impl TpccClient {
-    async fn connect(address: SocketAddr, size: Variables, terminal: Terminal) -> Result<Self> {
-        let session = SqlSession::connect(address).await?;
+    async fn prepare(session: SqlSession, size: Variables, terminal: Terminal) -> Result<Self> {
         session.use_schema(tpcc::NAME).await?;
         let steps = tpcc::STATEMENTS
             .blocks(size)

@@ -4,12 +4,16 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::SqlWorkload;
-use super::tables::{SqlSize, TELLERS};
+use super::tables::{CUSTOMERS, SqlSize, TELLERS};
 
 /// The rows that `range` reads.
 const RANGE_ROWS: i32 = 100;
-/// The rows that `ten-statements` reads and changes.
+/// The rows that `ten-statements` reads and changes, and that `five-inserts` inserts.
 const CHANGED_ROWS: usize = 5;
+/// The iterations of `plpgsql-loop`.
+const ITERATIONS: i32 = 10_000;
+/// The rows for which `row-trigger` fires its trigger.
+const TRIGGER_ROWS: i32 = 100;
 /// The largest amount that pgbench moves.
 const MAX_AMOUNT: i32 = 5_000;
 
@@ -20,6 +24,24 @@ pub struct Call {
     pub statement: usize,
     /// Its parameters.
     pub parameters: Vec<i32>,
+}
+
+impl Call {
+    /// The text of its statement, with the values in place of the parameters.
+    pub fn fill_in(&self, text: &str) -> String {
+        // From the last on, because `$10` begins with `$1`.
+        let values = self.parameters.iter().enumerate().rev();
+        values.fold(text.to_owned(), |text, (index, value)| {
+            text.replace(&format!("${}", index + 1), &value.to_string())
+        })
+    }
+}
+
+fn call(statement: usize, parameters: Vec<i32>) -> Call {
+    Call {
+        statement,
+        parameters,
+    }
 }
 
 /// Generates the operations of one client.
@@ -46,10 +68,12 @@ impl SqlGenerator {
     pub fn draw(&mut self) -> Vec<Call> {
         let parameters = match self.workload {
             SqlWorkload::Get => return Vec::new(),
-            SqlWorkload::PointRead => vec![vec![self.up_to(self.size.rows)]],
+            SqlWorkload::PointRead | SqlWorkload::PointReadText | SqlWorkload::ReadBesideWriter => {
+                vec![vec![self.up_to(self.size.rows)]]
+            }
             SqlWorkload::PointUpdate => vec![vec![self.up_to(MAX_AMOUNT), self.up_to(self.size.rows)]],
             SqlWorkload::SelectOnly => vec![vec![self.account()]],
-            SqlWorkload::Tpcb => {
+            SqlWorkload::Tpcb | SqlWorkload::TpcbReadCommitted => {
                 let [aid, delta, bid, tid] = self.transfer();
                 vec![
                     Vec::new(),
@@ -78,21 +102,34 @@ impl SqlGenerator {
             SqlWorkload::Join => vec![vec![self.up_to(self.size.rows)]],
             SqlWorkload::Aggregate => vec![Vec::new()],
             SqlWorkload::TenStatements => return self.ten_statements(),
+            SqlWorkload::Insert => vec![self.sale()],
+            SqlWorkload::FiveInserts | SqlWorkload::FiveInsertsReadCommitted => return self.five_inserts(),
+            SqlWorkload::PlpgsqlLoop => vec![vec![ITERATIONS]],
+            SqlWorkload::RowTrigger => vec![vec![TRIGGER_ROWS]],
         };
         let calls = parameters.into_iter().enumerate();
         calls
-            .map(|(statement, parameters)| Call {
-                statement,
-                parameters,
-            })
+            .map(|(statement, parameters)| call(statement, parameters))
             .collect()
     }
 
+    fn five_inserts(&mut self) -> Vec<Call> {
+        let mut calls = vec![call(0, Vec::new())];
+        calls.extend((0..CHANGED_ROWS).map(|_| call(1, self.sale())));
+        calls.push(call(2, Vec::new()));
+        calls
+    }
+
+    /// An item, a customer and an amount.
+    fn sale(&mut self) -> Vec<i32> {
+        vec![
+            self.up_to(self.size.rows),
+            self.up_to(CUSTOMERS),
+            self.up_to(MAX_AMOUNT),
+        ]
+    }
+
     fn ten_statements(&mut self) -> Vec<Call> {
-        let call = |statement, parameters| Call {
-            statement,
-            parameters,
-        };
         let mut calls = vec![call(0, Vec::new())];
         for _ in 0..CHANGED_ROWS {
             let id = self.up_to(self.size.rows);

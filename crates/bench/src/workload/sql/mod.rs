@@ -36,6 +36,31 @@ pub enum SqlWorkload {
     Aggregate,
     /// A transaction of ten statements: reads five rows and changes each.
     TenStatements,
+    /// `point-read` in the simple protocol, with the key in the statement's text.
+    PointReadText,
+    /// `point-read` at the second node, while a client of the first changes 200 rows per second.
+    ReadBesideWriter,
+    /// Inserts a row with a serial key, three further indexes and a foreign key.
+    Insert,
+    /// A transaction of five such inserts.
+    FiveInserts,
+    /// `five-inserts` with `meridian.read_committed`.
+    FiveInsertsReadCommitted,
+    /// `tpcb` with `meridian.read_committed`.
+    TpcbReadCommitted,
+    /// Calls a PL/pgSQL function whose loop makes 10,000 assignments.
+    PlpgsqlLoop,
+    /// Inserts 100 rows, for each of which a PL/pgSQL trigger inserts another.
+    RowTrigger,
+}
+
+/// The isolation level of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// That of each system.
+    Default,
+    /// With `meridian.read_committed`. It is PostgreSQL's default.
+    ReadCommitted,
 }
 
 const BEGIN: &str = "BEGIN";
@@ -46,6 +71,7 @@ const UPDATE_TELLER: &str = "UPDATE pgbench_tellers SET tbalance = tbalance + $1
 const UPDATE_BRANCH: &str = "UPDATE pgbench_branches SET bbalance = bbalance + $1 WHERE bid = $2";
 const INSERT_HISTORY: &str =
     "INSERT INTO pgbench_history (tid, bid, aid, delta, mtime) VALUES ($1, $2, $3, $4, CURRENT_TIMESTAMP)";
+const INSERT_SALE: &str = "INSERT INTO sale (item, customer, amount) VALUES ($1, $2, $3)";
 const SELECT_JOINED: &str = "SELECT item.name, customer.name, purchase.amount FROM purchase \
      JOIN item ON item.id = purchase.item JOIN customer ON customer.id = purchase.customer WHERE purchase.id = $1";
 
@@ -63,16 +89,26 @@ impl SqlWorkload {
             Self::Join => "join",
             Self::Aggregate => "aggregate",
             Self::TenStatements => "ten-statements",
+            Self::PointReadText => "point-read-text",
+            Self::ReadBesideWriter => "read-beside-writer",
+            Self::Insert => "insert",
+            Self::FiveInserts => "five-inserts",
+            Self::FiveInsertsReadCommitted => "five-inserts-read-committed",
+            Self::TpcbReadCommitted => "tpcb-read-committed",
+            Self::PlpgsqlLoop => "plpgsql-loop",
+            Self::RowTrigger => "row-trigger",
         }
     }
 
-    /// The statements that each client prepares. A [`Call`] names one by its index.
+    /// The statements of each client. A [`Call`] names one by its index.
     pub fn statements(self) -> &'static [&'static str] {
         match self {
-            Self::PointRead => &["SELECT name FROM item WHERE id = $1"],
+            Self::PointRead | Self::PointReadText | Self::ReadBesideWriter => {
+                &["SELECT name FROM item WHERE id = $1"]
+            }
             Self::Get => &[],
             Self::PointUpdate => &["UPDATE item SET price = $1 WHERE id = $2"],
-            Self::Tpcb => &[
+            Self::Tpcb | Self::TpcbReadCommitted => &[
                 BEGIN,
                 UPDATE_ACCOUNT,
                 SELECT_ACCOUNT,
@@ -92,6 +128,18 @@ impl SqlWorkload {
                 "UPDATE item SET price = $1 WHERE id = $2",
                 COMMIT,
             ],
+            Self::Insert => &[INSERT_SALE],
+            Self::FiveInserts | Self::FiveInsertsReadCommitted => &[BEGIN, INSERT_SALE, COMMIT],
+            Self::PlpgsqlLoop => &["SELECT add_up($1)"],
+            Self::RowTrigger => &["INSERT INTO payment (amount) SELECT generate_series(1, $1::int)"],
+        }
+    }
+
+    /// The isolation level of its clients.
+    pub fn isolation(self) -> Isolation {
+        match self {
+            Self::FiveInsertsReadCommitted | Self::TpcbReadCommitted => Isolation::ReadCommitted,
+            _ => Isolation::Default,
         }
     }
 

@@ -4,6 +4,7 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::Isolation;
 use super::script::{Script, Variables, script};
 
 /// The name on the command line and in results, and the schema of the tables.
@@ -18,6 +19,14 @@ pub const CHECKS: Script = script!("tpcc-checks.sql");
 pub const DISTRICTS: i32 = 10;
 /// No item has this id. An order with it is rolled back.
 pub const UNKNOWN_ITEM: i32 = i32::MAX;
+
+/// The name of the workload at this level, on the command line and in results.
+pub fn name(isolation: Isolation) -> &'static str {
+    match isolation {
+        Isolation::Default => NAME,
+        Isolation::ReadCommitted => "tpcc-read-committed",
+    }
+}
 
 /// The key of a district.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

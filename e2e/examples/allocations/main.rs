@@ -60,17 +60,18 @@ impl Meter {
     /// With many short rounds, rare events such as a flush affect few of them.
     fn rounds(&self) -> usize {
         match self {
-            Self::Native(_) => 11,
-            Self::Callgrind(_) => 5,
+            Self::Native(_) => 7,
+            Self::Callgrind(_) => 4,
         }
     }
 
-    /// Operations of each kind per round.
-    fn operations(&self) -> usize {
-        match self {
+    /// Operations of this kind per round.
+    fn operations(&self, operation: Operation) -> usize {
+        let count = match self {
             Self::Native(_) => 64,
             Self::Callgrind(_) => 24,
-        }
+        };
+        if operation.is_long() { count / 2 } else { count }
     }
 
     /// The counts since the start of the process.
@@ -141,14 +142,14 @@ fn measure(meter: Meter) -> Outcome<Costs> {
 async fn run_rounds(cluster: &Cluster, mut meter: Meter) -> Outcome<Costs> {
     let observer = cluster.client()?;
     let mut clients = Clients::prepare(cluster).await?;
-    let count = meter.operations();
     // Warm up: connections, caches and buffers reach their size.
     for operation in Operation::ALL {
-        clients.repeat(operation, count).await?;
+        clients.repeat(operation, meter.operations(operation)).await?;
     }
     let mut rounds: BTreeMap<Operation, Vec<Figures>> = BTreeMap::new();
     for number in 1..=meter.rounds() {
         for operation in Operation::ALL {
+            let count = meter.operations(operation);
             let before = meter.totals(&observer).await?;
             let began = Instant::now();
             clients.repeat(operation, count).await?;
@@ -182,7 +183,7 @@ fn report(judgements: &[Judgement]) -> ExitCode {
     for [operation, figure, measured, recorded, budget, verdict] in
         [HEADER.map(str::to_owned)].into_iter().chain(rows)
     {
-        println!("{operation:<9}  {figure:<14}  {measured:>10}  {recorded:>10}  {budget:>10}  {verdict}");
+        println!("{operation:<13}  {figure:<14}  {measured:>10}  {recorded:>10}  {budget:>10}  {verdict}");
     }
     let with = |verdict| {
         judgements

@@ -168,8 +168,8 @@ def show_value(key: str, expression: str, source: str) -> str:
         return f"`{expression}`"
     if text := re.search(r'".*"', expression):
         return f"`{text[0]}`"
-    if variant := re.fullmatch(r"\w+::(\w+) \{ (\w+): (\d+) \}", expression):
-        return f"`{{ {variant[1].lower()} = {{ {variant[2]} = {variant[3]} }} }}`"
+    if expression == "Lead::BY_REGIONS":
+        return "by regions"
     return show_number(key, evaluate(expression, source))
 
 

@@ -116,10 +116,13 @@ async fn adjudicator(
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let config = node.node.settings.adjudicator(&node.file.cluster.settings);
-    let journals = nearest(node, Role::Journal);
+    let nodes = meridian_adjudicator::ConfiguredNodes {
+        journals: nearest(node, Role::Journal),
+        members: common.configured.clone(),
+    };
     let (env, map, committed) = (common.env.clone(), common.map.clone(), common.committed.clone());
     let logged = common.logged.clone();
-    Ok(meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown).await?)
+    Ok(meridian_adjudicator::start(config, env, map, logged, nodes, committed, shutdown).await?)
 }
 
 async fn storage(

@@ -143,6 +143,25 @@ pub enum Lead {
     },
 }
 
+impl Lead {
+    /// The lead of a cluster that configures none: automatic while several regions have storage
+    /// nodes, and otherwise 0. No lease allows its ceiling, so it equals no configured lead.
+    pub const BY_REGIONS: Self = Self::Auto {
+        floor_ms: 0,
+        ceiling_ms: u64::MAX,
+    };
+
+    /// The shortest and the longest lead, with a lease of this length.
+    pub fn bounds(self, lease: Duration) -> (Duration, Duration) {
+        let millis = Duration::from_millis;
+        match self {
+            Self::BY_REGIONS => (Duration::ZERO, millis(250).min(lease / 2)),
+            Self::Auto { floor_ms, ceiling_ms } => (millis(floor_ms), millis(ceiling_ms)),
+            Self::Fixed { ms } => (millis(ms), millis(ms)),
+        }
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -207,13 +226,10 @@ impl Config {
     }
 
     pub(crate) fn lead_policy(&self) -> LeadPolicy {
-        let (floor_ms, ceiling_ms) = match self.lead {
-            Lead::Auto { floor_ms, ceiling_ms } => (floor_ms, ceiling_ms),
-            Lead::Fixed { ms } => (ms, ms),
-        };
+        let (shortest, longest) = self.lead.bounds(self.lease().length);
         LeadPolicy {
-            shortest: Duration::from_millis(floor_ms),
-            longest: Duration::from_millis(ceiling_ms),
+            shortest,
+            longest,
             window: Duration::from_millis(self.lead_window_ms),
             closed_interval: self.closed_interval(),
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meridian_clock::Interval;
@@ -11,13 +12,15 @@ use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::internal::StreamLsn;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
-use meridian_types::{Key, KeyRange, Lsn, NodeName, RangeId, RangeMap, RangeMapEntry, StreamId};
+use meridian_types::{
+    Key, KeyRange, Lsn, Members, NodeName, RangeId, RangeMap, RangeMapEntry, Role, StreamId,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::config::{Config, Lead};
 use crate::exchange::Exchange;
 use crate::inheritance::Inheritance;
 use crate::journal_nodes::JournalNodes;
@@ -33,6 +36,8 @@ pub(crate) struct Context {
     pub(crate) map: watch::Receiver<Arc<RangeMap>>,
     pub(crate) logged: watch::Receiver<Logged>,
     pub(crate) journals: JournalNodes,
+    /// Whether more than one region has storage nodes. Kept, because each decision needs the lead.
+    pub(crate) has_several_regions: AtomicBool,
     pub(crate) round_trips: RoundTrips,
     pub(crate) young_ranges: Mutex<YoungRanges>,
     /// The owners of the other streams, as far as this process knows.
@@ -59,6 +64,22 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn now(&self) -> Interval {
         self.env.clock.now()
+    }
+
+    /// Lets the default lead follow the members of the cluster.
+    pub(crate) fn note_members(&self, members: &Members) {
+        let regions: BTreeSet<_> = members.serving(Role::Storage).map(|node| &node.region).collect();
+        self.has_several_regions
+            .store(regions.len() > 1, Ordering::Relaxed);
+    }
+
+    /// The lead, unless it is measured (R16).
+    pub(crate) fn fixed_lead(&self) -> Option<Duration> {
+        match self.config.lead {
+            Lead::BY_REGIONS if !self.has_several_regions.load(Ordering::Relaxed) => Some(Duration::ZERO),
+            Lead::Auto { .. } => None,
+            Lead::Fixed { ms } => Some(Duration::from_millis(ms)),
+        }
     }
 
     /// The next of the ticks, `interval` apart, that all ranges of the process share.

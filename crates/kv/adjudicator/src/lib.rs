@@ -51,7 +51,7 @@ use meridian_rpc::committed::CommittedWatch;
 use meridian_rpc::meta::Logged;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::{Env, ServiceFailure, Started};
-use meridian_types::{NodeName, RangeMap};
+use meridian_types::{Members, NodeName, RangeMap};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -81,9 +81,18 @@ impl From<ConfigError> for ServiceFailure {
     }
 }
 
-/// Starts an adjudicator: a candidate for every stream of the range map. `journals` are the journal
-/// nodes that the cluster was created with, the nearest first; the map names all others.
-/// `committed` follows what the nearest ones know to be committed.
+/// The nodes that the configuration names.
+#[derive(Debug, Default)]
+pub struct ConfiguredNodes {
+    /// The journal nodes that the cluster was created with, the nearest first. The map names all
+    /// others.
+    pub journals: Vec<NodeName>,
+    /// The members, which count until the map has any.
+    pub members: Members,
+}
+
+/// Starts an adjudicator: a candidate for every stream of the range map. `committed` follows what
+/// the nearest journal nodes know to be committed.
 ///
 /// After `shutdown` it stops deciding, hands its ranges over with a `Released` record (within
 /// [`Config::release_timeout_ms`]) and ends.
@@ -95,12 +104,13 @@ pub fn start(
     env: Env,
     map: watch::Receiver<Arc<RangeMap>>,
     logged: watch::Receiver<Logged>,
-    journals: Vec<NodeName>,
+    nodes: ConfiguredNodes,
     committed: CommittedWatch,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<Started, ServiceFailure>> {
     Box::pin(async move {
         config.check()?;
+        let ConfiguredNodes { journals, members } = nodes;
         if journals.is_empty() {
             return Err(ConfigError::NoJournals.into());
         }
@@ -123,6 +133,7 @@ pub fn start(
             map,
             logged,
             journals: JournalNodes::new(journals),
+            has_several_regions: false.into(),
             started: Instant::now(),
             shutdown,
         });
@@ -130,14 +141,18 @@ pub fn start(
             ctx: ctx.clone(),
             registry: registry.clone(),
         });
-        let stopped = tokio::spawn(supervise(ctx, registry));
+        let stopped = tokio::spawn(supervise(ctx, registry, members));
         Ok(Started { service, stopped })
     })
 }
 
 /// Runs the links, and a task for each stream of the range map and for the meta stream, until
 /// shutdown.
-async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), ServiceFailure> {
+async fn supervise(
+    ctx: Arc<Context>,
+    registry: Arc<Registry>,
+    configured: Members,
+) -> Result<(), ServiceFailure> {
     // The links end last: the streams need them to hand their ranges over.
     let stop = CancellationToken::new();
     let mut links = JoinSet::new();
@@ -152,6 +167,7 @@ async fn supervise(ctx: Arc<Context>, registry: Arc<Registry>) -> Result<(), Ser
     let mut failed = None;
     while failed.is_none() {
         let known = map.borrow_and_update().clone();
+        ctx.note_members(known.members.stored().unwrap_or(&configured));
         for stream in ctx.streams() {
             if let Some(task) = stream::task(&ctx, &registry, stream) {
                 streams.spawn(carry::carried(task));

@@ -20,11 +20,12 @@ pub struct AgreedSettings {
     /// The duration of an owner's lease. When an owner is lost, writes to its ranges stop for about
     /// this long. Milliseconds.
     pub lease_ms: u64,
-    /// How far in the future commits are placed (R16): `{ fixed = { ms = 0 } }`, the default, or
+    /// How far in the future commits are placed (R16): `{ fixed = { ms = 0 } }`, or
     /// `{ auto = { floor_ms = 0, ceiling_ms = 250 } }`, which measures what the journal needs. With
     /// a lead of 0 a commit takes one quorum write, and a read of a range under writes waits for
     /// the commits in flight. With a sufficient lead reads do not wait, and each commit takes at
-    /// least the lead.
+    /// least the lead. Unless it is set, it is 0 while one region has storage nodes, and with
+    /// several it is automatic, up to 250 ms or half of the lease.
     pub lead: Lead,
     /// The MVCC retention: how long old versions are kept; the newest version of a key is always
     /// kept. Seconds.
@@ -40,7 +41,7 @@ impl Default for AgreedSettings {
         Self {
             max_clock_error_ms: 250,
             lease_ms: 1_000,
-            lead: Lead::Fixed { ms: 0 },
+            lead: Lead::BY_REGIONS,
             // One second more than the longest transaction plus the longest deadline: room for
             // clock errors.
             retention_s: limits::DEFAULT_RETENTION.as_secs() + 1,
@@ -63,16 +64,12 @@ impl AgreedSettings {
 
     /// The shortest lead.
     pub fn lead_floor(&self) -> Duration {
-        match self.lead {
-            Lead::Auto { floor_ms: ms, .. } | Lead::Fixed { ms } => Duration::from_millis(ms),
-        }
+        self.lead.bounds(self.lease()).0
     }
 
     /// The longest lead.
     pub fn lead_ceiling(&self) -> Duration {
-        match self.lead {
-            Lead::Auto { ceiling_ms: ms, .. } | Lead::Fixed { ms } => Duration::from_millis(ms),
-        }
+        self.lead.bounds(self.lease()).1
     }
 
     /// How far ahead of its clock a journal node must at least accept timestamps (R20).

@@ -7,12 +7,6 @@ use std::time::Duration;
 use super::links::Delay;
 use crate::config::{AgreedSettings, Lead, RangeSection, RegionKind, RegionSection};
 
-/// The default lead with several regions: commits may be placed this far ahead, so that reads need
-/// not wait in any region.
-const REGIONS_LEAD: Lead = Lead::Auto {
-    floor_ms: 0,
-    ceiling_ms: 250,
-};
 /// The shortest lease, in round trips over the longest link.
 const ROUND_TRIPS_PER_LEASE: u32 = 4;
 
@@ -40,8 +34,7 @@ pub struct Options {
     /// The limits of the protocol. A long lease also lengthens the timeouts of services and
     /// clients.
     pub settings: AgreedSettings,
-    /// How far in the future commits are placed. `None`: as in `settings`, but tuned automatically
-    /// if there are several regions and `settings` has the default.
+    /// How far in the future commits are placed. `None`: as in `settings`.
     pub lead: Option<Lead>,
     /// How long the services may take to become ready.
     pub start_timeout: Duration,
@@ -172,9 +165,6 @@ impl Options {
     pub(super) fn settings_for(&self, region_count: usize, longest_delay: Duration) -> AgreedSettings {
         let mut settings = self.settings.clone();
         if region_count > 1 {
-            if settings.lead == AgreedSettings::default().lead {
-                settings.lead = REGIONS_LEAD;
-            }
             let needed = longest_delay * 2 * ROUND_TRIPS_PER_LEASE;
             settings.lease_ms = settings
                 .lease_ms

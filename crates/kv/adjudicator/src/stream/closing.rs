@@ -25,7 +25,6 @@ use tokio::time::Instant;
 
 use super::calls::RaisedFloor;
 use super::replica_link::ReplicaLink;
-use crate::config;
 use crate::context::Context;
 use crate::request::CloseQuestion;
 use lead_meter::LeadMeter;
@@ -98,9 +97,9 @@ impl Closing {
 
     /// How far ahead of the present to commit and to close (R2, R13, R16).
     pub(super) fn lead(&mut self, now: Interval) -> Lead {
-        let lead = match self.ctx.config.lead {
-            config::Lead::Fixed { ms } => self.ctx.config.lead_policy().fixed(Duration::from_millis(ms)),
-            config::Lead::Auto { .. } => self.lead_meter.lead(now),
+        let lead = match self.ctx.fixed_lead() {
+            Some(lead) => self.ctx.config.lead_policy().fixed(lead),
+            None => self.lead_meter.lead(now),
         };
         self.last_lead = lead.close;
         lead
@@ -180,7 +179,7 @@ impl Closing {
     /// Whether this journal node may learn of commits late: no storage node or watch reads the
     /// range through it, and the lead does not depend on that time.
     pub(super) fn may_lag(&self, journal: usize, now: Interval) -> bool {
-        matches!(self.ctx.config.lead, config::Lead::Fixed { .. })
+        self.ctx.fixed_lead().is_some()
             && !self.lead_meter.is_read(journal, now)
             && self
                 .followed

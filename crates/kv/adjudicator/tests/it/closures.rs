@@ -6,10 +6,11 @@ use futures::{StreamExt, stream};
 use meridian_adjudicator::{Config, Lead};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{CloseThroughRequest, RaiseFloorRequest};
-use meridian_types::Timestamp;
+use meridian_types::{Member, Members, Role, Timestamp};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, REGION, STREAM, Txn};
+use super::moves::member;
 
 /// Checks R13 for everything in the journal nodes: each commit at or below a closed timestamp is at
 /// or before the lsn that it names.
@@ -312,4 +313,56 @@ async fn the_lead_covers_the_journal_nodes_that_are_read_from() {
         "{both:?}"
     );
     assert!(near_again < Duration::from_millis(40), "{near_again:?}");
+}
+
+/// A storage node, and a node with this role in another region.
+fn members_with(role: Role, version: u64) -> Members {
+    let far = Member {
+        region: "r2".to_owned(),
+        ..member("far", role)
+    };
+    let near = [member("a1", Role::Adjudicator), member("s1", Role::Storage)];
+    let journals = ["j1", "j2", "j3"].map(|name| member(name, Role::Journal));
+    Members {
+        version,
+        ..Members::configured(near.into_iter().chain(journals).chain([far]))
+    }
+}
+
+/// Whether the range has a lead after it was read and written.
+async fn has_lead(cluster: &mut Cluster) -> bool {
+    let mut decider = cluster.decider("a1").await;
+    for _ in 0..5 {
+        cluster.close_through("a1", Timestamp(0)).await;
+        let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
+        decider.commit(&txn).await;
+        sleep(Duration::from_millis(50)).await;
+    }
+    cluster.status("a1").lead_ns > 0
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_default_lead_follows_the_regions_with_storage() {
+    for (lead, in_one, in_two) in [
+        (Lead::BY_REGIONS, false, true),
+        (Lead::Fixed { ms: 0 }, false, false),
+        (Config::default().lead, true, true),
+    ] {
+        let config = Config {
+            lead,
+            ..Config::default()
+        };
+        let mut cluster = Cluster::start_with(&["a1"], config).await;
+        for journal in &cluster.journals {
+            journal.set_delay(Duration::from_millis(1));
+        }
+        cluster.stop("a1").await;
+        cluster.configured = members_with(Role::Storage, 0);
+        cluster.start_adjudicator("a1").await;
+        assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, as configured");
+        cluster.set_members(members_with(Role::Journal, 1));
+        assert_eq!(has_lead(&mut cluster).await, in_one, "{lead:?}, with a witness");
+        cluster.set_members(members_with(Role::Storage, 2));
+        assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, after a join");
+    }
 }

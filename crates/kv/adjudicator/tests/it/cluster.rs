@@ -106,6 +106,8 @@ pub struct Cluster {
     network: Network,
     txns: u128,
     pub config: Config,
+    /// The members in the configuration of the adjudicators that start from now on.
+    pub configured: Members,
 }
 
 impl Cluster {
@@ -165,6 +167,7 @@ impl Cluster {
             adjudicators: BTreeMap::new(),
             network,
             txns: 0,
+            configured: Members::default(),
             config,
         }
     }
@@ -198,8 +201,10 @@ impl Cluster {
         let config = self.config.clone();
         let network = env.network.clone();
         let (_, logged) = watch::channel(Logged::ALL);
+        let members = self.configured.clone();
+        let nodes = meridian_adjudicator::ConfiguredNodes { journals, members };
         let started =
-            meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown.clone())
+            meridian_adjudicator::start(config, env, map, logged, nodes, committed, shutdown.clone())
                 .await
                 .unwrap();
         let mut routes = RoutesBuilder::default();

@@ -261,11 +261,14 @@ async fn a_link_task_that_panics_ends_the_process() {
     );
     let (_map, map) = watch::channel(Arc::new(RangeMap::single(vec!["a1".into()])));
     let shutdown = CancellationToken::new();
-    let journals = vec!["j1".into()];
+    let nodes = meridian_adjudicator::ConfiguredNodes {
+        journals: vec!["j1".into()],
+        ..Default::default()
+    };
     let committed = CommittedWatch::default();
     let (_, logged) = watch::channel(Logged::ALL);
     let started =
-        meridian_adjudicator::start(Config::default(), env, map, logged, journals, committed, shutdown)
+        meridian_adjudicator::start(Config::default(), env, map, logged, nodes, committed, shutdown)
             .await
             .unwrap();
     let ended = tokio::time::timeout(Duration::from_secs(5), started.stopped).await;

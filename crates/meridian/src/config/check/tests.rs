@@ -172,6 +172,16 @@ fn contradicting_bounds_are_found() {
 }
 
 #[test]
+fn the_default_lead_fits_any_lease() {
+    for (lease_ms, ceiling_ms) in [(100, 50), (5_000, 250)] {
+        let text = format!("{GOOD}\n[cluster.settings]\nlease_ms = {lease_ms}\n");
+        assert_eq!(problems(&text), problems(GOOD));
+        let settings = File::parse(&text).unwrap().cluster.settings;
+        assert_eq!(settings.lead_ceiling().as_millis(), ceiling_ms);
+    }
+}
+
+#[test]
 fn shared_settings_are_refused_in_a_node_section() {
     let found = problems(&format!(
         "{GOOD}\n[node.settings.adjudicator]\nlease_length_ms = 9\n"

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::direct::{self, Messages};
+use crate::direct::{self, Messages, Shortcut};
 use crate::internal::adjudicator_client::AdjudicatorClient;
 use crate::internal::closures_client::ClosuresClient;
 use crate::internal::{CloseThroughRequest, CloseThroughResponse};
@@ -22,6 +22,10 @@ use crate::network::{Network, Transport};
 const MAX_STREAMS: usize = 256;
 /// For this long an unused stream keeps its slot, and unary calls replace one that has failed.
 const KEPT_FOR: Duration = Duration::from_secs(10);
+
+/// Lets an owner of this process close its range in the caller's task. It reads only `stream`,
+/// `timestamp` and `applied`, and answers only if the range is then closed through the timestamp.
+pub type CloseNow = Shortcut<CloseThroughRequest, CloseThroughResponse>;
 
 /// The streams to owners.
 pub struct ClosureStreams {
@@ -51,6 +55,13 @@ impl ClosureStreams {
         Ok(Box::pin(client.close_through(request)).await?.into_inner())
     }
 
+    /// The shortcut of the node that has last answered for a journal's stream, if that node is in
+    /// this process.
+    pub fn shortcut(&self, stream: u64) -> Option<CloseNow> {
+        let kept = self.kept.lock();
+        kept.0.get(&stream)?.stream.as_ref()?.shortcut.clone()
+    }
+
     async fn ask_on_stream(
         &self,
         owner: &NodeName,
@@ -72,6 +83,7 @@ impl ClosureStreams {
 struct ClosureStream {
     requests: mpsc::Sender<CloseThroughRequest>,
     answers: Messages<CloseThroughResponse>,
+    shortcut: Option<CloseNow>,
 }
 
 /// An answer, and the stream for the next request.
@@ -83,9 +95,16 @@ impl ClosureStream {
         let (requests, queue) = mpsc::channel(1);
         let all = stream::iter([first]).chain(ReceiverStream::new(queue));
         let mut client = ClosuresClient::new(transport);
-        let opened = client.close_through(direct::request(all.boxed())).await;
-        let answers = direct::replies(opened.ok()?);
-        Self { requests, answers }.answer().await
+        let opened = client.close_through(direct::request(all.boxed())).await.ok()?;
+        let shortcut = direct::shortcut(&opened);
+        let answers = direct::replies(opened);
+        Self {
+            requests,
+            answers,
+            shortcut,
+        }
+        .answer()
+        .await
     }
 
     async fn ask(self, request: CloseThroughRequest) -> Option<Answered> {
@@ -165,7 +184,12 @@ mod tests {
         for id in 0..further {
             assert!(matches!(kept.take(id, &owner), Way::NewStream));
             let (requests, answers) = (mpsc::channel(1).0, stream::empty().boxed());
-            kept.keep(id, &owner, Some(ClosureStream { requests, answers }));
+            let stream = ClosureStream {
+                requests,
+                answers,
+                shortcut: None,
+            };
+            kept.keep(id, &owner, Some(stream));
         }
         assert!(matches!(kept.take(further, &owner), Way::SingleCall));
         tokio::time::advance(KEPT_FOR).await;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use meridian_rpc::closure_streams::CloseNow;
 use meridian_rpc::internal::{AppendReply, AppendRequest, Closure, Entry};
 use meridian_rpc::v1::OwnedRangeStatus;
 use meridian_types::{Epoch, LogBase, Position, StreamId};
@@ -79,6 +80,7 @@ pub(crate) struct StreamHandle {
     pub(crate) commits: mpsc::Sender<Work>,
     /// Votes and decisions from other adjudicators.
     pub(crate) peer_messages: mpsc::Sender<PeerMessage>,
+    pub(crate) close_now: CloseNow,
     pub(crate) budget: Arc<Budget>,
     pub(crate) meter: Arc<Meter>,
     pub(crate) status: Arc<Mutex<OwnedRangeStatus>>,
@@ -118,6 +120,16 @@ impl Registry {
 
     pub(crate) fn stream(&self, stream: StreamId) -> Option<StreamHandle> {
         self.inner.lock().streams.get(&stream).cloned()
+    }
+
+    /// Lets a reader of this process close the range of any stream. It may outlive the registry.
+    pub(crate) fn shortcut(self: &Arc<Self>) -> CloseNow {
+        let registry = Arc::downgrade(self);
+        Arc::new(move |request| {
+            let (registry, stream) = (registry.upgrade()?, StreamId(request.stream));
+            let close_now = registry.inner.lock().streams.get(&stream)?.close_now.clone();
+            close_now(request)
+        })
     }
 
     pub(crate) fn streams(&self) -> Vec<(StreamId, StreamHandle)> {

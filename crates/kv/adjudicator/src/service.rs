@@ -304,7 +304,7 @@ impl Closures for AdjudicatorService {
         });
         // An idle stream must not delay the end of the process.
         let shutdown = self.ctx.shutdown.clone().cancelled_owned();
-        Ok(responder.respond(answers.take_until(shutdown).boxed()))
+        Ok(responder.respond_with(answers.take_until(shutdown).boxed(), self.registry.shortcut()))
     }
 }
 

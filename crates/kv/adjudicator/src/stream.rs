@@ -13,6 +13,7 @@
 mod calls;
 mod closing;
 mod cross;
+mod idle_owner;
 mod lifecycle;
 mod log;
 mod map_reports;
@@ -36,6 +37,7 @@ use crate::log_ahead::LogAhead;
 use crate::meter::Meter;
 use crate::registry::{Registry, StreamHandle};
 use crate::request::Budget;
+use idle_owner::IdleOwner;
 use task::{Inbox, Task};
 
 /// Events of the journal nodes that may wait. With more, the links wait (backpressure).
@@ -55,11 +57,13 @@ pub(crate) fn task(
     let (questions, question_inbox) = mpsc::channel(QUESTIONS);
     let (commits, commit_inbox) = mpsc::channel(ctx.config.queue_requests);
     let (peer_messages, peer_inbox) = mpsc::channel(PEER_MESSAGES);
+    let idle_owner = IdleOwner::default();
     let handle = StreamHandle {
         link_events,
         questions,
         commits,
         peer_messages,
+        close_now: idle_owner.shortcut(),
         budget: Arc::new(Budget::new(ctx.config.queue_bytes)),
         status: Arc::new(Mutex::new(OwnedRangeStatus::default())),
         meter: Arc::new(Meter::new(stream, ctx.env.rng())),
@@ -78,6 +82,6 @@ pub(crate) fn task(
         peer_messages: peer_inbox,
         commits: commit_inbox,
     };
-    let task = Task::new(ctx.clone(), stream, inbox, handle, connections);
+    let task = Task::new(ctx.clone(), stream, inbox, handle, idle_owner, connections);
     Some(task.run())
 }

@@ -291,7 +291,7 @@ impl Closing {
 
     /// Closes for a reader, further ahead while the range is not written. The journal nodes learn
     /// of it with the next periodic closed timestamp.
-    fn close_on_demand(&mut self, adjudication: &mut Adjudication) -> Option<Closure> {
+    pub(super) fn close_on_demand(&mut self, adjudication: &mut Adjudication) -> Option<Closure> {
         let now = self.ctx.now();
         let lead = self.lead(now).close;
         let ahead = self.idle_lead.on_request(now);

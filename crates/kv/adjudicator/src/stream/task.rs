@@ -19,7 +19,8 @@ use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::calls::{CallResult, PendingCalls};
+use super::calls::CallResult;
+use super::idle_owner::IdleOwner;
 use super::lifecycle::{Handover, Phase, Placement};
 use super::owner::Owner;
 use super::replica_link::ReplicaLink;
@@ -61,6 +62,8 @@ pub(super) struct Task {
     /// One for each journal node up to the last that was ever connected.
     links: Vec<ReplicaLink>,
     role: Role,
+    /// Has the owner instead of `role` during [`Self::next_event`].
+    idle_owner: IdleOwner,
     /// What a standby has read of the stream's log.
     standby_log: StandbyLog,
     /// Reads the log while another node owns the stream.
@@ -107,6 +110,7 @@ impl Task {
         stream: StreamId,
         inbox: Inbox,
         handle: StreamHandle,
+        idle_owner: IdleOwner,
         connections: Vec<Option<Connection>>,
     ) -> Self {
         let mut links: Vec<ReplicaLink> = connections.iter().map(|_| ReplicaLink::default()).collect();
@@ -125,6 +129,7 @@ impl Task {
             handle,
             links,
             role: Role::Standby,
+            idle_owner,
             standby_log: StandbyLog::default(),
             following: None,
             recovery: None,
@@ -173,6 +178,7 @@ impl Task {
         self.end();
     }
 
+    /// Not cancel safe: the owner would stay lent.
     async fn next_event(&mut self, shutdown: &mut Dormant<'_>) -> Event {
         let wake = self.next_wake();
         let takes_commits = self.takes_commits();
@@ -184,15 +190,16 @@ impl Task {
             release_until,
             map,
             role,
+            idle_owner,
             handover,
             slowness_changed,
             ..
         } = self;
-        let calls = match role {
-            Role::Owner(owner) => Some(owner.calls()),
-            Role::Standby | Role::Recovering => None,
-        };
-        tokio::select! {
+        match std::mem::replace(role, Role::Standby) {
+            Role::Owner(owner) => idle_owner.lend(owner),
+            other => *role = other,
+        }
+        let event = tokio::select! {
             biased;
             () = shutdown, if release_until.is_none() => Event::Shutdown,
             Some(event) = inbox.link_events.recv() => Event::Link(event),
@@ -203,11 +210,15 @@ impl Task {
             () = sleep_until(wake) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
             Some(message) = inbox.peer_messages.recv(), if !is_awaited => Event::Peer(message),
-            result = next_result(calls) => Event::CallResult(result),
+            result = idle_owner.next_result() => Event::CallResult(result),
             Some(work) = inbox.commits.recv(), if takes_commits => Event::Commit(work),
             // This never ends by itself.
             () = finished(following) => Event::Timer,
+        };
+        if let Some(owner) = idle_owner.take_back() {
+            *role = Role::Owner(owner);
         }
+        event
     }
 
     /// Takes what has queued up in the meantime, so that it is decided, sent and synced together.
@@ -468,13 +479,6 @@ impl Task {
         while let Ok(question) = self.inbox.questions.try_recv() {
             question.not_owner(self.stream.0, None);
         }
-    }
-}
-
-async fn next_result(calls: Option<&mut PendingCalls>) -> CallResult {
-    match calls {
-        Some(calls) if !calls.is_empty() => calls.select_next_some().await,
-        _ => std::future::pending().await,
     }
 }
 

@@ -366,3 +366,35 @@ async fn only_the_default_lead_follows_the_regions_with_storage() {
         assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, after a join");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_local_reader_closes_at_once_while_the_owner_serves_with_a_lease() {
+    let config = Config {
+        lead: Lead::Fixed { ms: 0 },
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    let mut decider = cluster.decider("a1").await;
+    let close_now = cluster.local_reader("a1", STREAM).await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "a");
+    let applied = decider.commit(&txn).await.lsn;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "b");
+    sleep(Duration::from_millis(105)).await;
+    let answer = close_now(cluster.now(), applied).unwrap();
+    assert_eq!(answer.in_flight, None);
+    let committed = decider.commit(&txn).await;
+    assert!(committed.commit > answer.closed);
+
+    sleep(Duration::from_millis(5)).await;
+    let answer = close_now(cluster.now(), applied).unwrap();
+    assert_eq!(answer.closure.unwrap().after[0].lsn, committed.lsn);
+    assert_eq!(answer.in_flight.unwrap().keys, ["b"]);
+    assert_eq!(close_now(Timestamp::MAX, applied), None);
+
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(close_now(cluster.now(), applied), None, "the lease has lapsed");
+    cluster.close_through("a1", cluster.now()).await;
+    assert!(close_now(cluster.now(), applied).is_some());
+    cluster.stop("a1").await;
+    assert_eq!(close_now(Timestamp::ZERO, applied), None, "the range is released");
+}

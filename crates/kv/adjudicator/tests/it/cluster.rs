@@ -270,6 +270,25 @@ impl Cluster {
         closures_client::ClosuresClient::new(self.network.transport(&name.into()))
     }
 
+    /// Asks to close a stream's range, like a storage node in the adjudicator's process. Returns
+    /// the shortcut, which takes a timestamp and the applied lsn.
+    pub async fn local_reader(
+        &self,
+        name: &str,
+        stream: u64,
+    ) -> impl Fn(Timestamp, u64) -> Option<CloseThroughResponse> + use<> {
+        let request = move |at: Timestamp, applied| CloseThroughRequest {
+            stream,
+            timestamp: at.0,
+            applied,
+            ..CloseThroughRequest::default()
+        };
+        let streams = meridian_rpc::closure_streams::ClosureStreams::new(self.network.clone());
+        streams.ask(&name.into(), request(self.now(), 0)).await.unwrap();
+        let close_now = streams.shortcut(stream).unwrap();
+        move |at, applied| close_now(&request(at, applied))
+    }
+
     /// From now on the adjudicators follow the range map in the meta stream.
     pub fn follow_map(&self) {
         let (env, _) = self.env("follower");

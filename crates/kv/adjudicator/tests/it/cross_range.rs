@@ -504,3 +504,21 @@ async fn a_grant_waits_for_the_open_vote_on_its_key() {
     };
     assert_eq!(locked(&mut world.other, id).await.newest, committed.commit);
 }
+
+/// R12.
+#[tokio::test(start_paused = true)]
+async fn a_local_reader_cannot_close_over_an_open_vote() {
+    let mut world = World::start().await;
+    let close_now = world.cluster.local_reader("a2", OTHER).await;
+    // The other stream's floor holds a new owner back (R19).
+    sleep(Duration::from_secs(2)).await;
+    assert!(close_now(world.cluster.now(), 0).is_some());
+    let txn = world.txn("a", "x");
+    let vote = world.send_other(&txn).await;
+    assert!(matches!(
+        world.other.answer(vote).await,
+        decision::Result::Voted(_)
+    ));
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(close_now(world.cluster.now(), 0), None);
+}

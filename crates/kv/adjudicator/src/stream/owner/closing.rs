@@ -19,6 +19,9 @@ use crate::stream::replica_link::ReplicaLink;
 
 /// Keys in flight that one answer names at most, and their bytes.
 const MAX_IN_FLIGHT: (usize, usize) = (1_024, 64 << 10);
+/// The same for [`Owner::close_now`]. Each of its readers pays for the list, while all that wait
+/// share the answer to a request.
+const MAX_IN_FLIGHT_NOW: (usize, usize) = (32, 64 << 10);
 
 impl Owner {
     /// R15: a read waits for the range to be closed.
@@ -39,6 +42,28 @@ impl Owner {
         {
             self.answer_read(read, closed_ts);
         }
+    }
+
+    /// R15: closes the range in the task of a reader that has applied the stream up to `applied`.
+    /// `None` if the reader would have to wait.
+    ///
+    /// The owner's task is not woken, so nothing here may give it work. The range is therefore one
+    /// that is already in use, and the reader's periodic requests (R16) keep it so.
+    pub(in crate::stream) fn close_now(
+        &mut self,
+        through: Timestamp,
+        applied: Lsn,
+    ) -> Option<CloseThroughResponse> {
+        if !self.closes_periodically(Instant::now()) {
+            return None;
+        }
+        let closed_ts = self.closing.close_on_demand(&mut self.adjudication)?;
+        (closed_ts.x >= through).then(|| CloseThroughResponse {
+            closed: closed_ts.x.0,
+            in_flight: self.in_flight(&closed_ts, applied, MAX_IN_FLIGHT_NOW),
+            closure: Some(closing::to_wire(closed_ts)),
+            ..CloseThroughResponse::default()
+        })
     }
 
     /// Answers the reads that waited for a closed timestamp, as far as that is possible now.
@@ -70,7 +95,7 @@ impl Owner {
     fn answer_read(&self, read: WaitingRead, closed_ts: Option<Closure>) {
         let in_flight = closed_ts
             .as_ref()
-            .and_then(|closed_ts| self.in_flight(closed_ts, read.applied));
+            .and_then(|closed_ts| self.in_flight(closed_ts, read.applied, MAX_IN_FLIGHT));
         let _ = read.reply.send(CloseThroughResponse {
             closed: closing::closed(closed_ts.as_ref()).0,
             in_flight,
@@ -83,12 +108,12 @@ impl Owner {
 
     /// The keys that the records after `applied` write. A reader that has the stream up to there
     /// need not wait for the closed timestamp if it reads none of them.
-    fn in_flight(&self, closed_ts: &Closure, applied: Lsn) -> Option<InFlight> {
+    fn in_flight(&self, closed_ts: &Closure, applied: Lsn, limits: (usize, usize)) -> Option<InFlight> {
         let own = closed_ts.after.iter().find(|(stream, _)| *stream == self.stream);
         if own.is_none_or(|(_, lsn)| *lsn <= applied) {
             return None;
         }
-        let (max_keys, max_bytes) = MAX_IN_FLIGHT;
+        let (max_keys, max_bytes) = limits;
         let keys = self.adjudication.in_flight(applied, max_keys)?;
         let bytes: usize = keys.iter().map(|key| key.0.len()).sum();
         let keys = keys.into_iter().map(|key| key.0).collect();

@@ -248,6 +248,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::RunExpiry => "storage: a superseded run is deleted when the horizon reaches it",
         Rule::RunSweep => "storage: garbage collection removes tombstones that hide versions in runs",
         Rule::ShortcutCut => "storage: the shortcut takes the first rows of a long scan for all",
+        Rule::LocalClosure => "R14: a read that closes its range itself overtakes the entries in flight",
         Rule::DirectReplies => "rpc: a direct call reads its replies from the empty body",
         Rule::ReplayTriggers => "SQL: a replay loses deferred triggers and checks",
         Rule::DeferredUnique => "SQL: a deferrable unique constraint misses concurrent writers",

@@ -37,6 +37,7 @@ const EXPECTED: [&str; 20] = [
 const PATHS: &[(&str, u64)] = &[
     ("direct-call", 24),
     ("shortcut", 24),
+    ("local-closure", 24),
     ("sweep", 24),
     ("purge", 24),
     ("compaction", 24),

@@ -19,17 +19,17 @@ const NAME: &str = "I6 reads are final";
 struct Node<'a> {
     applied: BTreeMap<StreamId, Lsn>,
     closed: BTreeMap<RangeId, Timestamp>,
-    /// Ranges that are closed further, except for these keys.
-    nearly: BTreeMap<RangeId, (Timestamp, &'a [Key])>,
+    /// Ranges that are closed further, except for these keys. Each stays true after a later one.
+    nearly: BTreeMap<RangeId, Vec<(Timestamp, &'a [Key])>>,
 }
 
 impl Node<'_> {
     /// Whether a range is closed for these keys.
     fn is_closed(&self, range: RangeId, at: Timestamp, keys: &KeyRange) -> bool {
         let is_free = |in_flight: &[Key]| !in_flight.iter().any(|key| keys.contains(key.as_ref()));
-        let nearly = self.nearly.get(&range);
+        let mut nearly = self.nearly.get(&range).into_iter().flatten();
         self.closed.get(&range).is_some_and(|closed| *closed >= at)
-            || nearly.is_some_and(|(x, in_flight)| *x >= at && is_free(in_flight))
+            || nearly.any(|(x, in_flight)| *x >= at && is_free(in_flight))
     }
 }
 
@@ -64,10 +64,13 @@ pub fn check(log: &Log<'_>) -> Vec<Violation> {
                 let node = nodes.entry(name).or_default();
                 let closed = node.closed.entry(closure.range).or_default();
                 *closed = (*closed).max(closure.x);
+                let nearly = node.nearly.entry(closure.range).or_default();
+                nearly.retain(|(x, _)| *x > closure.x);
             }
             Event::NearlyComplete { closure, in_flight } => {
                 let node = nodes.entry(name).or_default();
-                node.nearly.insert(closure.range, (closure.x, in_flight));
+                let nearly = node.nearly.entry(closure.range).or_default();
+                nearly.push((closure.x, in_flight));
             }
             Event::LookedUp { at, key, .. } => {
                 let keys = KeyRange::point(key.clone());

@@ -220,6 +220,7 @@ impl Mutation {
                 "fjall, a short retention, deletions, reads of the past",
                 storage::compacting,
             ),
+            Self::Rule(Rule::LocalClosure) => ("nodes with all roles, no lead", storage::beside_owners),
             Self::Rule(Rule::ShortcutCut | Rule::DirectReplies) => {
                 ("nodes with all roles", storage::together)
             }

@@ -284,6 +284,8 @@ pub enum Rule {
     RunSweep,
     /// A scan that the shortcut has cut short is sent again on the stream.
     ShortcutCut,
+    /// R14 holds for a closed timestamp that a read gets from an owner of its process.
+    LocalClosure,
     /// A caller within the process takes the replies that the service has attached.
     DirectReplies,
     /// SQL: a replay queues the deferred triggers and checks of its statements again.
@@ -308,7 +310,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 132] = [
+    pub const ALL: [Self; 133] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -431,6 +433,7 @@ impl Rule {
         Self::RunExpiry,
         Self::RunSweep,
         Self::ShortcutCut,
+        Self::LocalClosure,
         Self::DirectReplies,
         Self::ReplayTriggers,
         Self::DeferredUnique,
@@ -568,6 +571,7 @@ impl Rule {
             Self::RunExpiry => "run-expiry",
             Self::RunSweep => "run-sweep",
             Self::ShortcutCut => "shortcut-cut",
+            Self::LocalClosure => "local-closure",
             Self::DirectReplies => "direct-replies",
             Self::ReplayTriggers => "replay-triggers",
             Self::DeferredUnique => "deferred-unique",

@@ -1,5 +1,4 @@
-//! Follows the journal's feeds and applies them. The only task that writes versions and raises
-//! `closed`.
+//! Follows the journal's feeds and applies them. The only task that writes versions.
 //!
 //! ```text
 //! feeds ── entries, closed timestamps ──> Intake ── batch ──> store ── then ──> closed (wakes reads)
@@ -101,6 +100,7 @@ impl Applier {
             );
         }
         self.intake = Intake::new(self.shared.config.keys.clone(), progress);
+        self.intake.published = Some(self.shared.closed.subscribe());
         Ok(())
     }
 

@@ -200,6 +200,8 @@ impl ClosedTsRequester {
                     CloseAnswer::Failed(format!("{} did not answer in {limit:?}", owner.node))
                 }
             };
+            let (shortcut, map) = (streams.shortcut(stream.0), shared.owners.map());
+            shared.local_owners.note(range, stream, shortcut, &map);
             (range, want.at, answer)
         }
         .boxed()

@@ -4,6 +4,8 @@
 //! the feed, and another journal node is tried. A write at or below the closed timestamp stops the
 //! node, because reads may have been answered without it.
 
+mod finality;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,9 +18,11 @@ use meridian_rpc::internal::{Closure, Entry, FeedEvent, SkippedEntries, Trimmed 
 use meridian_rpc::write_set;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Epoch, Key, KeyRange, Lsn, Position, RangeId, RangeMap, StreamId, Timestamp};
+use tokio::sync::watch;
 
 use crate::error::FeedFault;
 use crate::store::{AppliedBatch, Progress, VersionWrite};
+use finality::check_final;
 
 /// Gathers the events of a feed in order. The caller must apply a batch before it uses the closed
 /// timestamps that came with it.
@@ -29,6 +33,8 @@ pub(crate) struct Intake {
     /// The closed timestamp of each range, including those that are not applied yet. No later write
     /// may be at or below it.
     closed: ClosedMap,
+    /// The same holds for those that reads use, which owners of this process raise too.
+    pub published: Option<watch::Receiver<ClosedMap>>,
     /// Whether a closed timestamp was accepted, so that reads may have been answered.
     has_closed: bool,
     gathered: Gathered,
@@ -84,6 +90,7 @@ impl Intake {
             keys,
             progress,
             closed: ClosedMap::new(),
+            published: None,
             has_closed: false,
             has_partial_feeds: false,
             gathered: Gathered::default(),
@@ -265,56 +272,17 @@ impl Intake {
     }
 
     fn take_writes(&mut self, stream: StreamId, entry: &Entry, map: &RangeMap) -> Result<(), FeedFault> {
-        let commit = Timestamp(entry.timestamp);
         let lsn = entry.lsn;
         let mut writes = writes_of(entry, &self.keys)
             .map_err(|error| FeedFault::Broken(format!("stream {stream}: entry {lsn}: {error}")))?;
-        for deletion in &writes.deletions {
-            self.check_deletion(stream, entry, deletion, map)?;
-        }
-        for VersionWrite { key, .. } in &writes.versions {
-            if let Some(range) = map.lookup(key)
-                && self.closed.covers_key(range.id, commit, key.as_ref())
-            {
-                return Err(FeedFault::Violation(format!(
-                    "entry {lsn} of epoch {} of stream {stream} wrote {key} at {commit}, but range {} was closed \
-                     through {}",
-                    Epoch(entry.epoch),
-                    range.id,
-                    self.closed.reach(range.id)
-                )));
-            }
+        check_final(&self.closed, stream, entry, &writes, map)?;
+        if let Some(published) = &self.published {
+            check_final(&published.borrow(), stream, entry, &writes, map)?;
         }
         self.gathered.bytes += entry.payload.len();
         self.gathered.batch.versions.append(&mut writes.versions);
         self.gathered.batch.deletions.extend(writes.deletions);
         Ok(())
-    }
-
-    /// I6: a deletion below a closed timestamp would change what reads have found. No closed
-    /// timestamp may except some keys only while a whole range is being deleted, so it does not
-    /// matter which keys it excepts.
-    fn check_deletion(
-        &self,
-        stream: StreamId,
-        entry: &Entry,
-        deletion: &RangeDeletion,
-        map: &RangeMap,
-    ) -> Result<(), FeedFault> {
-        let mut ranges = map.overlapping(&deletion.keys);
-        match ranges.find(|range| self.closed.reach(range.id) >= deletion.timestamp) {
-            None => Ok(()),
-            Some(range) => Err(FeedFault::Violation(format!(
-                "entry {} of epoch {} of stream {stream} deleted keys from {} on at {}, but range {} was closed through \
-                 {}",
-                entry.lsn,
-                Epoch(entry.epoch),
-                deletion.keys.start,
-                deletion.timestamp,
-                range.id,
-                self.closed.reach(range.id)
-            ))),
-        }
     }
 
     /// The fault for a trimmed stream. It is a broken feed if the next entry is not trimmed.
@@ -367,10 +335,7 @@ impl Intake {
 
     fn accept_closed_ts(&mut self, closed_ts: &closing::Closure) {
         let (range, x) = (closed_ts.range, closed_ts.x);
-        tracing::trace!(
-            target: events::TARGET, event = "complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
-            after = ?closed_ts.after
-        );
+        log_complete(closed_ts);
         self.closed.close(range, x);
         self.has_closed = true;
         self.gathered.closed_timestamps.push((range, x));
@@ -379,10 +344,7 @@ impl Intake {
     fn accept_closed_ts_except(&mut self, closed_ts: &closing::Closure, in_flight: Arc<BTreeSet<Key>>) {
         let (range, x) = (closed_ts.range, closed_ts.x);
         if self.closed.close_except(range, x, in_flight.clone()) {
-            tracing::trace!(
-                target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
-                after = ?closed_ts.after, in_flight = ?in_flight
-            );
+            log_nearly_complete(closed_ts, &in_flight);
             self.has_closed = true;
             self.gathered.closed_except.push(ClosedExcept {
                 range,
@@ -415,7 +377,25 @@ pub(crate) fn writes_of(entry: &Entry, keys: &KeyRange) -> Result<AppliedBatch, 
     })
 }
 
-fn from_wire(closed_ts: Closure) -> closing::Closure {
+/// Logs the event `complete`.
+pub(crate) fn log_complete(closed_ts: &closing::Closure) {
+    let (range, x) = (closed_ts.range, closed_ts.x);
+    tracing::trace!(
+        target: events::TARGET, event = "complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
+        after = ?closed_ts.after
+    );
+}
+
+/// Logs the event `nearly_complete`.
+pub(crate) fn log_nearly_complete(closed_ts: &closing::Closure, in_flight: &BTreeSet<Key>) {
+    let (range, x) = (closed_ts.range, closed_ts.x);
+    tracing::trace!(
+        target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,
+        after = ?closed_ts.after, in_flight = ?in_flight
+    );
+}
+
+pub(crate) fn from_wire(closed_ts: Closure) -> closing::Closure {
     let after = closed_ts.after.into_iter();
     closing::Closure {
         range: RangeId(closed_ts.range),

@@ -15,6 +15,7 @@
 //! | `feeds` | keeps a feed open to the nearest node of each journal group |
 //! | `reads` | answers reads: waits for closed timestamps (R5), evaluates (R6), waits for the clock (R4) |
 //! | `closure_requests` | asks owners to close ranges for waiting reads (R15) |
+//! | `local_owners` | closes a range without a wait, if its owner is in this process |
 //! | `retention` | removes versions that no read can see any more |
 //!
 //! Invariants: the store is not part of durability. It can lose everything and is then restored
@@ -34,6 +35,7 @@ mod error;
 mod feeds;
 mod history;
 mod intake;
+mod local_owners;
 mod node;
 mod pins;
 mod readiness;

@@ -26,6 +26,7 @@ use tracing::Span;
 use crate::checkpoint::Checkpoints;
 use crate::config::{Config, Origin};
 use crate::error::StoreError;
+use crate::local_owners::LocalOwners;
 use crate::node::Common;
 use crate::pins::Pins;
 use crate::store::cached::{CachedStore, Lookups};
@@ -47,10 +48,10 @@ pub(crate) struct Shared {
     pub store: Arc<dyn VersionStore>,
     /// The store without its caches. It closes with the last reference.
     pub engine: Arc<dyn VersionStore>,
-    /// The closed timestamps (R5). Only the applier raises them, after it has applied everything
-    /// that they depend on.
+    /// The closed timestamps (R5). They rise only after everything that they depend on is applied.
     pub closed: watch::Sender<ClosedMap>,
     pub wanted: WantedClosedTimestamps,
+    pub local_owners: LocalOwners,
     /// What it shares with the other replicas of its node.
     pub common: Arc<Common>,
     /// The cache of newest versions within `store`.
@@ -207,6 +208,7 @@ impl Shared {
             engine,
             closed: watch::Sender::new(ClosedMap::new()),
             wanted: WantedClosedTimestamps::default(),
+            local_owners: LocalOwners::default(),
             common,
             cache,
             usage: Usage::default(),

@@ -167,6 +167,12 @@ pub(super) fn together(plan: &mut Plan) {
     plan.chaos = Duration::from_secs(8);
 }
 
+/// Without a lead, nearly every read has to close its range.
+pub(super) fn beside_owners(plan: &mut Plan) {
+    together(plan);
+    (plan.lead_ms, plan.think) = (Some(0), Duration::from_millis(5));
+}
+
 /// Odd seeds place shards; the others divide the keys by hand.
 pub(super) fn different_keys(plan: &mut Plan) {
     match plan.seed % 2 {

@@ -31,6 +31,7 @@ use super::offload::LONG;
 use super::prefetch::{Lookup, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
 use crate::error::StoreError;
+use crate::local_owners::close_now;
 use crate::shared::{Figures, ReadPermit, Shared};
 
 /// The approximate size at which a batch of answers is sent, in bytes.
@@ -267,6 +268,15 @@ impl OpenReads {
             }),
             _permit: permit,
         };
+        for range in &reading.ranges {
+            let is_complete = {
+                let closed = self.shared.closed.borrow();
+                closed.closed(*range) >= at || reading.job.is_complete(&closed, *range, at)
+            };
+            if !is_complete {
+                close_now(&self.shared, *range, at);
+            }
+        }
         Ok(!self.start(reading))
     }
 

@@ -10,11 +10,12 @@ use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{StorageRead, StorageReadReply};
-use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
+use meridian_types::{Key, Timestamp};
 
 use super::dispatch;
 use super::open::OpenReads;
+use crate::local_owners::close_now;
 use crate::node::Node;
 
 /// The most keys or rows. Larger reads would delay the other operations of the caller's session.
@@ -47,9 +48,13 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
     if shared.shutdown.is_cancelled() {
         return None;
     }
+    let at = Timestamp(asked.at);
+    let furthest = shared.closed.borrow().furthest();
     // Under writes this is so for the first read of nearly every transaction.
-    if Timestamp(asked.at) > shared.closed.borrow().furthest() {
-        return None;
+    if at > furthest {
+        let first = Key::from(dispatch::first_key(asked)?);
+        let range = shared.owners.map().lookup(&first)?.id;
+        close_now(&shared, range, at)?;
     }
     // Most scans without a limit are short too. A long one is noticed after a few rows.
     let (mut read, mut is_cut) = (asked.clone(), false);

@@ -8,6 +8,7 @@ mod checkpoints;
 mod groups;
 mod increments;
 mod journal;
+mod local_owners;
 mod other_journals;
 mod owner;
 mod peer;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt, TryStreamExt};
+use meridian_rpc::closure_streams::CloseNow;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::internal::adjudicator_server::Adjudicator;
 use meridian_rpc::internal::closures_server::Closures;
@@ -51,6 +52,8 @@ pub struct FakeOwner {
     pub max_in_flight: Arc<AtomicU64>,
     /// How many streams of requests were opened, and how many requests came on them.
     pub streamed: Arc<Mutex<(u64, u64)>>,
+    /// The answer of its shortcut.
+    pub at_once: Arc<Mutex<Option<CloseThroughResponse>>>,
 }
 
 impl FakeOwner {
@@ -64,6 +67,7 @@ impl FakeOwner {
             under_way: Arc::default(),
             max_in_flight: Arc::default(),
             streamed: Arc::default(),
+            at_once: Arc::default(),
         }
     }
 
@@ -90,7 +94,11 @@ impl Closures for FakeOwner {
                 answer.map(Response::into_inner)
             }
         });
-        Ok(Response::new(answers.boxed()))
+        let at_once = self.at_once.clone();
+        let shortcut: CloseNow = Arc::new(move |_| at_once.lock().clone());
+        let mut response = Response::new(answers.boxed());
+        response.extensions_mut().insert(shortcut);
+        Ok(response)
     }
 }
 

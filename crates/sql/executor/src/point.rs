@@ -7,15 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
-use meridian_sql_ir::plan::{Join, JoinKind, Operation, Plan, TableScan};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
+use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
 use meridian_sql_types::{Datum, SqlResult};
+use meridian_types::limits::MAX_KEY_BYTES;
 
 use crate::BATCH;
 use crate::counts::Reads;
 use crate::eval::{is_plain, passes};
 use crate::lookup_join::has_equal_keys;
-use crate::rows::row_keys_of;
+use crate::rows::{has_hidden_key, row_key, row_keys_of};
 use crate::scan::{Span, spans};
 
 /// Each read may have to wait for its snapshot, so a transaction is faster for longer chains.
@@ -33,6 +34,22 @@ pub enum Evaluated {
 
 /// How many sequential reads a plan needs at most, if it is such a query.
 pub fn reads(plan: &Plan) -> Option<usize> {
+    // Without a table it still reads the version of the catalog.
+    given_row(plan).map(|_| 1).or_else(|| table_reads(plan))
+}
+
+/// The result of a query such as `SELECT 1, $1`. One that computes needs the executor's limits.
+fn given_row(plan: &Plan) -> Option<&[Expr]> {
+    let exprs = match plan {
+        Plan::Values(rows) if rows.len() == 1 => rows.first()?,
+        Plan::Project(input, exprs) if given_row(input).is_some() => exprs,
+        _ => return None,
+    };
+    let is_given = |expr: &Expr| matches!(expr.kind, Kind::Const(_) | Kind::Param(_));
+    exprs.iter().all(is_given).then_some(exprs.as_slice())
+}
+
+fn table_reads(plan: &Plan) -> Option<usize> {
     let count = match plan {
         Plan::Scan(scan) => {
             let is_simple = scan.offset.is_none() && scan.pushdown.is_none() && scan.union.is_empty();
@@ -40,13 +57,13 @@ pub fn reads(plan: &Plan) -> Option<usize> {
                 .then(|| 1 + usize::from(scan.fetches_rows()))?
         }
         Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
-            reads(input)?
+            table_reads(input)?
         }
-        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => reads(input)?,
+        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table_reads(input)?,
         Plan::Join(join) => {
-            let right = reads(right_of(join)?)?;
+            let right = table_reads(right_of(join)?)?;
             let keys = join.keys.iter().flat_map(|(left, right)| [left, right]);
-            keys.chain(&join.condition).all(is_plain).then_some(right)? + reads(&join.left)?
+            keys.chain(&join.condition).all(is_plain).then_some(right)? + table_reads(&join.left)?
         }
         _ => return None,
     };
@@ -68,14 +85,49 @@ fn right_of(join: &Join) -> Option<&Plan> {
 pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
     match plan {
         Plan::Scan(scan) if is_point(scan) => keys(scan, env),
+        Plan::Values(_) => Some(Vec::new()),
         Plan::Filter(input, _)
         | Plan::OneTimeFilter(input, _)
         | Plan::Project(input, _)
+        | Plan::Sort(input, _)
+        | Plan::Distinct(input, _)
+        | Plan::Limit(input, _)
         | Plan::Lock(input, _) => first_keys(input, env),
         Plan::Join(join) => first_keys(&join.left, env),
         Plan::Modify(modify) if !matches!(modify.operation, Operation::Insert(_)) => {
             first_keys(&modify.input, env)
         }
+        Plan::Modify(insert) => inserted_key(insert, env).map(|key| vec![key]),
+        _ => None,
+    }
+}
+
+/// The key that an INSERT of one row must find free, if it is the only one and known beforehand.
+fn inserted_key(insert: &Modify, env: &Env) -> Option<Bytes> {
+    let table = &insert.table;
+    if has_hidden_key(table) || table.indexes.iter().skip(1).any(|index| index.is_unique) {
+        return None;
+    }
+    let (columns, _) = insert.rules.indexes.first()?;
+    let values = columns
+        .iter()
+        .map(|column| known_value(column, Some(&insert.input), env));
+    let key = row_key(table, &values.collect::<Option<Row>>()?);
+    // A key that may be too long is left to the statement, which has the right error for it.
+    (key.len() <= MAX_KEY_BYTES / 2).then_some(key)
+}
+
+/// The value of an expression over the only row of an input, if it needs no executor.
+fn known_value(expr: &Expr, input: Option<&Plan>, env: &Env) -> Option<Datum> {
+    let Kind::Column(position) = expr.kind else {
+        if !is_plain(expr) || expr.any(&mut |node| matches!(node.kind, Kind::Column(_))) {
+            return None;
+        }
+        return expr.eval(&[], env).ok();
+    };
+    match input? {
+        Plan::Values(rows) if rows.len() == 1 => known_value(rows.first()?.get(position)?, None, env),
+        Plan::Project(input, exprs) => known_value(exprs.get(position)?, Some(&**input), env),
         _ => None,
     }
 }
@@ -98,6 +150,9 @@ fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Bytes>> {
 /// these keys have in one snapshot. `None`: it needs a transaction, which also reads large values
 /// and reports any error.
 pub fn evaluate(plan: &Plan, keys: &[Bytes], values: &[Option<Bytes>], env: &Env) -> Option<Evaluated> {
+    if let Some(exprs) = given_row(plan) {
+        return Some(Evaluated::Rows(vec![eval_all(exprs, &[], env).ok()?]));
+    }
     let (first, values) = values.split_at(values.len().checked_sub(keys.len())?);
     let mut evaluation = Evaluation {
         first: Some(first),

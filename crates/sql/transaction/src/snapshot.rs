@@ -35,6 +35,8 @@ pub(crate) struct Snapshot {
     /// transaction reports a later version for the same snapshot.
     pub(crate) has_catalog_guard: bool,
     pub(crate) layers: Vec<Layer>,
+    /// The keys to prefetch in the snapshot that follows this one.
+    pub(crate) expected_next: Mutex<Vec<Bytes>>,
     /// Those of the layers that were read.
     runs: Mutex<Vec<(u32, Arc<Run>)>>,
     cache: Mutex<Cache>,
@@ -98,6 +100,7 @@ impl Snapshot {
             txn,
             timestamp,
             layers,
+            expected_next: Mutex::default(),
             runs: Mutex::default(),
             cache: Mutex::new(cache),
             ceilings: Mutex::default(),

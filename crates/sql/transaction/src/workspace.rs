@@ -224,11 +224,17 @@ impl Workspace {
         self.current().read_keys()
     }
 
+    /// Lets the next [`Self::refresh`] prefetch these keys, in the request that it makes anyway.
+    pub fn expect_after_refresh(&self, keys: Vec<Bytes>) {
+        *self.current().expected_next.lock() = keys;
+    }
+
     /// Moves to a new snapshot, at or after `min_start`.
     pub async fn refresh(&self, min_start: u64) -> SqlResult<()> {
         let txn = self.current().txn.clone();
         crate::commit::validation(&*txn)?.refresh(min_start).await?;
-        let snapshot = Snapshot::read(txn, Vec::new()).await?;
+        let expected = std::mem::take(&mut *self.current().expected_next.lock());
+        let snapshot = Snapshot::read(txn, expected).await?;
         let state = &mut *self.state();
         if snapshot.timestamp < state.snapshot.timestamp {
             return Err(Refusal::UnknownVersion.error());

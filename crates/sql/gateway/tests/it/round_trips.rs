@@ -8,11 +8,11 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_client::fake::{FakeCluster, Fault};
 use meridian_client::{Builder, KvError};
-use meridian_sql::SqlResult;
 use meridian_sql::catalog::{self, Catalog};
 use meridian_sql::engine::{Engine, EngineSession, Options};
-use meridian_sql::session::Session;
+use meridian_sql::session::{Execution, Session};
 use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql::{Datum, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
@@ -22,6 +22,7 @@ use super::server::{Server, code, rows};
 struct Reads {
     calls: AtomicUsize,
     keys: AtomicUsize,
+    transactions: AtomicUsize,
 }
 
 /// A store, transaction or scan whose reads are counted.
@@ -30,7 +31,13 @@ struct Counting<T>(T, Arc<Reads>);
 impl Store for Counting<ClientStore> {
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         let wrap = |txn| Box::new(Counting(txn, self.1.clone())) as Box<dyn Transaction>;
+        self.1.transactions.fetch_add(1, Relaxed);
         self.0.begin(begin).map_ok(wrap).boxed()
+    }
+    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+        self.1.calls.fetch_add(1, Relaxed);
+        self.1.keys.fetch_add(keys.len(), Relaxed);
+        self.0.read(keys)
     }
 }
 
@@ -174,6 +181,45 @@ async fn a_volatile_function_without_tables_lets_keys_be_read_together() {
         .run("INSERT INTO item SELECT FROM generate_series(1, 100)")
         .await;
     assert!(calls < 6, "{calls} calls");
+}
+
+/// The reads and the new transactions of a prepared statement with one integer, once it has a plan.
+async fn when_planned(database: &mut Database, text: &str) -> (usize, usize) {
+    let Database { session, reads, .. } = database;
+    let statement = session.parse(text).unwrap().remove(0);
+    let prepared = session.prepare(&statement, &[]).await.unwrap();
+    session.sync().await.unwrap();
+    let mut counts = (0, 0);
+    for id in 1..10 {
+        session.expect_sync();
+        let started = session.execute(prepared.clone(), vec![Datum::Int4(id)]).await;
+        if let Execution::Rows(portal) = started.unwrap() {
+            let batch = session.fetch(portal, 9).await.unwrap();
+            assert_eq!(batch.rows[0][0].as_int(), Some(id.into()));
+            session.close(portal);
+        }
+        session.sync().await.unwrap();
+        counts = (reads.calls.swap(0, Relaxed), reads.transactions.swap(0, Relaxed));
+    }
+    counts
+}
+
+#[tokio::test]
+async fn a_snapshot_is_taken_by_the_first_read_of_its_statement() {
+    let mut database = Database::new();
+    database.run("CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+    assert_eq!(when_planned(&mut database, "SELECT $1::int").await, (1, 0));
+    let insert = "INSERT INTO t VALUES ($1, 0)";
+    assert_eq!(when_planned(&mut database, insert).await.0, 1);
+    database
+        .run("SET meridian.read_committed = on; BEGIN ISOLATION LEVEL READ COMMITTED")
+        .await;
+    for text in [
+        "SELECT id FROM t WHERE id = $1",
+        "SELECT id FROM t WHERE id = $1 LIMIT 1",
+    ] {
+        assert_eq!(when_planned(&mut database, text).await, (1, 0), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 //! runs in a transaction.
 //!
 //! In the same way, a transaction prefetches the rows of its first statement together with the
-//! version.
+//! version, and under READ COMMITTED those of each statement.
 
 use std::sync::Arc;
 
@@ -29,6 +29,14 @@ impl EngineSession {
         let planned = self.cached_plan(prepared, &catalog)?;
         let env = self.guessed_env(catalog, prepared, params)?;
         point::first_keys(&planned.plan, &env)
+    }
+
+    /// READ COMMITTED: lets the snapshot of the next statement prefetch what that needs first.
+    pub(super) fn expect_statement(&self, prepared: &Arc<Prepared>, params: &[Datum]) {
+        if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
+            let expected = self.expected(prepared, params).unwrap_or_default();
+            open.workspace.expect_after_refresh(expected);
+        }
     }
 
     /// The epochs of the sequences that an INSERT into this table will probably read.

@@ -99,6 +99,7 @@ impl EngineSession {
         self.check_limits(tree)?;
         self.block.has_snapshot |= takes_snapshot(tree);
         if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
+            self.expect_statement(&prepared, &params);
             self.before_statement(&prepared.statement).await?;
         } else if matches!(tree, ast::Statement::Fetch { .. }) {
             // The cursor was checked when it was opened, but its functions run statements.

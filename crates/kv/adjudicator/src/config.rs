@@ -144,8 +144,8 @@ pub enum Lead {
 }
 
 impl Lead {
-    /// The lead of a cluster that configures none: automatic while several regions have storage
-    /// nodes, and otherwise 0. No lease allows its ceiling, so it equals no configured lead.
+    /// The lead of a cluster that configures none: automatic while a distant region reads the
+    /// range, and otherwise 0. No lease allows its ceiling, so it equals no configured lead.
     pub const BY_REGIONS: Self = Self::Auto {
         floor_ms: 0,
         ceiling_ms: u64::MAX,

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{Config, Lead};
+use crate::config::Config;
 use crate::exchange::Exchange;
 use crate::inheritance::Inheritance;
 use crate::journal_nodes::JournalNodes;
@@ -71,15 +71,6 @@ impl Context {
         let regions: BTreeSet<_> = members.serving(Role::Storage).map(|node| &node.region).collect();
         self.has_several_regions
             .store(regions.len() > 1, Ordering::Relaxed);
-    }
-
-    /// The lead, unless it is measured (R16).
-    pub(crate) fn fixed_lead(&self) -> Option<Duration> {
-        match self.config.lead {
-            Lead::BY_REGIONS if !self.has_several_regions.load(Ordering::Relaxed) => Some(Duration::ZERO),
-            Lead::Auto { .. } => None,
-            Lead::Fixed { ms } => Some(Duration::from_millis(ms)),
-        }
     }
 
     /// The next of the ticks, `interval` apart, that all ranges of the process share.

@@ -128,14 +128,33 @@ impl LeadTuner {
     /// lately, plus the interval and the clock error, within the limits. Without reads or
     /// measurements it is the shortest.
     pub fn lead(&mut self, now: Interval) -> Lead {
-        let oldest = self.oldest(now);
-        self.read.retain(|_, at| *at >= oldest);
-        let is_read = |journal: &usize| self.read.contains_key(journal);
-        let measured = self.known.iter_mut().filter(|(journal, _)| is_read(journal));
-        match measured.filter_map(|(_, known)| known.usual(oldest)).max() {
-            Some(known) => self.policy.lead(known.saturating_add(now.bound())),
+        match self.longest_known(now, |_| true) {
+            Some(known) => self.policy.lead(known),
             None => self.policy.fixed(self.policy.shortest),
         }
+    }
+
+    /// Like [`Self::lead`], but the shortest unless the range is read through a distant journal
+    /// node. Near readers ask the owner cheaply, while their lead would make each commit wait for
+    /// up to a whole [`LeadPolicy::closed_interval`].
+    pub fn lead_if_distant(&mut self, now: Interval, is_distant: impl Fn(usize) -> bool) -> Lead {
+        let distant = self.longest_known(now, is_distant);
+        match distant.and_then(|_| self.longest_known(now, |_| true)) {
+            // Anything less would select the long interval.
+            Some(known) => self.policy.lead(known.max(FAR)),
+            None => self.policy.fixed(self.policy.shortest),
+        }
+    }
+
+    /// The longest time until a commit is known at a journal node that counts and is read, plus the
+    /// clock error.
+    fn longest_known(&mut self, now: Interval, counts: impl Fn(usize) -> bool) -> Option<Duration> {
+        let oldest = self.oldest(now);
+        self.read.retain(|_, at| *at >= oldest);
+        let is_read = |journal: &usize| counts(*journal) && self.read.contains_key(journal);
+        let measured = self.known.iter_mut().filter(|(journal, _)| is_read(journal));
+        let longest = measured.filter_map(|(_, known)| known.usual(oldest)).max()?;
+        Some(longest.saturating_add(now.bound()))
     }
 }
 
@@ -183,5 +202,34 @@ impl Window {
             self.usual = Some(*usual);
         }
         self.usual
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_prompt_distant_reader_causes_a_lead_and_its_interval_is_short() {
+        let millis = Duration::from_millis;
+        let now = Interval {
+            earliest: Timestamp(1),
+            latest: Timestamp(1),
+        };
+        let mut tuner = LeadTuner::new(LeadPolicy {
+            shortest: Duration::ZERO,
+            longest: millis(250),
+            window: millis(1_000),
+            closed_interval: millis(20),
+        });
+        let close = |tuner: &mut LeadTuner| tuner.lead_if_distant(now, |journal| journal == 1).close;
+        tuner.on_commit_known(0, millis(1), now);
+        tuner.on_commit_known(1, millis(5), now);
+        tuner.on_read(0, now);
+        assert_eq!(close(&mut tuner), Duration::ZERO);
+        tuner.on_read(1, now);
+        assert_eq!(close(&mut tuner), FAR + millis(1));
+        tuner.forget(1);
+        assert_eq!(close(&mut tuner), Duration::ZERO);
     }
 }

@@ -24,8 +24,8 @@ pub struct AgreedSettings {
     /// `{ auto = { floor_ms = 0, ceiling_ms = 250 } }`, which measures what the journal needs. With
     /// a lead of 0 a commit takes one quorum write, and a read of a range under writes waits for
     /// the commits in flight. With a sufficient lead reads do not wait, and each commit takes at
-    /// least the lead. Unless it is set, it is 0 while one region has storage nodes, and with
-    /// several it is automatic, up to 250 ms or half of the lease.
+    /// least the lead. Unless it is set, it is automatic while a distant region reads the range, up
+    /// to 250 ms or half of the lease, and otherwise 0.
     pub lead: Lead,
     /// The MVCC retention: how long old versions are kept; the newest version of a key is always
     /// kept. Seconds.

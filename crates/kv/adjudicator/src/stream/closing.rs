@@ -9,6 +9,7 @@ mod raises;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_clock::Interval;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use super::calls::RaisedFloor;
 use super::replica_link::ReplicaLink;
+use crate::config;
 use crate::context::Context;
 use crate::request::CloseQuestion;
 use lead_meter::LeadMeter;
@@ -95,10 +97,24 @@ impl Closing {
         }
     }
 
+    /// The lead, unless it is measured (R16).
+    fn fixed_lead(&self) -> Option<Duration> {
+        match self.ctx.config.lead {
+            config::Lead::BY_REGIONS => {
+                let is_measured = self.lead_meter.has_distant_voter()
+                    && self.ctx.has_several_regions.load(Ordering::Relaxed);
+                (!is_measured).then_some(Duration::ZERO)
+            }
+            config::Lead::Auto { .. } => None,
+            config::Lead::Fixed { ms } => Some(Duration::from_millis(ms)),
+        }
+    }
+
     /// How far ahead of the present to commit and to close (R2, R13, R16).
     pub(super) fn lead(&mut self, now: Interval) -> Lead {
-        let lead = match self.ctx.fixed_lead() {
+        let lead = match self.fixed_lead() {
             Some(lead) => self.ctx.config.lead_policy().fixed(lead),
+            None if self.ctx.config.lead == config::Lead::BY_REGIONS => self.lead_meter.lead_if_distant(now),
             None => self.lead_meter.lead(now),
         };
         self.last_lead = lead.close;
@@ -179,7 +195,7 @@ impl Closing {
     /// Whether this journal node may learn of commits late: no storage node or watch reads the
     /// range through it, and the lead does not depend on that time.
     pub(super) fn may_lag(&self, journal: usize, now: Interval) -> bool {
-        self.ctx.fixed_lead().is_some()
+        self.fixed_lead().is_some()
             && !self.lead_meter.is_read(journal, now)
             && self
                 .followed

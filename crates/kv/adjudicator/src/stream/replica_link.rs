@@ -17,6 +17,9 @@ const NEAR_ROUND_TRIP: Duration = Duration::from_micros(300);
 const NEAR_TRIPS_IN_A_COMMIT: u32 = 4;
 /// This one never is: a stalled disk must not make other regions count as near.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(2);
+/// From this round trip on, the default lead spares a node's readers their requests to the owner.
+/// The zones of one data centre are nearer.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(8);
 
 /// An append that was handed to a connection. Replies come in the order of the appends.
 #[derive(Clone, Copy, Debug)]
@@ -131,6 +134,12 @@ impl ReplicaLink {
     pub(crate) fn is_near(&self, commit: Duration) -> bool {
         let limit = (commit / NEAR_TRIPS_IN_A_COMMIT).clamp(NEAR_ROUND_TRIP, FAR_ROUND_TRIP);
         self.fastest_reply.is_some_and(|fastest| fastest < limit)
+    }
+
+    /// Whether even the fastest reply took long. Load and slow syncs do not make a node distant.
+    pub(crate) fn is_distant(&self) -> bool {
+        self.fastest_reply
+            .is_some_and(|fastest| fastest >= DISTANT_ROUND_TRIP)
     }
 
     /// About how long a message takes to this node, once that is known.

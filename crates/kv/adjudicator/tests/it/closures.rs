@@ -329,7 +329,23 @@ fn members_with(role: Role, version: u64) -> Members {
     }
 }
 
-/// Whether the range has a lead after it was read and written.
+/// A cluster whose journal nodes have never answered a1 faster than this.
+async fn two_regions(lead: Lead, delays_ms: [u64; 3]) -> Cluster {
+    let config = Config {
+        lead,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    cluster.stop("a1").await;
+    for (journal, delay_ms) in cluster.journals.iter().zip(delays_ms) {
+        journal.set_delay(Duration::from_millis(delay_ms));
+    }
+    cluster.configured = members_with(Role::Storage, 0);
+    cluster.start_adjudicator("a1").await;
+    cluster
+}
+
+/// Whether the range has a lead after it was written, and read through j1.
 async fn has_lead(cluster: &mut Cluster) -> bool {
     let mut decider = cluster.decider("a1").await;
     for _ in 0..5 {
@@ -348,22 +364,22 @@ async fn only_the_default_lead_follows_the_regions_with_storage() {
         (Lead::Fixed { ms: 0 }, false, false),
         (Config::default().lead, true, true),
     ] {
-        let config = Config {
-            lead,
-            ..Config::default()
-        };
-        let mut cluster = Cluster::start_with(&["a1"], config).await;
-        for journal in &cluster.journals {
-            journal.set_delay(Duration::from_millis(1));
-        }
-        cluster.stop("a1").await;
-        cluster.configured = members_with(Role::Storage, 0);
-        cluster.start_adjudicator("a1").await;
+        let mut cluster = two_regions(lead, [10, 1, 1]).await;
         assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, as configured");
         cluster.set_members(members_with(Role::Journal, 1));
         assert_eq!(has_lead(&mut cluster).await, in_one, "{lead:?}, with a witness");
         cluster.set_members(members_with(Role::Storage, 2));
         assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, after a join");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn near_readers_cause_no_default_lead_even_if_their_node_becomes_slow() {
+    for delays_ms in [[1, 1, 1], [1, 1, 30]] {
+        let mut cluster = two_regions(Lead::BY_REGIONS, delays_ms).await;
+        assert!(!has_lead(&mut cluster).await, "{delays_ms:?}");
+        cluster.journals[0].set_delay(Duration::from_millis(40));
+        assert!(!has_lead(&mut cluster).await, "{delays_ms:?}, then slow");
     }
 }
 
@@ -394,6 +410,7 @@ async fn a_local_reader_closes_at_once_while_the_owner_serves_with_a_lease() {
     sleep(Duration::from_secs(60)).await;
     assert_eq!(close_now(cluster.now(), applied), None, "the lease has lapsed");
     cluster.close_through("a1", cluster.now()).await;
+    sleep(Duration::from_millis(5)).await;
     assert!(close_now(cluster.now(), applied).is_some());
     cluster.stop("a1").await;
     assert_eq!(close_now(Timestamp::ZERO, applied), None, "the range is released");

@@ -23,6 +23,8 @@ pub(crate) struct LeadMeter {
     /// The last lsn of each batch, and when it was handed to the links. Both rise.
     sent: VecDeque<(Lsn, Instant)>,
     cursors: Vec<Cursor>,
+    /// The voters whose links were distant at the last measurement.
+    distant: Vec<usize>,
 }
 
 /// Up to which lsn one journal node was measured.
@@ -40,6 +42,7 @@ impl LeadMeter {
             tuner: LeadTuner::new(policy),
             sent: VecDeque::new(),
             cursors: Vec::new(),
+            distant: Vec::new(),
         }
     }
 
@@ -88,11 +91,15 @@ impl LeadMeter {
         now: Interval,
     ) {
         self.cursors.resize(links.len(), Cursor::default());
+        self.distant.clear();
         for (journal, (cursor, link)) in self.cursors.iter_mut().zip(links).enumerate() {
             if !replication.voters().contains(journal) {
                 // A learner may be far behind, and commits must not wait for it.
                 (cursor.announced, cursor.persisted) = (replication.last().lsn, replication.last().lsn);
                 continue;
+            }
+            if link.is_distant() {
+                self.distant.push(journal);
             }
             let one_way = link.one_way();
             let told = advance(
@@ -129,6 +136,16 @@ impl LeadMeter {
     /// The lead to use now.
     pub(crate) fn lead(&mut self, now: Interval) -> Lead {
         self.tuner.lead(now)
+    }
+
+    /// The same, but the shortest unless the range is read through a distant journal node.
+    pub(crate) fn lead_if_distant(&mut self, now: Interval) -> Lead {
+        self.tuner
+            .lead_if_distant(now, |journal| self.distant.contains(&journal))
+    }
+
+    pub(crate) fn has_distant_voter(&self) -> bool {
+        !self.distant.is_empty()
     }
 }
 

@@ -6,10 +6,11 @@ use futures::{StreamExt, stream};
 use meridian_adjudicator::{Config, Lead};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::{CloseThroughRequest, RaiseFloorRequest};
-use meridian_types::Timestamp;
+use meridian_types::{Member, Members, Role, Timestamp};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, REGION, STREAM, Txn};
+use super::moves::member;
 
 /// Checks R13 for everything in the journal nodes: each commit at or below a closed timestamp is at
 /// or before the lsn that it names.
@@ -312,4 +313,105 @@ async fn the_lead_covers_the_journal_nodes_that_are_read_from() {
         "{both:?}"
     );
     assert!(near_again < Duration::from_millis(40), "{near_again:?}");
+}
+
+/// A storage node, and a node with this role in another region.
+fn members_with(role: Role, version: u64) -> Members {
+    let far = Member {
+        region: "r2".to_owned(),
+        ..member("far", role)
+    };
+    let near = [member("a1", Role::Adjudicator), member("s1", Role::Storage)];
+    let journals = ["j1", "j2", "j3"].map(|name| member(name, Role::Journal));
+    Members {
+        version,
+        ..Members::configured(near.into_iter().chain(journals).chain([far]))
+    }
+}
+
+/// A cluster whose journal nodes have never answered a1 faster than this.
+async fn two_regions(lead: Lead, delays_ms: [u64; 3]) -> Cluster {
+    let config = Config {
+        lead,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    cluster.stop("a1").await;
+    for (journal, delay_ms) in cluster.journals.iter().zip(delays_ms) {
+        journal.set_delay(Duration::from_millis(delay_ms));
+    }
+    cluster.configured = members_with(Role::Storage, 0);
+    cluster.start_adjudicator("a1").await;
+    cluster
+}
+
+/// Whether the range has a lead after it was written, and read through j1.
+async fn has_lead(cluster: &mut Cluster) -> bool {
+    let mut decider = cluster.decider("a1").await;
+    for _ in 0..5 {
+        cluster.close_through("a1", Timestamp(0)).await;
+        let txn = Txn::writing(cluster.new_txn(), cluster.now(), "k");
+        decider.commit(&txn).await;
+        sleep(Duration::from_millis(50)).await;
+    }
+    cluster.status("a1").lead_ns > 0
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_default_lead_follows_the_regions_with_storage() {
+    for (lead, in_one, in_two) in [
+        (Lead::BY_REGIONS, false, true),
+        (Lead::Fixed { ms: 0 }, false, false),
+        (Config::default().lead, true, true),
+    ] {
+        let mut cluster = two_regions(lead, [10, 1, 1]).await;
+        assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, as configured");
+        cluster.set_members(members_with(Role::Journal, 1));
+        assert_eq!(has_lead(&mut cluster).await, in_one, "{lead:?}, with a witness");
+        cluster.set_members(members_with(Role::Storage, 2));
+        assert_eq!(has_lead(&mut cluster).await, in_two, "{lead:?}, after a join");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn near_readers_cause_no_default_lead_even_if_their_node_becomes_slow() {
+    for delays_ms in [[1, 1, 1], [1, 1, 30]] {
+        let mut cluster = two_regions(Lead::BY_REGIONS, delays_ms).await;
+        assert!(!has_lead(&mut cluster).await, "{delays_ms:?}");
+        cluster.journals[0].set_delay(Duration::from_millis(40));
+        assert!(!has_lead(&mut cluster).await, "{delays_ms:?}, then slow");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_reader_closes_at_once_while_the_owner_serves_with_a_lease() {
+    let config = Config {
+        lead: Lead::Fixed { ms: 0 },
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    let mut decider = cluster.decider("a1").await;
+    let close_now = cluster.local_reader("a1", STREAM).await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "a");
+    let applied = decider.commit(&txn).await.lsn;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "b");
+    sleep(Duration::from_millis(105)).await;
+    let answer = close_now(cluster.now(), applied).unwrap();
+    assert_eq!(answer.in_flight, None);
+    let committed = decider.commit(&txn).await;
+    assert!(committed.commit > answer.closed);
+
+    sleep(Duration::from_millis(5)).await;
+    let answer = close_now(cluster.now(), applied).unwrap();
+    assert_eq!(answer.closure.unwrap().after[0].lsn, committed.lsn);
+    assert_eq!(answer.in_flight.unwrap().keys, ["b"]);
+    assert_eq!(close_now(Timestamp::MAX, applied), None);
+
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(close_now(cluster.now(), applied), None, "the lease has lapsed");
+    cluster.close_through("a1", cluster.now()).await;
+    sleep(Duration::from_millis(5)).await;
+    assert!(close_now(cluster.now(), applied).is_some());
+    cluster.stop("a1").await;
+    assert_eq!(close_now(Timestamp::ZERO, applied), None, "the range is released");
 }

@@ -106,6 +106,8 @@ pub struct Cluster {
     network: Network,
     txns: u128,
     pub config: Config,
+    /// The members in the configuration of the adjudicators that start from now on.
+    pub configured: Members,
 }
 
 impl Cluster {
@@ -165,6 +167,7 @@ impl Cluster {
             adjudicators: BTreeMap::new(),
             network,
             txns: 0,
+            configured: Members::default(),
             config,
         }
     }
@@ -198,8 +201,10 @@ impl Cluster {
         let config = self.config.clone();
         let network = env.network.clone();
         let (_, logged) = watch::channel(Logged::ALL);
+        let members = self.configured.clone();
+        let nodes = meridian_adjudicator::ConfiguredNodes { journals, members };
         let started =
-            meridian_adjudicator::start(config, env, map, logged, journals, committed, shutdown.clone())
+            meridian_adjudicator::start(config, env, map, logged, nodes, committed, shutdown.clone())
                 .await
                 .unwrap();
         let mut routes = RoutesBuilder::default();
@@ -263,6 +268,25 @@ impl Cluster {
 
     pub fn closures(&self, name: &str) -> closures_client::ClosuresClient<Transport> {
         closures_client::ClosuresClient::new(self.network.transport(&name.into()))
+    }
+
+    /// Asks to close a stream's range, like a storage node in the adjudicator's process. Returns
+    /// the shortcut, which takes a timestamp and the applied lsn.
+    pub async fn local_reader(
+        &self,
+        name: &str,
+        stream: u64,
+    ) -> impl Fn(Timestamp, u64) -> Option<CloseThroughResponse> + use<> {
+        let request = move |at: Timestamp, applied| CloseThroughRequest {
+            stream,
+            timestamp: at.0,
+            applied,
+            ..CloseThroughRequest::default()
+        };
+        let streams = meridian_rpc::closure_streams::ClosureStreams::new(self.network.clone());
+        streams.ask(&name.into(), request(self.now(), 0)).await.unwrap();
+        let close_now = streams.shortcut(stream).unwrap();
+        move |at, applied| close_now(&request(at, applied))
     }
 
     /// From now on the adjudicators follow the range map in the meta stream.

@@ -1,18 +1,24 @@
 //! Sequences. Their values are taken outside of the transaction, so that writers do not conflict.
 //!
 //! A process hands out values from a block that it has reserved. `setval` and `ALTER SEQUENCE` in
-//! any process invalidate all blocks, so each statement first reads the version of its sequence.
+//! any process invalidate all blocks, so each statement reads the version of its sequence.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `functions` | `nextval` and the other sequence functions, with their privileges |
 //! | `position` | which values follow |
 //! | `record` | the stored state |
-//! | `blocks` | the values that this process has reserved |
+//! | `block` | a run of reserved values |
+//! | `blocks` | the blocks of this process, and when it reserves them |
+//! | `demand` | the size of a block |
+//! | `epochs` | whether a block is still valid |
 //! | `pending` | what an open transaction has created, restarted or altered |
 //! | `transaction_ids` | `txid_current` |
 
+mod block;
 mod blocks;
+mod demand;
+mod epochs;
 mod functions;
 mod pending;
 mod position;
@@ -23,13 +29,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::MutexGuard;
 
+use self::block::Version;
 pub use self::blocks::Sequences;
-use self::blocks::{Next, Version};
+use self::blocks::{Next, Request};
+use self::demand::MIN_BLOCK;
+use self::epochs::Assumption;
 pub(crate) use self::functions::FUNCTIONS;
 use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
-use self::record::{Record, dropped};
 use super::ExecutionContext;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_types::{Oid, SqlResult};
@@ -72,6 +80,9 @@ pub struct SequenceCalls {
     /// The calls of this run.
     pub made: Vec<SequenceCall>,
     versions: BTreeMap<Oid, Version>,
+    assumption: Assumption,
+    /// The largest batch of rows that may have needed a value each.
+    rows: u64,
     /// The snapshot was taken for this statement, and reading it adds no check to the commit. So
     /// versions can come from it, which usually saves a call to the store.
     pub has_fresh_snapshot: bool,
@@ -130,28 +141,13 @@ impl ExecutionContext {
         self.statement.sequence_calls.lock()
     }
 
-    /// The version of a sequence at some moment since the statement began.
-    async fn sequence_version(&self, sequence: &Sequence) -> SqlResult<Version> {
-        let (known, has_fresh_snapshot) = {
-            let calls = self.sequence_calls();
-            (
-                calls.versions.get(&sequence.oid).copied(),
-                calls.has_fresh_snapshot,
-            )
-        };
-        let version = match known {
-            Some(known) => return Ok(known),
-            None if has_fresh_snapshot => Version {
-                generation: sequence.generation,
-                epoch: record::epoch(&*self.txn, sequence.oid).await?,
-            },
-            None => {
-                let record = Record::read(&*self.session.store, sequence.oid).await?;
-                record.ok_or_else(|| dropped(sequence))?.version()
-            }
-        };
-        self.sequence_calls().versions.insert(sequence.oid, version);
-        Ok(version)
+    /// Announces a batch of rows that may each call `nextval`, so that one block has all values.
+    pub(crate) fn expect_rows(&self, rows: usize) {
+        let rows = rows as u64;
+        if rows > MIN_BLOCK / 2 {
+            let mut calls = self.sequence_calls();
+            calls.rows = rows.max(calls.rows);
+        }
     }
 
     /// `None`: another transaction has dropped the sequence.
@@ -179,10 +175,18 @@ impl ExecutionContext {
             (Some(value), _) => Next::Shared(value),
             (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
             (None, _) => {
-                let seen = self.sequence_version(sequence).await?;
+                let seen = self.sequence_version(sequence, is_ordered).await?;
+                let rows = self.sequence_calls().rows;
+                let request = Request {
+                    seen,
+                    pending,
+                    is_ordered,
+                    rows,
+                    now: self.now(),
+                };
                 self.session
                     .sequences
-                    .next(&*self.session.store, sequence, seen, pending, is_ordered)
+                    .next(&self.session.store, sequence, request)
                     .await?
             }
         };

@@ -1,4 +1,8 @@
-//! The values that a process has reserved. Each reservation costs a commit, so it takes a block.
+//! The values that a process has reserved. Each reservation costs a commit, so it takes a block,
+//! and the next block is reserved in the background when half of the current one is used.
+//!
+//! Invariant: a process has at most one change of a sequence in flight. Whatever else reads or
+//! changes the stored position first waits for the background, so it knows all blocks to release.
 //!
 //! With `meridian.ordered_sequences`, a call takes only a value that was reserved after the call
 //! began, so the values follow the order of the calls in all processes. Calls that wait for the
@@ -8,52 +12,61 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::block::{Block, Version};
+use super::demand::{Demand, MIN_BLOCK};
 use super::pending::Pending;
-use super::position::{Position, end_of_block};
+use super::position::{Position, usual_block};
 use super::record::Record;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::{Oid, SqlResult};
 
 /// What a process has of one sequence.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Slot {
-    block: futures::lock::Mutex<Option<Block>>,
+    stock: futures::lock::Mutex<Stock>,
     /// How many ordered calls have begun. Each takes the count before it as its number.
     ordered_calls: AtomicU64,
     /// Each of them holds a clone until it ends.
     waiting: Arc<()>,
 }
 
+#[derive(Default)]
+struct Stock {
+    current: Option<Block>,
+    ahead: Ahead,
+    demand: Demand,
+}
+
+/// The block after the current one.
+#[derive(Default)]
+enum Ahead {
+    #[default]
+    Missing,
+    Requested(BoxFuture<'static, Option<Block>>),
+    Reserved(Block),
+}
+
 /// The blocks of a process.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Sequences {
     blocks: Mutex<HashMap<Oid, Arc<Slot>>>,
 }
 
-/// What a statement has found out about a sequence. Both numbers only grow, and a block from before
-/// either is void.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Version {
-    /// Of the committed descriptor.
-    pub(super) generation: u32,
-    pub(super) epoch: u64,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Block {
-    version: Version,
-    /// The value that was handed out last.
-    last: i64,
-    /// The last reserved value. The block is used up when `last` has reached it.
-    end: i64,
-    increment: i64,
-    /// The options of an uncommitted ALTER SEQUENCE, if it was reserved with those.
-    altered: Option<Options>,
-    /// The ordered calls with lower numbers began before it was reserved.
-    ordered_calls: u64,
+/// A call of `nextval`.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub(super) seen: Version,
+    /// If the sequence is pending, its options count instead of the committed ones.
+    pub(super) pending: Option<Pending>,
+    pub(super) is_ordered: bool,
+    /// The largest batch of rows that the statement has had.
+    pub(super) rows: u64,
+    /// The time, in microseconds.
+    pub(super) now: i64,
 }
 
 /// A result of `nextval`.
@@ -64,55 +77,61 @@ pub(super) enum Next {
     Private(i64),
 }
 
-/// Increment, minimum, maximum, and CYCLE.
-type Options = (i64, i64, i64, bool);
+impl Ahead {
+    /// Starts to release `surplus`, and to reserve the block after `current`.
+    fn request(
+        store: &Arc<dyn Store>,
+        sequence: &Sequence,
+        current: Block,
+        surplus: [Option<Block>; 2],
+        size: u64,
+    ) -> Self {
+        let reserved = Arc::new(Mutex::new(None));
+        let (own_store, sequence, result) = (store.clone(), sequence.clone(), reserved.clone());
+        let task = store.spawn(Box::pin(async move {
+            let reserve = |record: &mut Record| {
+                record.release(surplus);
+                record.reserve_ahead(&current, size)
+            };
+            match Record::change(&*own_store, &sequence, reserve).await {
+                Ok(block) => *result.lock() = Some(block),
+                // The call that needs the block tries again, and reports a lasting error.
+                Err(error) => tracing::debug!(%error, "could not reserve sequence values ahead"),
+            }
+            Ok(())
+        }));
+        Self::Requested(Box::pin(async move {
+            if let Err(error) = task.await {
+                tracing::warn!(%error, "a reservation of sequence values was aborted");
+            }
+            *reserved.lock()
+        }))
+    }
 
-fn options(sequence: &Sequence) -> Options {
-    (sequence.increment, sequence.min, sequence.max, sequence.cycles)
+    /// Waits for the block. If the caller is cancelled, the next one goes on waiting.
+    async fn wait(&mut self) -> Option<Block> {
+        let block = match self {
+            Self::Missing => None,
+            Self::Requested(reservation) => reservation.await,
+            Self::Reserved(block) => Some(*block),
+        };
+        *self = block.map_or(Self::Missing, Self::Reserved);
+        block
+    }
+
+    async fn take(&mut self) -> Option<Block> {
+        let block = self.wait().await;
+        *self = Self::Missing;
+        block
+    }
 }
 
-impl Record {
-    pub(super) fn version(&self) -> Version {
-        Version {
-            generation: self.sequence.generation,
-            epoch: self.epoch,
-        }
-    }
-
-    /// Takes back the unused values of a block, unless another was reserved after it.
-    fn release(&mut self, block: Option<Block>) {
-        let is_latest =
-            |block: &Block| block.version.epoch == self.epoch && Position::after(block.end) == self.position;
-        if let Some(block) = block.filter(is_latest) {
-            self.position = Position::after(block.last);
-            self.reached = block.last;
-        }
-    }
-
-    /// The next value with these options, if it wraps around or reverses the committed direction.
-    fn step_back(&self, altered: &Sequence) -> SqlResult<Option<i64>> {
-        let next = self.position.next(altered)?;
-        let is_reversed = (altered.increment > 0) != (self.sequence.increment > 0);
-        let is_ahead = next.cmp(&self.position.value) == altered.increment.cmp(&0);
-        Ok((is_reversed || self.position.is_called && !is_ahead).then_some(next))
-    }
-
-    /// Reserves a block, and hands out its first value. `limit`: how many values it may hold.
-    fn reserve(&mut self, altered: Option<&Sequence>, limit: usize) -> SqlResult<Block> {
-        let sequence = altered.unwrap_or(&self.sequence);
-        let first = self.position.next(sequence)?;
-        let block = Block {
-            version: self.version(),
-            last: first,
-            // After the commit or rollback of ALTER SEQUENCE, the next reservation releases it.
-            end: end_of_block(sequence, first, limit),
-            increment: sequence.increment,
-            altered: altered.map(options),
-            ordered_calls: 0,
-        };
-        self.position = Position::after(block.end);
-        self.reached = first;
-        Ok(block)
+impl Stock {
+    /// Takes out both blocks, newest first. That precedes their release, because a commit that
+    /// fails or is cancelled may still take effect.
+    async fn take(&mut self) -> [Option<Block>; 2] {
+        let ahead = self.ahead.take().await;
+        [ahead, self.current.take()]
     }
 }
 
@@ -122,38 +141,70 @@ impl Sequences {
         blocks.entry(oid).or_default().clone()
     }
 
-    /// Forgets the block of a dropped sequence.
+    /// Forgets the blocks of a dropped sequence.
     pub(super) fn forget(&self, oid: Oid) {
         let mut blocks = self.blocks.lock();
         blocks.remove(&oid);
     }
 
-    /// `nextval`. If the sequence is `pending`, its options count instead of the committed ones.
+    /// The epoch of the current block, if that has so many values of this generation.
+    pub(super) async fn held_epoch(&self, sequence: &Sequence, values: u64) -> Option<u64> {
+        let slot = self.slot(sequence.oid);
+        let block = slot.stock.lock().await.current?;
+        let seen = Version {
+            generation: sequence.generation,
+            ..block.version
+        };
+        (block.serves(seen, None) && block.left() >= values).then_some(seen.epoch)
+    }
+
+    /// `nextval`
     pub(super) async fn next(
         &self,
-        store: &dyn Store,
+        store: &Arc<dyn Store>,
         sequence: &Sequence,
-        seen: Version,
-        pending: Option<Pending>,
-        is_ordered: bool,
+        request: Request,
     ) -> SqlResult<Next> {
+        let Request {
+            seen,
+            pending,
+            is_ordered,
+            rows,
+            now,
+        } = request;
         let altered = pending.map(|_| sequence);
         let shared = self.slot(sequence.oid);
         let number = is_ordered.then(|| shared.ordered_calls.fetch_add(1, Ordering::SeqCst));
         let _waiting = is_ordered.then(|| shared.waiting.clone());
-        let mut slot = shared.block.lock().await;
-        if let Some(block) = &mut *slot
-            && number.is_none_or(|number| number < block.ordered_calls)
-            && block.last != block.end
-            && block.version.generation >= seen.generation
-            && block.version.epoch >= seen.epoch
-            && block.altered == altered.map(options)
+        let mut guard = shared.stock.lock().await;
+        let stock = &mut *guard;
+        let left = stock.current.as_ref().map_or(0, Block::left);
+        stock.demand.count(now, left);
+        let size = |demand: &Demand| demand.block_size(now, rows).max(usual_block(sequence));
+        if left == 0
+            && let Some(block) = stock.ahead.take().await
         {
-            block.last += block.increment;
-            return Ok(Next::Shared(block.last));
+            stock.current = Some(block);
         }
-        // Taken out first: a commit that fails or is cancelled may still have released it.
-        let old = slot.take();
+        if let Some(block) = &mut stock.current
+            && number.is_none_or(|number| number < block.ordered_calls)
+            && block.serves(seen, altered)
+        {
+            let value = block.advance();
+            if is_ordered || altered.is_some() {
+                return Ok(Next::Shared(value));
+            }
+            if stock.demand.take_surplus() && block.left() > usual_block(sequence) {
+                let ahead = stock.ahead.take().await;
+                let surplus = [ahead, Some(block.split_off(MIN_BLOCK / 2))];
+                stock.ahead = Ahead::request(store, sequence, *block, surplus, size(&stock.demand));
+            } else if block.take_low_water() {
+                stock.ahead = Ahead::request(store, sequence, *block, [None; 2], size(&stock.demand));
+            }
+            return Ok(Next::Shared(value));
+        }
+        let wanted = size(&stock.demand);
+        let old = stock.take().await;
         let reserve = |record: &mut Record| {
             record.release(old);
             if pending == Some(Pending::Altered { may_go_back: true })
@@ -161,18 +212,17 @@ impl Sequences {
             {
                 return Ok((Next::Private(value), None));
             }
-            let limit = match is_ordered {
-                true => Arc::strong_count(&shared.waiting) - 1,
-                false => usize::MAX,
+            let size = match is_ordered {
+                true => Arc::strong_count(&shared.waiting) as u64 - 1,
+                false => wanted,
             };
-            let block = Block {
-                ordered_calls: shared.ordered_calls.load(Ordering::SeqCst),
-                ..record.reserve(altered, limit)?
-            };
+            let mut block = record.reserve(altered, size)?;
+            block.ordered_calls = shared.ordered_calls.load(Ordering::SeqCst);
             Ok((Next::Shared(block.last), Some(block)))
         };
-        let (next, block) = Record::change(store, sequence, reserve).await?;
-        *slot = block;
+        // Boxed, because every call would otherwise allocate and move its large future.
+        let (next, block) = Box::pin(Record::change(&**store, sequence, reserve)).await?;
+        stock.current = block;
         Ok(next)
     }
 
@@ -184,8 +234,8 @@ impl Sequences {
         position: Position,
     ) -> SqlResult<()> {
         let slot = self.slot(sequence.oid);
-        let mut slot = slot.block.lock().await;
-        *slot = None;
+        let mut stock = slot.stock.lock().await;
+        stock.take().await;
         let set = |record: &mut Record| {
             record.set(position);
             Ok(())
@@ -197,8 +247,8 @@ impl Sequences {
     /// sequence has certainly reached.
     pub(super) async fn flush(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<i64> {
         let slot = self.slot(sequence.oid);
-        let mut slot = slot.block.lock().await;
-        let old = slot.take();
+        let mut stock = slot.stock.lock().await;
+        let old = stock.take().await;
         let release = |record: &mut Record| {
             record.release(old);
             Ok(record.reached)
@@ -207,12 +257,14 @@ impl Sequences {
     }
 
     /// A position that no value handed out anywhere is beyond. It is exact unless another process
-    /// has the latest block. `None`: the sequence was dropped.
+    /// has a later block than the current one. `None`: the sequence was dropped.
     pub(super) async fn position(&self, store: &dyn Store, oid: Oid) -> SqlResult<Option<Position>> {
         let slot = self.slot(oid);
-        let slot = slot.block.lock().await;
+        let mut stock = slot.stock.lock().await;
+        let ahead = stock.ahead.wait().await;
+        let unused = [ahead, stock.current];
         Ok(Record::read(store, oid).await?.map(|mut record| {
-            record.release(*slot);
+            record.release(unused);
             record.position
         }))
     }

@@ -2,11 +2,14 @@
 
 use bytes::{Buf, BufMut};
 
+use super::demand::MIN_BLOCK;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// How many values a process reserves at once.
-const BLOCK: i64 = 64;
+/// A block takes at most one of so many parts of the remaining values.
+const PARTS: i128 = 64;
+/// The same for a block that is larger than usual.
+const PARTS_IF_GROWN: i128 = 1_024;
 
 /// `last_value` and `is_called` of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,14 +72,21 @@ pub(super) fn damaged(error: impl std::fmt::Display) -> SqlError {
     SqlError::internal(format!("the stored state of a sequence cannot be read: {error}"))
 }
 
+/// The size of a block unless demand asks for more.
+pub(super) fn usual_block(sequence: &Sequence) -> u64 {
+    MIN_BLOCK.max(sequence.cache.unsigned_abs())
+}
+
 /// The last value of a block that begins with `first`. Blocks shrink towards the end of the range,
 /// or one process would exhaust a short sequence, or make it cycle, for the others. `limit`: how
 /// many values it may hold.
-pub(super) fn end_of_block(sequence: &Sequence, first: i64, limit: usize) -> i64 {
+pub(super) fn end_of_block(sequence: &Sequence, first: i64, limit: u64) -> i64 {
     let step = i128::from(sequence.increment);
     let bound = if step > 0 { sequence.max } else { sequence.min };
     let left = (i128::from(bound) - i128::from(first)) / step;
-    let further = (left / i128::from(BLOCK)).clamp(0, i128::from(BLOCK.max(sequence.cache) - 1));
-    let further = further.min(limit.saturating_sub(1) as i128);
+    let size = i128::from(usual_block(sequence))
+        .max(left / PARTS_IF_GROWN)
+        .min(i128::from(limit));
+    let further = (left / PARTS).clamp(0, (size - 1).max(0));
     i64::try_from(i128::from(first) + further * step).unwrap_or(first)
 }

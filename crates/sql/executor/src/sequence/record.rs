@@ -3,7 +3,7 @@
 //! | key | value | written by |
 //! |---|---|---|
 //! | position | the last reserved value | `nextval`, `setval` |
-//! | epoch | how often the position was set, the last applied restart, the last block's start | the same |
+//! | epoch | how often the position was set, the last applied restart, a used value | the same |
 //! | restart | a generation of the descriptor, and its first position | `RESTART`, at its commit |
 //!
 //! Invariant: a client's transaction does not write the first two keys of a committed sequence. It
@@ -167,11 +167,10 @@ async fn queue(locker: &dyn Locker, oid: Oid) -> SqlResult<Option<u64>> {
     })
 }
 
-/// The epoch in the snapshot of a transaction. A restart that is not applied yet shows in the
-/// generation of the descriptor instead.
-pub(super) async fn epoch(txn: &dyn Transaction, oid: Oid) -> SqlResult<u64> {
-    let found = txn.get(vec![keys::sequence_epoch(oid)], false).await?;
-    match found.into_iter().next().flatten() {
+/// The epoch in the value of its key. A restart that is not applied yet shows in the generation of
+/// the descriptor instead.
+pub(super) fn decode_epoch(stored: Option<&[u8]>) -> SqlResult<u64> {
+    match stored {
         Some(mut bytes) => bytes.try_get_u64().map_err(damaged),
         None => Ok(0),
     }

@@ -7,7 +7,8 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
-use super::blocks::{Next, Version};
+use super::block::Version;
+use super::blocks::{Next, Request};
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -70,16 +71,18 @@ impl ExecutionContext {
         if !assigns && self.committed.is_none() && self.transaction.written_tables.lock().is_empty() {
             return Ok(Datum::Null);
         }
-        let (counter, store) = (counter(), &*self.session.store);
-        let first = Version {
-            generation: 0,
-            epoch: 0,
+        let (counter, store) = (counter(), &self.session.store);
+        let request = Request {
+            seen: Version {
+                generation: 0,
+                epoch: 0,
+            },
+            pending: None,
+            is_ordered: env.context.settings.is_on("meridian.ordered_sequences"),
+            rows: 0,
+            now: self.now(),
         };
-        let is_ordered = env.context.settings.is_on("meridian.ordered_sequences");
-        let next = self
-            .session
-            .sequences
-            .next(store, &counter, first, None, is_ordered);
+        let next = self.session.sequences.next(store, &counter, request);
         let (Next::Shared(number) | Next::Private(number)) = next.await?;
         Ok(value(*known.get_or_init(|| number)))
     }

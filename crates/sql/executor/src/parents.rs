@@ -1,9 +1,8 @@
 //! Finds the rows that foreign keys refer to.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -13,7 +12,6 @@ use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
 use super::key_types::KeyTypes;
 use super::rows::{as_stored, index_key, row_key_of};
-use super::sort::HashKey;
 use super::write::Writer;
 
 /// How many referenced rows are read in one batch.
@@ -46,51 +44,77 @@ impl Writer<'_> {
 }
 
 impl ExecutionContext {
-    /// Drops the checks whose referenced rows exist. All foreign keys read concurrently, and
-    /// each in batches.
+    /// Drops the checks whose referenced rows exist.
     pub(crate) async fn without_present_parents(
         &self,
         mut checks: Vec<PendingCheck>,
         env: &Env,
     ) -> SqlResult<Vec<PendingCheck>> {
-        if checks.is_empty() {
-            return Ok(checks);
-        }
-        let mut wanted: BTreeMap<(Oid, Oid), Vec<&Row>> = BTreeMap::new();
-        let mut open = HashSet::new();
-        for check in &checks {
-            if check.kind == CheckKind::Parent && open.insert((check.id.1, HashKey(check.values.clone()))) {
-                wanted.entry(check.id).or_default().push(&check.values);
-            }
-        }
-        let reads = wanted.iter().map(|(id, values)| self.present(*id, values, env));
-        for (((_, key), values), found) in wanted.iter().zip(try_join_all(reads).await?) {
-            for (values, _) in values.iter().zip(found).filter(|(_, is_found)| *is_found) {
-                open.remove(&(*key, HashKey((*values).clone())));
-            }
-        }
-        checks.retain(|check| match check.kind {
-            CheckKind::Parent => open.contains(&(check.id.1, HashKey(check.values.clone()))),
-            _ => true,
-        });
+        self.find_parents(&mut checks, Vec::new(), env).await?;
         Ok(checks)
     }
 
-    /// For each of these values of the referencing columns, whether its row exists.
-    async fn present(&self, id: (Oid, Oid), values: &[&Row], env: &Env) -> SqlResult<Vec<bool>> {
-        let Some((child, key, parent)) = resolve(&env.catalog, id) else {
-            return Ok(Vec::new());
-        };
-        let types = KeyTypes::new(child, parent, key);
-        let mut found = Vec::with_capacity(values.len());
-        for chunk in values.chunks(CHUNK) {
-            let wanted: Vec<Row> = chunk
-                .iter()
-                .map(|values| types.referenced(values, &env.context))
-                .collect();
-            found.extend(self.have_parents(parent, key, &wanted, env).await?);
+    /// The same, in batches that all foreign keys share. The first batch also reads `others`, whose
+    /// values it returns.
+    pub(crate) async fn find_parents(
+        &self,
+        checks: &mut Vec<PendingCheck>,
+        mut others: Vec<Bytes>,
+        env: &Env,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        let wanted = wanted_parents(checks, env)?;
+        if wanted.is_empty() && !others.is_empty() {
+            return self.txn.get(others, false).await;
         }
-        Ok(found)
+        let (mut is_met, mut values) = (vec![false; checks.len()], Vec::new());
+        for batch in wanted.chunks(CHUNK) {
+            let mut keys = std::mem::take(&mut others);
+            let count = keys.len();
+            keys.extend(batch.iter().map(|parent| parent.key.clone()));
+            let mut found = self.txn.get(keys, false).await?.into_iter();
+            values.extend(found.by_ref().take(count));
+            for (parent, value) in batch.iter().zip(found) {
+                let exists = self
+                    .keep_parent(parent.table, parent.index, parent.key.clone(), value, env)
+                    .await?;
+                for position in &parent.checks {
+                    is_met[*position] = exists;
+                }
+            }
+        }
+        let mut is_met = is_met.into_iter();
+        checks.retain(|_| is_met.next() != Some(true));
+        Ok(values)
+    }
+
+    /// Takes what was read under a referenced key of the index at this position. Returns whether a
+    /// row has that key. The commit fails if the row loses it meanwhile.
+    async fn keep_parent(
+        &self,
+        parent: &Table,
+        index: usize,
+        key: Bytes,
+        value: Option<Bytes>,
+        env: &Env,
+    ) -> SqlResult<bool> {
+        self.keep_definition(parent).await?;
+        let rows = usize::from(value.is_some());
+        self.reads(env).index(parent, index, 1, rows, rows);
+        // Before the cluster version with locks, other nodes may not write guard keys.
+        let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
+        if !has_guards {
+            self.txn.check_at_commit(key).await?;
+        } else if let Some(value) = value {
+            let row = if index == 0 {
+                key
+            } else {
+                row_key_of(parent, index, &value)
+            };
+            let guard = keys::guard(&row);
+            self.want_lock(&guard, LockMode::RowShare);
+            self.txn.check_at_commit(guard).await?;
+        }
+        Ok(rows > 0)
     }
 
     /// For each of these values of the referenced columns, whether a row has them. The commit
@@ -113,28 +137,10 @@ impl ExecutionContext {
         if keys.is_empty() {
             return Ok(exists);
         }
-        self.keep_definition(parent).await?;
-        // Before the cluster version with locks, other nodes may not write guard keys.
-        let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
-        let found = self.txn.get(keys.clone(), !has_guards).await?;
+        let found = self.txn.get(keys.clone(), false).await?;
         let index = parent.unique_over(&key.to_columns).unwrap_or_default();
-        let rows = found.iter().flatten().count();
-        self.reads(env).index(parent, index, keys.len(), rows, rows);
         for ((position, key), value) in positions.into_iter().zip(keys).zip(found) {
-            let (Some(value), Some(exists)) = (value, exists.get_mut(position)) else {
-                continue;
-            };
-            *exists = true;
-            if has_guards {
-                let row = if index == 0 {
-                    key
-                } else {
-                    row_key_of(parent, index, &value)
-                };
-                let guard = keys::guard(&row);
-                self.want_lock(&guard, LockMode::RowShare);
-                self.txn.check_at_commit(guard).await?;
-            }
+            exists[position] = self.keep_parent(parent, index, key, value, env).await?;
         }
         Ok(exists)
     }
@@ -177,6 +183,42 @@ impl ExecutionContext {
         let (start, end) = keys::entries(parent.storage, index.id);
         self.txn.check_range(start, end).await
     }
+}
+
+/// A row that one foreign key refers to.
+struct Wanted<'a> {
+    table: &'a Table,
+    /// The position of the referenced index.
+    index: usize,
+    key: Bytes,
+    /// The positions of the checks that need the row.
+    checks: Vec<usize>,
+}
+
+/// The rows that checks refer to, once for each foreign key.
+fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wanted<'a>>> {
+    let (mut wanted, mut types) = (BTreeMap::new(), BTreeMap::new());
+    for (position, check) in checks.iter().enumerate() {
+        if check.kind != CheckKind::Parent {
+            continue;
+        }
+        let Some((child, foreign, table)) = resolve(&env.catalog, check.id) else {
+            continue;
+        };
+        let types = types
+            .entry(check.id)
+            .or_insert_with(|| KeyTypes::new(child, table, foreign));
+        if let Some(key) = parent_key(table, foreign, &types.referenced(&check.values, &env.context))? {
+            let parent = wanted.entry((check.id, key.clone())).or_insert_with(|| Wanted {
+                table,
+                index: table.unique_over(&foreign.to_columns).unwrap_or_default(),
+                key,
+                checks: Vec::new(),
+            });
+            parent.checks.push(position);
+        }
+    }
+    Ok(wanted.into_values().collect())
 }
 
 /// The key under which the row must be that a foreign key means. `None`: no row can have these

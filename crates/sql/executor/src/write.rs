@@ -153,6 +153,8 @@ impl<'r> Writer<'r> {
 
     /// Counts rows that are about to change.
     fn count_rows(&self, rows: usize, event: Event) {
+        // Their triggers may insert rows.
+        self.run.expect_rows(rows);
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);
         self.run.transaction.written.add_rows(rows);

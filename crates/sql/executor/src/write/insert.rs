@@ -3,12 +3,11 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
-use futures::future::try_join;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
-use meridian_sql_ir::plan::{ConflictUpdate, OnConflict};
+use meridian_sql_ir::plan::{ConflictUpdate, OnConflict, Plan};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -19,7 +18,7 @@ use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::rows::{Entry, missing_row, ordered_entries, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
-use crate::{BATCH, check_entry, pace};
+use crate::{BATCH, Checks, PendingCheck, check_entry, pace};
 
 /// What the unique keys of the rows to insert hold, including the writes so far. A row may be
 /// left empty.
@@ -31,6 +30,23 @@ impl Writer<'_> {
         self.insert(rows, None, &mut Results::default()).await
     }
 
+    /// Lets an INSERT read the epochs of its sequences together with its first unique keys, if no
+    /// routine sees its rows before that.
+    pub(crate) fn assume_epochs(&self, input: &Plan, results: &Results<'_>) -> bool {
+        let is_observed = self.has_waiting_checks || results.has_policies() || self.before_rows().is_some();
+        !is_observed && self.run.committed.is_none() && self.run.sequence_calls().assume_epochs(input)
+    }
+
+    /// Comes after such an INSERT. Returns whether it has taken void values, and so has written
+    /// nothing and must start again.
+    pub(crate) async fn must_start_again(&mut self) -> SqlResult<bool> {
+        let is_void = !self.run.end_assumption().await?;
+        if is_void {
+            (self.checks, self.queued) = (Checks::default(), 0);
+        }
+        Ok(is_void)
+    }
+
     /// Inserts rows. `results` gets those that were written.
     pub(crate) async fn insert(
         &mut self,
@@ -38,6 +54,7 @@ impl Writer<'_> {
         conflict: Option<&OnConflict>,
         results: &mut Results<'_>,
     ) -> SqlResult<()> {
+        self.run.expect_rows(rows.len());
         match self.before_rows().is_some() {
             true => Box::pin(self.insert_singly(rows, conflict, results)).await,
             false => self.insert_chunk(rows, conflict, None, results).await,
@@ -98,14 +115,9 @@ impl Writer<'_> {
         };
         if conflict.is_some() && keys.len() > BATCH {
             Box::pin(self.read_many_holders(&keys, &mut holders, &mut held)).await?;
-        } else if early.is_empty() {
-            self.read_holders(keys, &mut holders).await?;
-        } else {
-            // One round trip for both.
-            let unmet = Box::pin(self.run.without_present_parents(early, &self.env));
-            let ((), unmet) = try_join(self.read_holders(keys, &mut holders), unmet).await?;
-            self.checks.extend(unmet);
+            keys.clear();
         }
+        self.read_together(keys, early, &mut holders).await?;
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
         if update.is_some() && rows.len() > 1 {
             Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
@@ -162,6 +174,32 @@ impl Writer<'_> {
         self.count_rows(inserted, Event::Insert);
         self.end_chunk().await?;
         invalid
+    }
+
+    /// Reads unique keys, the parents for some checks, and the assumed epochs in one request.
+    async fn read_together(
+        &mut self,
+        unique: Vec<Bytes>,
+        mut checks: Vec<PendingCheck>,
+        holders: &mut Holders,
+    ) -> SqlResult<()> {
+        let run = self.run;
+        let mut keys = run.sequence_calls().unread_epochs();
+        let epochs = keys.len();
+        keys.extend_from_slice(&unique);
+        let found = if !checks.is_empty() {
+            let found = Box::pin(run.find_parents(&mut checks, keys, &self.env)).await?;
+            self.checks.extend(checks);
+            found
+        } else if keys.is_empty() {
+            Vec::new()
+        } else {
+            run.txn.get(keys, false).await?
+        };
+        run.sequence_calls()
+            .check_epochs(found.get(..epochs).unwrap_or_default())?;
+        holders.extend(unique.into_iter().zip(found.into_iter().skip(epochs)));
+        Ok(())
     }
 
     /// Writes the entries of a new row.

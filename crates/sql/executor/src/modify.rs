@@ -239,6 +239,16 @@ impl Modifier<'_> {
     }
 
     async fn write_all(&mut self, out: &mut Output) -> SqlResult<()> {
+        let is_assuming = matches!(self.modify.operation, Operation::Insert(_))
+            && self.writer.assume_epochs(&self.modify.input, &self.results);
+        let result = self.write_chunks(out).await;
+        if is_assuming && self.writer.must_start_again().await? {
+            return Box::pin(self.write_chunks(out)).await;
+        }
+        result
+    }
+
+    async fn write_chunks(&mut self, out: &mut Output) -> SqlResult<()> {
         let (modify, run, env) = (self.modify, self.writer.run, Arc::clone(&self.writer.env));
         if let Operation::Merge(clauses) = &modify.operation {
             return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
@@ -272,6 +282,7 @@ impl Modifier<'_> {
 
     async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)], is_last: bool) -> SqlResult<()> {
         let run = self.writer.run;
+        run.expect_rows(rows.len());
         let correlated = correlated_plans(set.iter().map(|(_, value)| value));
         let mut targets = self.unwritten(rows, |row| row).await?.into_iter();
         let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold());

@@ -117,6 +117,7 @@ impl ExecutionContext {
                 if exprs.iter().all(is_plain) {
                     batch.add(eval_all(exprs, &[], &env)?, &mut out).await?;
                 } else {
+                    self.expect_rows(rows.len());
                     batch.send(&mut out).await?;
                     batch
                         .add(self.eval_all(exprs, &[], &env).await?, &mut out)
@@ -177,6 +178,9 @@ impl ExecutionContext {
             let (mut batch, mut wanted) = (self.batch(), 1);
             let correlated = correlated_plans(exprs);
             while let Some(rows) = input.try_next().await? {
+                if has_effects {
+                    self.expect_rows(rows.len());
+                }
                 for plan in &correlated {
                     self.prefetch(plan, &rows, &env).await?;
                 }

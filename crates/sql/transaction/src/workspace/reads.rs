@@ -1,6 +1,6 @@
 //! The reads of a transaction: its own writes, over layers, over its snapshot.
 //!
-//! The keys of one scan belong to one table, and so do those of one `get` that reads a bulk load.
+//! The keys of one scan belong to one table.
 
 use std::sync::Arc;
 
@@ -128,25 +128,36 @@ impl Workspace {
 
     /// The values of keys that the buffer lacks.
     async fn read_under(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
-        let Some(first) = keys.first() else {
+        if keys.is_empty() {
             return Ok(Vec::new());
-        };
-        let (snapshot, is_adopted) = {
+        }
+        let (snapshot, has_load) = {
             let state = self.state();
-            (
-                state.snapshot.clone(),
-                state.load_of(first).map(|load| load.is_adopted),
-            )
+            let has_load = keys.iter().any(|key| state.load_of(key).is_some());
+            (state.snapshot.clone(), has_load)
         };
-        let Some(is_adopted) = is_adopted else {
-            return snapshot.get(&self.shared, keys).await;
-        };
-        Box::pin(async move {
-            let mut chunks = self.chunks.lock().await;
-            let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
-            chunks.get(&keys, is_adopted).await
-        })
-        .await
+        match has_load {
+            true => Box::pin(self.read_with_loads(&keys)).await,
+            false => snapshot.get(&self.shared, keys).await,
+        }
+    }
+
+    /// The same if some of the keys belong to bulk loads.
+    async fn read_with_loads(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+        let storage = meridian_sql_ir::catalog::keys::storage;
+        let tables: Vec<&[Bytes]> = keys.chunk_by(|a, b| storage(a) == storage(b)).collect();
+        let (snapshot, mut found) = (self.current(), Vec::with_capacity(keys.len()));
+        for keys in tables {
+            let is_adopted = self.state().load_of(&keys[0]).map(|load| load.is_adopted);
+            if let Some(is_adopted) = is_adopted {
+                let mut chunks = self.chunks.lock().await;
+                let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+                found.extend(chunks.get(keys, is_adopted).await?);
+            } else {
+                found.extend(snapshot.get(&self.shared, keys.to_vec()).await?);
+            }
+        }
+        Ok(found)
     }
 
     /// A transaction of the store that sees all rows of the loads.

@@ -30,6 +30,7 @@ mod block;
 mod buffer;
 mod checks;
 mod commit;
+mod gaps;
 mod layer;
 mod lease;
 mod load;

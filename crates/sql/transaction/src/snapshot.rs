@@ -15,6 +15,7 @@ use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
+use crate::gaps::Gaps;
 use crate::layer::{Layer, decode_list};
 use crate::run::{Run, hash};
 use crate::{Transactions, successor};
@@ -40,6 +41,7 @@ pub(crate) struct Snapshot {
     cache: Mutex<Cache>,
     /// For some indexes, by their storage and id: no stored key is this one or greater.
     ceilings: Mutex<BTreeMap<(u32, u32), Bytes>>,
+    gaps: Gaps,
 }
 
 /// Values of the store, without the layers.
@@ -101,6 +103,7 @@ impl Snapshot {
             runs: Mutex::default(),
             cache: Mutex::new(cache),
             ceilings: Mutex::default(),
+            gaps: Gaps::default(),
         }))
     }
 
@@ -159,9 +162,29 @@ impl Snapshot {
         if let Some(known) = known {
             return Ok(known);
         }
+        let may_be_known = keys
+            .iter()
+            .all(|key| self.gaps.may_cover(key) || self.cache.lock().get(key).is_some());
+        if may_be_known && let Some(known) = Box::pin(self.get_with_gaps(&keys)).await? {
+            return Ok(known);
+        }
         let found = self.txn.get(keys.clone(), false).await?;
+        self.gaps.note(&keys, &found);
         self.cache.lock().note(keys, &found);
         Ok(found)
+    }
+
+    /// The values of keys, if each is cached or lies in a gap.
+    async fn get_with_gaps(&self, keys: &[Bytes]) -> SqlResult<Option<Vec<Option<Bytes>>>> {
+        let mut known = Vec::with_capacity(keys.len());
+        for key in keys {
+            let cached = self.cache.lock().get(key).cloned();
+            if cached.is_none() && !self.gaps.cover(&*self.txn, key).await? {
+                return Ok(None);
+            }
+            known.push(cached.flatten());
+        }
+        Ok(Some(known))
     }
 
     /// A large INSERT asks whether its unique keys are free. Those of an empty table, and ascending

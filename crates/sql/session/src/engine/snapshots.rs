@@ -37,6 +37,7 @@ impl Engine {
             .load_catalog(&open.workspace.committed(), &open.before)
             .await?;
         open.is_refreshing = !open.follow_catalog(&latest);
+        open.has_fresh_snapshot = open.begin.at.is_none();
         Ok(!open.is_refreshing)
     }
 

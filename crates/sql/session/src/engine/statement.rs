@@ -159,6 +159,7 @@ impl EngineSession {
         };
         let mut run = self.engine.new_run(open, &self.sequences, earlier);
         (run.is_read_only, run.attempt) = (self.modes.begin.read_only, attempt);
+        run.sequence_calls().has_fresh_snapshot = open.has_fresh_snapshot && !open.begin.serializable;
         Ok(Frame {
             run: Arc::new(run),
             env: Arc::new(env),
@@ -198,13 +199,9 @@ impl EngineSession {
         body: Plannable<'_>,
         params: Vec<Datum>,
     ) -> SqlResult<(Arc<StatementPlan>, Execution)> {
-        let has_fresh_snapshot = self.open.is_none() && !self.modes.begin.serializable;
         let mut may_be_old = self.open.is_some();
         if self.open.is_none() {
-            let mut expected = self.expected(prepared, &params).unwrap_or_default();
-            if let Some(table) = body.inserted_table().filter(|_| has_fresh_snapshot) {
-                expected.extend(self.expected_epochs(table));
-            }
+            let expected = self.expected(prepared, &params).unwrap_or_default();
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
@@ -213,7 +210,6 @@ impl EngineSession {
         let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
-            frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot && attempt == 0;
             let plan = match self.plan(&frame, body).await {
                 Err(error)
                     if std::mem::take(&mut may_be_old)

@@ -76,6 +76,8 @@ pub(super) struct TransactionState {
     pub(super) concurrency: Concurrency,
     /// It has left a snapshot without reaching the next, because a statement was cancelled.
     pub(super) is_refreshing: bool,
+    /// Its snapshot was taken after the running statement began.
+    pub(super) has_fresh_snapshot: bool,
     /// It is that of the worker of a subscription.
     pub(super) is_subscriber: bool,
     /// Whether its commit must wake the job `subscriptions`.
@@ -219,6 +221,7 @@ impl Engine {
             redo: Redo::Allowed,
             concurrency: Concurrency::Optimistic,
             is_refreshing: false,
+            has_fresh_snapshot: begin.at.is_none(),
             is_subscriber: false,
             changes_subscriptions: false,
             savepoints: Vec::new(),

@@ -24,6 +24,9 @@ impl EngineSession {
         if !std::mem::replace(&mut self.block.has_begun, true) {
             context.transaction_time = context.statement_time;
         }
+        if let Some(open) = &mut self.open {
+            open.has_fresh_snapshot = false;
+        }
         // A suspended portal may have left some.
         self.apply_requested_settings()?;
         self.publish_modes();

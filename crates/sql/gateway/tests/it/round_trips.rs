@@ -1,5 +1,7 @@
 //! How often statements that write many rows read from the store, and how much.
 
+mod serial;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

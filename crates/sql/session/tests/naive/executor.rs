@@ -3,6 +3,8 @@
 
 #[path = "../../../executor/src/claims.rs"]
 mod claims;
+#[path = "../../../executor/src/sequence/demand.rs"]
+mod demand;
 #[path = "../../../executor/src/locks/enforced.rs"]
 mod enforced;
 #[path = "../../../executor/src/scan/inverted/merge.rs"]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -54,36 +55,59 @@ impl ExecutionContext {
         Ok(checks)
     }
 
-    /// The same, in batches that all foreign keys share. The first batch also reads `others`, whose
-    /// values it returns.
+    /// The same, and returns the values of `others`. If one batch cannot hold all keys, `others`
+    /// and each foreign key read concurrently.
     pub(crate) async fn find_parents(
         &self,
         checks: &mut Vec<PendingCheck>,
+        others: Vec<Bytes>,
+        env: &Env,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        let mut wanted = wanted_parents(checks, env)?;
+        let values = if wanted.len() + others.len() <= CHUNK {
+            self.read_parents(&mut wanted, others, env).await?
+        } else {
+            let mut reads = vec![self.read_parents(&mut [], others, env)];
+            for parents in wanted.chunk_by_mut(|a, b| a.foreign_key == b.foreign_key) {
+                reads.push(self.read_parents(parents, Vec::new(), env));
+            }
+            try_join_all(reads).await?.swap_remove(0)
+        };
+        let mut is_met = vec![false; checks.len()];
+        for parent in &wanted {
+            for position in &parent.checks {
+                is_met[*position] = parent.exists;
+            }
+        }
+        let mut is_met = is_met.into_iter();
+        checks.retain(|_| is_met.next() != Some(true));
+        Ok(values)
+    }
+
+    /// Finds out which of these rows exist, one batch after another. The first batch also reads
+    /// `others`, whose values it returns.
+    async fn read_parents(
+        &self,
+        wanted: &mut [Wanted<'_>],
         mut others: Vec<Bytes>,
         env: &Env,
     ) -> SqlResult<Vec<Option<Bytes>>> {
-        let wanted = wanted_parents(checks, env)?;
         if wanted.is_empty() && !others.is_empty() {
             return self.txn.get(others, false).await;
         }
-        let (mut is_met, mut values) = (vec![false; checks.len()], Vec::new());
-        for batch in wanted.chunks(CHUNK) {
+        let mut values = Vec::new();
+        for batch in wanted.chunks_mut(CHUNK) {
             let mut keys = std::mem::take(&mut others);
             let count = keys.len();
             keys.extend(batch.iter().map(|parent| parent.key.clone()));
             let mut found = self.txn.get(keys, false).await?.into_iter();
             values.extend(found.by_ref().take(count));
-            for (parent, value) in batch.iter().zip(found) {
-                let exists = self
+            for (parent, value) in batch.iter_mut().zip(found) {
+                parent.exists = self
                     .keep_parent(parent.table, parent.index, parent.key.clone(), value, env)
                     .await?;
-                for position in &parent.checks {
-                    is_met[*position] = exists;
-                }
             }
         }
-        let mut is_met = is_met.into_iter();
-        checks.retain(|_| is_met.next() != Some(true));
         Ok(values)
     }
 
@@ -187,15 +211,17 @@ impl ExecutionContext {
 
 /// A row that one foreign key refers to.
 struct Wanted<'a> {
+    foreign_key: Oid,
     table: &'a Table,
     /// The position of the referenced index.
     index: usize,
     key: Bytes,
     /// The positions of the checks that need the row.
     checks: Vec<usize>,
+    exists: bool,
 }
 
-/// The rows that checks refer to, once for each foreign key.
+/// The rows that checks refer to, once for each foreign key, and grouped by that.
 fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wanted<'a>>> {
     let (mut wanted, mut types) = (BTreeMap::new(), BTreeMap::new());
     for (position, check) in checks.iter().enumerate() {
@@ -210,10 +236,12 @@ fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wa
             .or_insert_with(|| KeyTypes::new(child, table, foreign));
         if let Some(key) = parent_key(table, foreign, &types.referenced(&check.values, &env.context))? {
             let parent = wanted.entry((check.id, key.clone())).or_insert_with(|| Wanted {
+                foreign_key: foreign.oid,
                 table,
                 index: table.unique_over(&foreign.to_columns).unwrap_or_default(),
                 key,
                 checks: Vec::new(),
+                exists: false,
             });
             parent.checks.push(position);
         }

@@ -22,6 +22,9 @@ use super::server::{Server, code, rows};
 
 #[derive(Default)]
 struct Reads {
+    /// Each running `get` holds a clone.
+    running: Arc<()>,
+    most_running: AtomicUsize,
     calls: AtomicUsize,
     keys: AtomicUsize,
 }
@@ -47,7 +50,14 @@ impl Transaction for Counting<Box<dyn Transaction>> {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         self.1.calls.fetch_add(1, Relaxed);
         self.1.keys.fetch_add(keys.len(), Relaxed);
-        self.0.get(keys, for_update)
+        Box::pin(async move {
+            let running = self.1.running.clone();
+            self.1
+                .most_running
+                .fetch_max(Arc::strong_count(&running) - 1, Relaxed);
+            tokio::task::yield_now().await;
+            self.0.get(keys, for_update).await
+        })
     }
     fn scan(&self, scan: Scan) -> BoxFuture<'_, SqlResult<Box<dyn Pages>>> {
         self.0.scan(scan).map_ok(|pages| self.pages(pages)).boxed()
@@ -150,6 +160,20 @@ async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn foreign_keys_with_many_parents_read_concurrently() {
+    let mut database = Database::new();
+    database.run(PARENT).await;
+    let child = "CREATE TABLE child (a int, b int,
+        FOREIGN KEY (a, b) REFERENCES parent, FOREIGN KEY (b, a) REFERENCES parent)";
+    database.run(child).await;
+    database.reads.most_running.store(0, Relaxed);
+    database
+        .run("INSERT INTO child SELECT n, n FROM generate_series(1, 600) n")
+        .await;
+    assert_eq!(database.reads.most_running.load(Relaxed), 2);
 }
 
 #[tokio::test]

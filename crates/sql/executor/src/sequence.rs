@@ -86,6 +86,8 @@ pub struct SequenceCalls {
     /// The snapshot was taken for this statement, and reading it adds no check to the commit. So
     /// versions can come from it, which usually saves a call to the store.
     pub has_fresh_snapshot: bool,
+    /// That snapshot has cached the epochs that an INSERT probably needs, so none is assumed.
+    pub has_prefetched_epochs: bool,
 }
 
 impl SequenceCalls {

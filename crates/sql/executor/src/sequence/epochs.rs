@@ -2,7 +2,8 @@
 //!
 //! An INSERT needs its values to know which unique keys to read. So that one request suffices, a
 //! simple one *assumes* that the epochs are unchanged, and reads them together with those keys,
-//! before it writes. If an epoch has changed, it computes its rows again.
+//! before it writes. If an epoch has changed, it computes its rows again. The first statement of a
+//! transaction need not assume: its epochs come with the version of the catalog.
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Sequence, keys};
@@ -62,6 +63,7 @@ impl SequenceCalls {
     /// then call [`Self::check_epochs`] before any effect, and `end_assumption` at its end.
     pub(crate) fn assume_epochs(&mut self, rows: &Plan) -> bool {
         if self.has_fresh_snapshot
+            && !self.has_prefetched_epochs
             && self.made.is_empty()
             && self.earlier.is_empty()
             && let Some((_, values @ 1..)) = rows_and_calls(rows)

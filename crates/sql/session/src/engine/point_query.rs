@@ -14,6 +14,8 @@ use bytes::Bytes;
 use meridian_sql_executor::point::{self, Evaluated};
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_parser::ast;
+use meridian_sql_pg_catalog::named_relations;
 use meridian_sql_transaction::covers_any;
 use meridian_sql_types::{Datum, SqlResult};
 
@@ -27,6 +29,25 @@ impl EngineSession {
         let planned = self.cached_plan(prepared, &catalog)?;
         let env = self.guessed_env(catalog, prepared, params)?;
         point::first_keys(&planned.plan, &env)
+    }
+
+    /// The epochs of the sequences that an INSERT into this table will probably read.
+    pub(super) fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
+        let catalog = self.engine.known_catalog();
+        let path = self.search_path(&catalog);
+        let Ok(table) =
+            meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new()).table(table)
+        else {
+            return Vec::new();
+        };
+        let defaults = table
+            .columns
+            .iter()
+            .filter_map(|column| column.default.as_deref());
+        defaults
+            .flat_map(named_relations)
+            .map(keys::sequence_epoch)
+            .collect()
     }
 
     /// `None` stands for all errors, because with an old catalog they may be wrong.

@@ -199,9 +199,13 @@ impl EngineSession {
         body: Plannable<'_>,
         params: Vec<Datum>,
     ) -> SqlResult<(Arc<StatementPlan>, Execution)> {
+        let prefetches_epochs = self.open.is_none() && !self.modes.begin.serializable;
         let mut may_be_old = self.open.is_some();
         if self.open.is_none() {
-            let expected = self.expected(prepared, &params).unwrap_or_default();
+            let mut expected = self.expected(prepared, &params).unwrap_or_default();
+            if let Some(table) = body.inserted_table().filter(|_| prefetches_epochs) {
+                expected.extend(self.expected_epochs(table));
+            }
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
@@ -210,6 +214,7 @@ impl EngineSession {
         let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
+            frame.run.sequence_calls().has_prefetched_epochs = prefetches_epochs && attempt == 0;
             let plan = match self.plan(&frame, body).await {
                 Err(error)
                     if std::mem::take(&mut may_be_old)

@@ -20,6 +20,7 @@ const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, n int)";
 const WITH_PARENT: &str = "CREATE TABLE parent (n int PRIMARY KEY); INSERT INTO parent VALUES (1);
     CREATE TABLE t (id serial PRIMARY KEY, n int REFERENCES parent)";
 const INSERT: &str = "INSERT INTO t (n) VALUES (1)";
+const READ_COMMITTED: &str = "SET meridian.read_committed = on; BEGIN ISOLATION LEVEL READ COMMITTED;";
 
 type Task = Shared<BoxFuture<'static, SqlResult<()>>>;
 
@@ -226,15 +227,21 @@ async fn a_short_sequence_is_not_reserved_ahead() {
 
 #[tokio::test]
 async fn an_insert_reads_its_key_its_parent_and_its_epoch_together() {
-    for begin in [
-        "",
-        "SET meridian.read_committed = on; BEGIN ISOLATION LEVEL READ COMMITTED;",
-    ] {
+    for begin in ["", READ_COMMITTED] {
         let (_cluster, mut a, _) = two_nodes(WITH_PARENT).await;
         a.run(&format!("{begin} {INSERT}")).await;
-        let for_one_key = a.run("INSERT INTO parent VALUES (2)").await;
-        assert_eq!(a.run(INSERT).await, for_one_key, "{begin}");
+        let for_keys_alone = a.run("INSERT INTO parent VALUES (2), (3)").await;
+        assert_eq!(a.run(INSERT).await, for_keys_alone, "{begin}");
     }
+}
+
+#[tokio::test]
+async fn a_first_insert_from_a_query_needs_no_read_for_its_epoch() {
+    let (_cluster, mut a, _) = two_nodes(TABLE).await;
+    a.run(INSERT).await;
+    let with_given_keys = a.run("INSERT INTO t (id) SELECT generate_series(8, 9)").await;
+    let with_serial_keys = a.run("INSERT INTO t (n) SELECT generate_series(8, 9)").await;
+    assert_eq!(with_serial_keys, with_given_keys);
 }
 
 #[tokio::test]
@@ -242,7 +249,7 @@ async fn a_void_value_causes_no_error_and_no_gap_in_another_sequence() {
     for check in ["", "CHECK (id <> 2)"] {
         let table = format!("CREATE TABLE t (id serial PRIMARY KEY {check}, other serial, n int)");
         let (_cluster, mut a, mut b) = two_nodes(&table).await;
-        a.run(INSERT).await;
+        a.run(&format!("{READ_COMMITTED} {INSERT}")).await;
         b.run("INSERT INTO t VALUES (3, 0, 0)").await;
         b.assert("setval('t_id_seq', 10) = 10").await;
         a.run("INSERT INTO t (n) VALUES (2), (2)").await;

@@ -18,7 +18,7 @@
 //! | `loads` | the rows of one COPY become visible atomically |
 //! | `piles` | a bulk load into an empty table loses no row of others |
 //! | `rooms` | holders of a lock never book a room beyond its capacity |
-//! | `payments` | migrations lose no row of others |
+//! | `payments` | migrations lose no row of others, and no sequence value is handed out twice |
 //! | `jobs` | every job is done once |
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
 //! | `gates` | no two committed transactions have held conflicting requested locks at once |
@@ -243,7 +243,7 @@ impl Work {
             Self::Loads => loads::step(session, rng, notes).await,
             Self::Piles => piles::step(session, rng).await,
             Self::Rooms => rooms::step(session, rng).await,
-            Self::Payments => payments::step(session, rng).await,
+            Self::Payments => payments::step(session, rng, notes).await,
             Self::Jobs => jobs::step(session, rng, notes).await,
             Self::Desks => desks::step(session, rng).await,
             Self::Stock => stock::step(session, rng, notes).await,

@@ -45,6 +45,8 @@ pub struct Notes {
     pub(super) listeners: Cell<usize>,
     /// The jobs that a session has locked.
     pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
+    /// The results of `nextval` that sessions have seen.
+    pub(super) sequence_values: RefCell<BTreeSet<i64>>,
     pub(super) gates: super::gates::Gates,
     violation: RefCell<Option<Violation>>,
 }

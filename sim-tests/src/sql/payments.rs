@@ -1,20 +1,22 @@
 //! Payments into a table that migrations copy, replace and empty. Each transaction also writes a
-//! receipt into a table that no migration touches.
+//! receipt with a serial key into a table that no migration touches.
 //!
 //! ```text
 //! in every snapshot: the sum of all payments, also the settled ones = the sum of all receipts
+//! no value of the sequence is handed out twice, even after a rollback
 //! ```
 
 use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::notes::Notes;
 use super::session::{Session, integer};
 
 pub(super) const SETUP: &str = "
     CREATE TABLE payment (id bigint PRIMARY KEY, amount int);
     CREATE TABLE settled (id bigint PRIMARY KEY, amount int);
-    CREATE TABLE receipt (id bigint PRIMARY KEY, amount int NOT NULL);";
+    CREATE TABLE receipt (id bigserial PRIMARY KEY, amount int NOT NULL);";
 
 /// Each keeps all payments if no writer comes between its statements.
 pub(super) const MIGRATIONS: &[&str] = &[
@@ -34,13 +36,26 @@ pub(super) const UNLOCKED_COPY: &str = "
     ALTER TABLE next_payment ADD PRIMARY KEY (id); DROP TABLE payment;
     ALTER TABLE next_payment RENAME TO payment";
 
-pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let (id, amount) = (rng.random::<u64>() >> 1, rng.random_range(1..100));
+    // An ordered call releases its node's blocks. Further calls use a block up within a few steps.
+    let (setting, calls) = match rng.random_bool(0.05) {
+        true => ("SET LOCAL meridian.ordered_sequences = on;", 0),
+        false => ("", rng.random_range(0..16_usize)),
+    };
+    let further = ", nextval('receipt_id_seq')".repeat(calls);
     let text = format!(
-        "BEGIN; INSERT INTO payment (id, amount) VALUES ({id}, {amount});
-         INSERT INTO receipt VALUES ({id}, {amount}); COMMIT"
+        "BEGIN; {setting} INSERT INTO payment (id, amount) VALUES ({id}, {amount});
+         INSERT INTO receipt (amount) VALUES ({amount}) RETURNING id{further}"
     );
-    session.run(&text).await.map(|_| ())
+    let rows = session.run(&text).await?;
+    for value in (0..=calls).map(|column| integer(&rows, column)) {
+        if !notes.sequence_values.borrow_mut().insert(value) {
+            let what = format!("{} gets {value}, which was handed out before", session.name);
+            notes.report("SQL: no sequence value is handed out twice", what);
+        }
+    }
+    session.run("COMMIT").await.map(|_| ())
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {

@@ -65,7 +65,7 @@ impl Lookup {
                 direction,
                 steps,
             } => {
-                let _ = store.walk(
+                let _ = store.walk_values(
                     keys,
                     at,
                     *direction,

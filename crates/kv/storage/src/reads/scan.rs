@@ -16,7 +16,7 @@ use super::job::{ROW_OVERHEAD_BYTES, Step};
 use super::prefetch::Lookup;
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::store::{Direction, VersionRef, VersionStore, stop_if};
+use crate::store::{Direction, VersionStore, stop_if};
 
 /// To find the start of a further range counts as so many versions.
 const RANGE_STEPS: usize = 8;
@@ -181,18 +181,11 @@ impl Scan {
         steps: usize,
     ) -> Result<(usize, Option<Key>), StoreError> {
         let (mut looked_at, mut work) = (0, 0);
-        let resume = match self.is_evaluating() {
-            true => store.walk_borrowed(range, at, steps, &mut |version| {
-                looked_at += 1;
-                work += self.evaluate(version);
-                stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
-            }),
-            false => store.walk(range, at, self.direction, steps, &mut |key, version| {
-                looked_at += 1;
-                self.visit(key, version);
-                stop_if(self.is_full())
-            }),
-        };
+        let resume = store.walk_values(range, at, self.direction, steps, &mut |key, version| {
+            looked_at += 1;
+            work += self.visit(key, version);
+            stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
+        });
         Ok((usize::max(looked_at, work / WORK_PER_STEP), resume?))
     }
 
@@ -238,39 +231,33 @@ impl Scan {
         );
     }
 
-    /// Offers the visible version of a key to the program. Returns the work that it has done.
+    /// Handles the visible version of a key. Returns the work that the program has done.
     #[inline]
-    fn evaluate(&mut self, version: VersionRef<'_>) -> usize {
-        self.consulted.note(version.timestamp);
-        let (Some(value), Some(evaluation)) = (version.value, &mut self.evaluation) else {
-            return 0;
-        };
-        evaluation.add(version.key, value).unwrap_or_else(|| {
-            let declined = Version {
-                timestamp: version.timestamp,
-                value: Some(Bytes::copy_from_slice(value)),
-            };
-            self.visit(version.key.into(), declined);
-            0
-        })
-    }
-
-    /// Handles the visible version of a key.
-    fn visit(&mut self, key: Key, version: Version<Bytes>) {
+    fn visit(&mut self, key: &Key, version: &Version<Bytes>) -> usize {
         // R4 covers rejected and deleted versions too, because their absence is information.
         self.consulted.note(version.timestamp);
-        let Some(value) = version.value else { return };
-        if !predicate::all_hold(&self.predicates, &value) {
-            return;
+        let Some(value) = &version.value else { return 0 };
+        let evaluation = self.evaluation.as_mut();
+        let work = evaluation.and_then(|evaluation| evaluation.add(&key.0, value));
+        if work.is_none() && predicate::all_hold(&self.predicates, value) {
+            self.add_row(key, value, version.timestamp);
         }
+        work.unwrap_or(0)
+    }
+
+    fn add_row(&mut self, key: &Key, value: &Bytes, timestamp: Timestamp) {
         self.progress.page.count += 1;
         if !self.count_only {
-            let value = if self.keys_only { Bytes::new() } else { value };
+            let value = if self.keys_only {
+                Bytes::new()
+            } else {
+                value.clone()
+            };
             self.progress.bytes += ROW_OVERHEAD_BYTES + key.0.len() + value.len();
             self.progress.page.rows.push(Row {
-                key: key.0,
+                key: key.0.clone(),
                 value,
-                timestamp: version.timestamp.0,
+                timestamp: timestamp.0,
             });
         }
     }

@@ -23,7 +23,7 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::RwLock;
 
 use super::{
-    AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit,
+    AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitRef,
     VisitVersion, base,
 };
 use crate::error::StoreError;
@@ -185,6 +185,23 @@ impl VersionStore for HidingStore {
                 })
             },
         )
+    }
+
+    fn walk_values(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+        max_steps: usize,
+        visit: &mut VisitRef<'_>,
+    ) -> Result<Option<Key>> {
+        // The keys of a base, and the timestamps of deleted ranges, are unknown to the store.
+        if self.base.is_some() || self.live_in(range).is_some() {
+            return self.walk(range, at, direction, max_steps, &mut |key, version| {
+                visit(&key, &version)
+            });
+        }
+        self.store.walk_values(range, at, direction, max_steps, visit)
     }
 
     fn sweep(

@@ -172,6 +172,10 @@ pub struct Reclaim {
 /// Called by a walk for each key with a visible version, including tombstones.
 pub type Visit<'a> = dyn FnMut(Key, Version<Bytes>) -> ControlFlow<()> + 'a;
 
+/// The same for a visitor that clones what it keeps. Reference counting of a cached row takes
+/// longer than reading it.
+pub type VisitRef<'a> = dyn FnMut(&Key, &Version<Bytes>) -> ControlFlow<()> + 'a;
+
 /// Called for each version.
 pub type VisitVersion<'a> = dyn FnMut(VersionRef<'_>) -> ControlFlow<()> + 'a;
 
@@ -221,6 +225,21 @@ pub trait VersionStore: Send + Sync + 'static {
     ) -> Result<Option<Key>, StoreError> {
         self.walk(range, at, Direction::Forward, max_steps, &mut |key, version| {
             visit(VersionRef::new(&key, &version))
+        })
+    }
+
+    /// [`Self::walk`] for a visitor that needs tombstones only for R4. One tombstone with any key
+    /// may stand for many. Its timestamp is at least theirs, and at most `at`.
+    fn walk_values(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+        max_steps: usize,
+        visit: &mut VisitRef<'_>,
+    ) -> Result<Option<Key>, StoreError> {
+        self.walk(range, at, direction, max_steps, &mut |key, version| {
+            visit(&key, &version)
         })
     }
 

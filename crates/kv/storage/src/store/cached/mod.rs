@@ -5,6 +5,7 @@
 //!               ── cached, but newer ─────────> the engine's answer at `at`, not cached
 //!               ── not cached ── the engine's newest of all ── cached, if nothing changed meanwhile
 //! walk          ── the same for spans of neighbouring keys, in the other half of the memory
+//! walk_values   ── the same, but it skips holes: ranges that have only tombstones
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
 //! ```
 //! Invariant: the cached version of a key is the newest one in all batches whose `apply` has
@@ -20,8 +21,10 @@
 //!
 //! The cache starts empty. A write updates a cached key or span, and adds none.
 
+mod holes;
 mod reverse;
 mod shard;
+mod skipping;
 mod spans;
 mod walk;
 
@@ -36,12 +39,16 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion};
+use super::{
+    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitRef,
+    VisitVersion,
+};
 use crate::error::StoreError;
+use holes::Holes;
 use reverse::ReverseWalk;
 use shard::{CacheLookup, Shard};
 use spans::Spans;
-use walk::{Visitor, Walk};
+use walk::Walk;
 
 type Result<T> = std::result::Result<T, StoreError>;
 
@@ -64,6 +71,7 @@ pub(crate) struct CachedStore {
     engine: Arc<dyn VersionStore>,
     shards: Box<[Mutex<Shard>]>,
     spans: Mutex<Spans>,
+    holes: Mutex<Holes>,
     lookups: Arc<Lookups>,
 }
 
@@ -75,6 +83,7 @@ impl CachedStore {
             engine,
             shards: shards.collect(),
             spans: Mutex::new(Spans::new(capacity / 2)),
+            holes: Mutex::new(Holes::new(capacity)),
             lookups,
         }
     }
@@ -85,6 +94,7 @@ impl CachedStore {
             shard.lock().resize(capacity / 2 / self.shards.len() as u64);
         }
         self.spans.lock().resize(capacity / 2);
+        self.holes.lock().resize(capacity);
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {
@@ -100,6 +110,7 @@ impl CachedStore {
             Err(_) => {
                 self.shards.iter().for_each(|shard| shard.lock().turn_off());
                 self.spans.lock().turn_off();
+                self.holes.lock().turn_off();
             }
         }
         changed
@@ -116,7 +127,42 @@ impl CachedStore {
         self.shards.iter().map(|shard| shard.lock().weight()).sum::<u64>() + self.spans.lock().weight()
     }
 
+    /// Visits all keys, from cached spans where there are any.
+    fn walk_spans(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+        max_steps: usize,
+        visit: &mut VisitRef<'_>,
+    ) -> Result<Option<Key>> {
+        let (store, rest, steps_left) = (self, range.clone(), max_steps.max(1));
+        match direction {
+            Direction::Forward => Walk {
+                store,
+                rest,
+                at,
+                steps_left,
+                visit,
+            }
+            .run(),
+            Direction::Reverse => ReverseWalk {
+                store,
+                rest,
+                at,
+                steps_left,
+                visit,
+            }
+            .run(),
+        }
+    }
+
     fn forget(&self) {
+        self.forget_versions();
+        self.holes.lock().forget();
+    }
+
+    fn forget_versions(&self) {
         self.shards.iter().for_each(|shard| shard.lock().forget());
         self.spans.lock().forget();
     }
@@ -129,6 +175,8 @@ impl VersionStore for CachedStore {
                 cached.shard(write.key.as_ref()).applied(write);
             }
             cached.spans.lock().applied(&batch.versions);
+            // After the spans, because a survey that begins later must see the batch in them.
+            cached.holes.lock().applied(&batch.versions);
         })
     }
 
@@ -178,24 +226,9 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
-        if direction == Direction::Reverse {
-            let walk = ReverseWalk {
-                store: self,
-                rest: range.clone(),
-                at,
-                steps_left: max_steps.max(1),
-                visit,
-            };
-            return walk.run();
-        }
-        let walk = Walk {
-            store: self,
-            rest: range.clone(),
-            at,
-            steps_left: max_steps.max(1),
-            visitor: Visitor::Owned(visit),
-        };
-        walk.run()
+        self.walk_spans(range, at, direction, max_steps, &mut |key, version| {
+            visit(key.clone(), version.clone())
+        })
     }
 
     fn walk_borrowed(
@@ -205,14 +238,20 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<Option<Key>> {
-        let walk = Walk {
-            store: self,
-            rest: range.clone(),
-            at,
-            steps_left: max_steps.max(1),
-            visitor: Visitor::Borrowed(visit),
-        };
-        walk.run()
+        self.walk_spans(range, at, Direction::Forward, max_steps, &mut |key, version| {
+            visit(VersionRef::new(key, version))
+        })
+    }
+
+    fn walk_values(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        direction: Direction,
+        max_steps: usize,
+        visit: &mut VisitRef<'_>,
+    ) -> Result<Option<Key>> {
+        self.walk_around_holes(range, at, direction, max_steps, visit)
     }
 
     /// The cache stays valid: of the newest versions, garbage collection removes only tombstones,
@@ -264,7 +303,7 @@ impl VersionStore for CachedStore {
     }
 
     fn forget_deletions(&self, deletions: &[RangeDeletion]) -> Result<()> {
-        self.after(self.engine.forget_deletions(deletions), Self::forget)
+        self.after(self.engine.forget_deletions(deletions), Self::forget_versions)
     }
 
     fn begin_restore(&self) -> Result<()> {

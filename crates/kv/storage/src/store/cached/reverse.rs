@@ -6,7 +6,7 @@ use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
 use super::{CachedStore, Result};
-use crate::store::{Direction, Visit, stop_if};
+use crate::store::{Direction, VisitRef, stop_if};
 
 /// Whether the walk goes on after a span or a gap, and the key from which it has passed all.
 type Passed = ControlFlow<Key, Key>;
@@ -17,7 +17,7 @@ pub(super) struct ReverseWalk<'a, 'v> {
     pub rest: KeyRange,
     pub at: Timestamp,
     pub steps_left: usize,
-    pub visit: &'a mut Visit<'v>,
+    pub visit: &'a mut VisitRef<'v>,
 }
 
 impl ReverseWalk<'_, '_> {
@@ -48,11 +48,14 @@ impl ReverseWalk<'_, '_> {
                 return Ok(Passed::Break(key.successor()));
             }
             self.steps_left -= 1;
-            let version = match newest.timestamp <= self.at {
-                true => Some(newest.clone()),
-                false => self.store.engine.newest(key.as_ref(), self.at)?,
+            let flow = match newest.timestamp <= self.at {
+                true => (self.visit)(key, newest),
+                false => match self.store.engine.newest(key.as_ref(), self.at)? {
+                    Some(older) => (self.visit)(key, &older),
+                    None => continue,
+                },
             };
-            if version.is_some_and(|version| (self.visit)(key.clone(), version).is_break()) {
+            if flow.is_break() {
                 return Ok(Passed::Break(key.clone()));
             }
         }
@@ -79,7 +82,7 @@ impl ReverseWalk<'_, '_> {
                     return ControlFlow::Break(());
                 }
                 bytes += row_bytes(&key, version.value.as_ref());
-                is_stopped = (self.visit)(key.clone(), version.clone()).is_break();
+                is_stopped = (self.visit)(&key, &version).is_break();
                 rows.push((key, version));
                 stop_if(is_stopped || bytes >= SPAN_BYTES)
             },
@@ -98,7 +101,7 @@ impl ReverseWalk<'_, '_> {
                     KeyRange::new(self.rest.start.clone(), end),
                     self.steps_left.max(1),
                 );
-                let resume = engine.walk(&rest, self.at, Direction::Reverse, steps, self.visit)?;
+                let resume = engine.walk_values(&rest, self.at, Direction::Reverse, steps, self.visit)?;
                 Passed::Break(resume.unwrap_or(rest.start))
             }
             None if is_stopped || is_out_of_steps => Passed::Break(keys.start),

@@ -169,6 +169,8 @@ impl Spans {
         if changes != self.changes || overlaps || span.keys.is_empty() || span.bytes > self.capacity {
             return;
         }
+        let span = self.with_empty_neighbours(span);
+        let start = span.keys.start.clone();
         self.bytes += span.bytes;
         self.make_room();
         self.slots.insert(
@@ -178,6 +180,31 @@ impl Spans {
                 is_used: false,
             },
         );
+    }
+
+    /// Lets an empty span replace the empty ones that it touches. Each scan of a range that ends at
+    /// the present would otherwise add one, for all later scans to step over.
+    fn with_empty_neighbours(&mut self, span: Span) -> Span {
+        if !span.rows.is_empty() {
+            return span;
+        }
+        let empty_keys = |slot: &Slot| slot.span.rows.is_empty().then(|| slot.span.keys.clone());
+        let mut keys = span.keys.clone();
+        let previous = self.slots.range::<Key, _>(..&keys.start).next_back();
+        let previous = previous.and_then(|(_, slot)| empty_keys(slot));
+        if let Some(previous) = previous.filter(|previous| previous.end.as_ref() == Some(&keys.start)) {
+            self.remove(&previous.start);
+            keys.start = previous.start;
+        }
+        if let Some(next) = keys.end.as_ref().and_then(|end| empty_keys(self.slots.get(end)?)) {
+            self.remove(&next.start);
+            keys.end = next.end;
+        }
+        if keys == span.keys {
+            span
+        } else {
+            Span::new(&keys, &[])
+        }
     }
 
     /// Updates the spans after the engine has applied these writes.

@@ -2,13 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
-use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::spans::{SPAN_BYTES, Span, SpanLookup, row_bytes};
 use super::{CachedStore, Result};
-use crate::store::{Direction, VersionRef, Visit, VisitVersion, stop_if};
+use crate::store::{Direction, VisitRef, stop_if};
 
 /// Whether the walk goes on after a span or a gap, and the first key that it has not passed. `None`
 /// is the end of all keys.
@@ -20,23 +18,7 @@ pub(super) struct Walk<'a, 'v> {
     pub rest: KeyRange,
     pub at: Timestamp,
     pub steps_left: usize,
-    pub visitor: Visitor<'a, 'v>,
-}
-
-/// Who gets the versions. Reference counting of a cached row takes longer than reading it.
-pub(super) enum Visitor<'a, 'v> {
-    Owned(&'a mut Visit<'v>),
-    Borrowed(&'a mut VisitVersion<'v>),
-}
-
-impl Visitor<'_, '_> {
-    #[inline]
-    fn visit(&mut self, key: &Key, version: &Version<Bytes>) -> ControlFlow<()> {
-        match self {
-            Self::Owned(visit) => visit(key.clone(), version.clone()),
-            Self::Borrowed(visit) => visit(VersionRef::new(key, version)),
-        }
-    }
+    pub visit: &'a mut VisitRef<'v>,
 }
 
 impl Walk<'_, '_> {
@@ -77,9 +59,9 @@ impl Walk<'_, '_> {
             }
             self.steps_left -= 1;
             let flow = match newest.timestamp <= self.at {
-                true => self.visitor.visit(key, newest),
+                true => (self.visit)(key, newest),
                 false => match self.store.engine.newest(key.as_ref(), self.at)? {
-                    Some(older) => self.visitor.visit(key, &older),
+                    Some(older) => (self.visit)(key, &older),
                     None => continue,
                 },
             };
@@ -110,7 +92,7 @@ impl Walk<'_, '_> {
                     return ControlFlow::Break(());
                 }
                 bytes += row_bytes(&key, version.value.as_ref());
-                is_stopped = self.visitor.visit(&key, &version).is_break();
+                is_stopped = (self.visit)(&key, &version).is_break();
                 rows.push((key, version));
                 stop_if(is_stopped || bytes >= SPAN_BYTES)
             },
@@ -131,10 +113,7 @@ impl Walk<'_, '_> {
                     },
                     self.steps_left.max(1),
                 );
-                Passed::Break(match &mut self.visitor {
-                    Visitor::Owned(visit) => engine.walk(&rest, self.at, Direction::Forward, steps, visit)?,
-                    Visitor::Borrowed(visit) => engine.walk_borrowed(&rest, self.at, steps, visit)?,
-                })
+                Passed::Break(engine.walk_values(&rest, self.at, Direction::Forward, steps, self.visit)?)
             }
             None if is_stopped || is_out_of_steps => Passed::Break(keys.end),
             None => Passed::Continue(keys.end),

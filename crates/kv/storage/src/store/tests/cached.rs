@@ -2,6 +2,7 @@
 
 mod beside;
 mod engine;
+mod holes;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -11,6 +11,8 @@ use super::*;
 pub enum Meanwhile {
     /// After the engine has answered a read, before the cache gets the answer.
     AppliedWhileRead(AppliedBatch),
+    /// The same as its content, once another read has ended.
+    AfterRead(Box<Meanwhile>),
     /// Before the engine applies.
     ReadBeforeApplied(u64),
     /// After the engine has applied, before `apply` returns.
@@ -56,6 +58,9 @@ impl Engine {
             self.take(|it| matches!(it, Meanwhile::AppliedWhileRead(_)))
         {
             self.cached.upgrade().unwrap().apply(&batch)?;
+        }
+        if let Some(Meanwhile::AfterRead(next)) = self.take(|it| matches!(it, Meanwhile::AfterRead(_))) {
+            self.next(*next);
         }
         Ok(())
     }

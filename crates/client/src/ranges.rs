@@ -25,6 +25,11 @@ pub struct RangesRequest {
     pub program: Bytes,
     /// The first page needs only so many rows, and the next ones grow. 0: pages are full.
     pub first_page_rows: u64,
+    /// The most rows, including those that the program reads; 0: all. Only for a single range, and
+    /// with no program but one that looks up the rows of index entries.
+    pub limit: u64,
+    /// Begin at the end. With the same restrictions.
+    pub reverse: bool,
 }
 
 /// A page of [`RangesScan`].
@@ -129,7 +134,11 @@ impl RangesScan {
             .map(|(start, end)| KeySpan { start, end })
             .collect();
         request.for_update = self.request.for_update;
-        request.program = self.request.program.clone();
+        (request.limit, request.reverse) = (self.request.limit, self.request.reverse);
+        // A server of another process may be older, and refuse a program in such a scan.
+        if (request.limit == 0 && !request.reverse) || self.txn.open.session.is_local() {
+            request.program = self.request.program.clone();
+        }
         request.first_page_rows = self.request.first_page_rows;
         self.unconfirmed = request.further.len();
         self.scan = Some(self.txn.start_scan(request).await?);

@@ -17,6 +17,7 @@ pub mod mutation;
 mod program;
 mod range_map;
 mod role;
+mod row_lookup;
 mod tables;
 mod time;
 mod watch;
@@ -43,6 +44,7 @@ pub use range_map::{
     Reshaping, RetiredStream, StreamEnd, StreamOrigin, candidates,
 };
 pub use role::Role;
+pub use row_lookup::{FoundRow, RowKeys, RowLookup};
 pub use tables::{
     KnownKeys, Mirror, NumberedKey, TABLES_CATALOG, TABLES_MARKERS, TABLES_PREFIX, TableKey, is_table_key,
 };

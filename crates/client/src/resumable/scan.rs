@@ -161,7 +161,13 @@ impl ResumableScan {
             }
             Request::Many(request) => {
                 let mut request = request.clone();
-                if let Some(border) = border {
+                request.limit = request.limit.saturating_sub(self.rows);
+                if let Some(border) = border.filter(|_| request.reverse) {
+                    request
+                        .ranges
+                        .iter_mut()
+                        .for_each(|(_, end)| *end = border.clone());
+                } else if let Some(border) = border {
                     // Ranges before the resume key become empty, and are left out.
                     let passed = request.ranges.iter_mut().filter(|(start, _)| start < border);
                     passed.for_each(|(start, _)| *start = border.clone());
@@ -172,10 +178,10 @@ impl ResumableScan {
     }
 
     fn advance(&mut self, open: &OpenScan, page: &v1::ScanPage) {
-        self.rows += page.rows.len() as u64;
+        self.rows += page.rows.len() as u64 + page.evaluated;
         let (is_reverse, limit) = match &self.request {
             Request::One(_, options) => (options.reverse, options.limit),
-            Request::Many(_) => (false, None),
+            Request::Many(request) => (request.reverse, Some(request.limit)),
         };
         let (is_finished, next_range) = match open {
             OpenScan::One(scan) => (scan.is_finished(), None),

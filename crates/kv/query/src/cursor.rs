@@ -131,6 +131,13 @@ impl Cursor {
         self.rows.first().map(|row| &row.key).or(unread)
     }
 
+    /// The same in reverse: the end of the keys that are not returned.
+    pub(crate) fn end_of_rest(&self) -> Option<Bytes> {
+        let unread = self.rest.end.clone().filter(|_| !self.read_all);
+        let next = self.rows.first().map(|row| Key(row.key.clone()).successor());
+        next.or(unread).map(|end| end.0)
+    }
+
     /// Whether it has something to return.
     pub(crate) fn has_ready(&self) -> bool {
         !self.outputs.is_empty() || !self.rows.is_empty()
@@ -200,9 +207,12 @@ impl Cursor {
         let (start, end) = convert::range_to_bytes(keys.clone());
         let own = u64::try_from(self.overlay.len()).unwrap_or(u64::MAX);
         let remaining = |limit: u64| (limit - self.found).saturating_add(own.min(MAX_EXTRA_ROWS));
+        let row_keys = spec.row_keys.clone().unwrap_or_default();
         ScanKeys {
             start,
             end,
+            row_prefix: row_keys.prefix,
+            has_included: row_keys.has_included,
             limit: spec.limit.map_or(self.page_rows, remaining),
             reverse: spec.reverse,
             keys_only: spec.keys_only || spec.count_only,
@@ -230,7 +240,10 @@ impl Cursor {
         if let Some(border) = &border {
             self.check_progress(border, spec.reverse)?;
         }
-        let left = spec.limit.map_or(u64::MAX, |limit| limit - self.found);
+        self.found += page.evaluated;
+        let left = spec
+            .limit
+            .map_or(u64::MAX, |limit| limit.saturating_sub(self.found));
         let mut covered = self.covered(border.as_ref(), spec.reverse);
         let mut full = false;
         if self.counts_at_storage(spec) {

@@ -12,7 +12,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::hop::Kind;
 use meridian_rpc::v1::{Predicate, ScanPage, ScanRequest};
 use meridian_rpc::{KvError, convert, predicate};
-use meridian_types::{Key, KeyRange, LEASES_PREFIX, limits};
+use meridian_types::{Key, KeyRange, LEASES_PREFIX, RowKeys, RowLookup, limits};
 use tokio::time::Instant;
 
 use crate::budget::Reservation;
@@ -45,6 +45,8 @@ pub(crate) struct ScanSpec {
     pub(crate) further: Vec<KeyRange>,
     /// The program that is pushed down to storage; empty: nothing.
     pub(crate) program: Bytes,
+    /// Instead of a program: storage may return the rows that the values name.
+    pub(crate) row_keys: Option<RowKeys>,
     /// How many rows the first page needs; 0: as many as fit.
     pub(crate) first_page_rows: u64,
     /// It leaves out the records of leases.
@@ -53,7 +55,7 @@ pub(crate) struct ScanSpec {
 
 impl ScanSpec {
     /// Reads and checks a request.
-    pub(crate) fn new(request: ScanRequest) -> KvResult<Self> {
+    pub(crate) fn new(mut request: ScanRequest) -> KvResult<Self> {
         check_bound(&request.start)?;
         check_bound(&request.end)?;
         check_bound(&request.prefix)?;
@@ -63,10 +65,16 @@ impl ScanSpec {
                 "a scan with check_only needs for_update and count_only",
             ));
         }
+        let lookup = RowLookup::from_program(&request.program);
+        let lookup = lookup.filter(|_| !(request.keys_only || request.count_only));
+        if lookup.is_some() {
+            request.program.clear();
+        }
         check_extras(&request)?;
         let range = requested_range(request.start, request.end, request.prefix);
         Ok(Self {
             further: convert::ascending_ranges(&range, request.further)?,
+            row_keys: lookup.and_then(|lookup| lookup.row_keys(&range.start.0)),
             range,
             program: request.program,
             first_page_rows: request.first_page_rows,
@@ -84,6 +92,12 @@ impl ScanSpec {
     /// All its ranges, in ascending order.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = &KeyRange> {
         [&self.range].into_iter().chain(&self.further)
+    }
+
+    /// The keys of all rows that storage may look up.
+    pub(crate) fn row_range(&self) -> Option<KeyRange> {
+        let keys = self.row_keys.as_ref()?;
+        Some(KeyRange::prefix(Key(keys.prefix.clone())))
     }
 
     /// Has the commit check keys that it has read.
@@ -204,6 +218,9 @@ impl Scan {
         let _busy = self.txn.enter()?;
         // The user may have lost the permission since the scan began.
         (self.spec.ranges()).try_for_each(|range| self.txn.rights.still_reads(range))?;
+        if let Some(rows) = self.spec.row_range() {
+            self.txn.rights.still_reads(&rows)?;
+        }
         let span = self.txn.span(Kind::ScanPage);
         let keys = || self.spec.span();
         let at = self
@@ -290,12 +307,16 @@ impl Scan {
         } else {
             self.handed_out += rows.len() as u64;
         }
-        let resume = cursor.next_key().or(self.ahead.front().map(|next| &next.first.0));
+        let resume = match self.spec.reverse {
+            _ if self.spec.program.is_empty() && self.spec.row_keys.is_none() => None,
+            true => cursor.end_of_rest(),
+            false => cursor
+                .next_key()
+                .or(self.ahead.front().map(|next| &next.first.0))
+                .cloned(),
+        };
         ScanPage {
-            resume: resume
-                .filter(|_| !self.spec.program.is_empty())
-                .cloned()
-                .unwrap_or_default(),
+            resume: resume.unwrap_or_default(),
             rows,
             count: self.handed_out,
             last: cursor.read_all && cursor.rows.is_empty() && self.ahead.is_empty(),

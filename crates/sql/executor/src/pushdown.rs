@@ -237,6 +237,7 @@ impl ExecutionContext {
             program,
             first_page_rows: first_page(scan, env)?,
             for_update,
+            ..ProgramScan::default()
         };
         let Some(pages) = self.reader().scan_with_program(request).await? else {
             return Ok(None);

@@ -145,7 +145,7 @@ impl ExecutionContext {
         self.transaction.locks.note_read(scan.table.storage);
         produce(move |out| async move {
             let mut reader = Reader::new(self, scan, false, 0, out);
-            reader.is_reverse = false;
+            (reader.is_reverse, reader.needs_keys) = (false, true);
             (reader.env, reader.reads) = (Some(env), self.reads(env));
             reader.read(spans).await
         })

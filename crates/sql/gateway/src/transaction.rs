@@ -201,6 +201,7 @@ impl Transaction for ClientTransaction {
     ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
         let mut request = RangesRequest::default();
         (request.ranges, request.program) = (scan.ranges, scan.program);
+        (request.limit, request.reverse) = (scan.limit, scan.reverse);
         (request.first_page_rows, request.for_update) = (scan.first_page_rows, scan.for_update);
         self.open_ranges(request)
             .map_ok(|pages| Some(pages as Box<dyn ProgramPages>))

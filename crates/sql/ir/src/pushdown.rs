@@ -30,7 +30,7 @@ pub use self::evaluation::start;
 pub use self::groups::Groups;
 use self::node::{Node, Signature, Writer};
 pub use self::node::{built_in, is_combinable, is_pushable};
-pub use self::output::{Entries, decode_group};
+pub use self::output::{Entries, decode_group, found_rows};
 use crate::RowDecoder;
 use crate::catalog::Catalog;
 use crate::expr::{Env, Expr};

@@ -97,12 +97,16 @@ pub trait Pages: Send {
 }
 
 /// A scan whose entries storage nodes may evaluate.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ProgramScan {
     /// Ascending, disjoint ranges of one index.
     pub ranges: Vec<(Bytes, Bytes)>,
-    /// What they compute: see [`crate::pushdown`].
+    /// What they compute: see [`crate::pushdown`] and [`meridian_types::RowLookup`].
     pub program: Bytes,
+    /// The limit on entries; 0: unlimited. Only for a lookup of rows with a single range.
+    pub limit: u64,
+    /// Begin at the end. With the same restriction.
+    pub reverse: bool,
     /// The first page needs only so many rows; 0: all are needed.
     pub first_page_rows: u64,
     /// Check at the commit that no other transaction has changed the ranges.

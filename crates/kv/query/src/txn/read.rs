@@ -92,16 +92,24 @@ impl Txn {
             ));
         }
         let further = spec.further.into_iter().map(|range| self.rights.scan(range));
-        let spec = ScanSpec {
+        let mut spec = ScanSpec {
             range: self.rights.scan(spec.range)?,
             further: further.collect::<Result<_, _>>()?,
             ..spec
         };
+        // Storage looks up no rows that would have to be checked, hidden or overlaid here.
+        let may_look_up = self.options.changes_tables && !checked && !spec.skips_leases;
+        let rows = spec.row_range().filter(|_| may_look_up);
+        let rows = rows.map(|rows| self.rights.scan(rows)).transpose()?;
         let (own, deleted, snapshot) = {
             let mut state = self.lock();
             self.check(&state)?;
             state.last_used = Instant::now();
             spec.ranges().for_each(|range| state.repeatable.on_range(range));
+            match rows.filter(|_| state.buffer.is_empty()) {
+                Some(rows) => state.repeatable.on_range(&rows),
+                None => spec.row_keys = None,
+            }
             let snapshot = state.snapshots.for_read(self.start.get());
             let own = spec.ranges().flat_map(|range| state.buffer.slice(range));
             (own.collect(), state.buffer.deleted().clone(), snapshot)

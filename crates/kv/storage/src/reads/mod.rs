@@ -9,6 +9,7 @@ mod lane;
 mod offload;
 mod open;
 mod prefetch;
+mod row_lookup;
 mod scan;
 mod shortcut;
 mod waiting;

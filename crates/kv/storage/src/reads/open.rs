@@ -69,9 +69,12 @@ struct TraceTimes {
 
 impl Reading {
     /// Reads a chunk. If that takes longer than `slow`, it has probably waited for the disk.
-    fn step(&mut self, shared: &Shared, chunk: usize, slow: Duration) -> Result<Step, StoreError> {
+    fn step(&mut self, shared: &Shared, chunk: usize, mut slow: Duration) -> Result<Step, StoreError> {
         let began = Instant::now();
-        let stepped = self.job.step(&*shared.store, self.at, chunk);
+        let mut stepped = self.job.step(&*shared.store, self.at, chunk);
+        if let (Job::Scan(scan), Ok(step)) = (&mut self.job, &mut stepped) {
+            slow = slow.max(SLOW_KEY * scan.look_up_rows(step, shared, self.at)?);
+        }
         let took = began.elapsed();
         self.worked += took;
         if shared.config.prefetch_threads > 0 {

@@ -9,13 +9,15 @@ use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ScanKeys, ScannedPage};
 use meridian_rpc::v1::{Predicate, Row};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{Key, KeyRange, Timestamp};
+use meridian_types::{Key, KeyRange, RowKeys, Timestamp};
 
 use super::evaluation::Evaluation;
 use super::job::{ROW_OVERHEAD_BYTES, Step};
 use super::prefetch::Lookup;
+use super::row_lookup::{MAX_ENTRIES, Rows};
 use crate::config::Config;
 use crate::error::StoreError;
+use crate::shared::Shared;
 use crate::store::{Direction, VersionStore, stop_if};
 
 /// To find the start of a further range counts as so many versions.
@@ -36,6 +38,8 @@ pub(super) struct Scan {
     bytes_wanted: usize,
     page_keys: usize,
     evaluation: Option<Evaluation>,
+    /// The rows that its entries name, if it is to look them up.
+    rows: Option<Rows>,
     progress: Progress,
     consulted: Consulted,
 }
@@ -73,6 +77,17 @@ impl Scan {
                 "further ranges and programs are for forward scans of all values",
             ));
         }
+        if !scan.row_prefix.is_empty() && (scan.keys_only || scan.count_only || !scan.program.is_empty()) {
+            return Err(KvError::invalid(
+                "rows are looked up only in scans of values without a program",
+            ));
+        }
+        let row_keys = RowKeys {
+            prefix: scan.row_prefix,
+            has_included: scan.has_included,
+        };
+        let rows = Rows::new(row_keys, &config.keys);
+        let max_rows = if rows.is_some() { MAX_ENTRIES } else { u64::MAX };
         let first = range_from_bytes(scan.start, scan.end);
         let asked = usize::try_from(scan.page_bytes).unwrap_or(usize::MAX);
         Ok(Self {
@@ -85,7 +100,12 @@ impl Scan {
             keys_only: scan.keys_only,
             count_only: scan.count_only,
             predicates: scan.predicates,
-            rows_wanted: if scan.limit == 0 { u64::MAX } else { scan.limit },
+            rows_wanted: if scan.limit == 0 {
+                max_rows
+            } else {
+                scan.limit.min(max_rows)
+            },
+            rows,
             bytes_wanted: if asked == 0 {
                 config.page_bytes
             } else {
@@ -162,6 +182,20 @@ impl Scan {
             }
         }
         Ok(self.finish())
+    }
+
+    /// Looks up the rows of a finished page, if the scan asks for them. Returns their number.
+    pub fn look_up_rows(
+        &mut self,
+        step: &mut Step,
+        shared: &Shared,
+        at: Timestamp,
+    ) -> Result<u32, StoreError> {
+        let (Some(rows), Step::Done(Answer::Page(page), consulted)) = (&mut self.rows, step) else {
+            return Ok(0);
+        };
+        rows.resolve(page, self.bytes_wanted, shared, at, consulted)?;
+        Ok(u32::try_from(page.evaluated).unwrap_or(u32::MAX))
     }
 
     fn next_range(&mut self) -> Option<KeyRange> {

@@ -25,7 +25,7 @@ fn entry(id: u64, start: &str, end: Option<&str>) -> RangeMapEntry {
     }
 }
 
-fn split_at_m(world: &World) {
+pub fn split_at_m(world: &World) {
     let entries = vec![entry(1, "", Some("m")), entry(2, "m", None)];
     world.map.send_replace(Arc::new(RangeMap {
         version: 2,

@@ -2,17 +2,20 @@
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use meridian_sql_ir::catalog::keys::after_index;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::TableScan;
-use meridian_sql_ir::store::{KeyValue, Scan};
+use meridian_sql_ir::pushdown::found_rows;
+use meridian_sql_ir::store::{KeyValue, ProgramPages, ProgramScan, Scan};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
+use meridian_types::RowLookup;
 
 use super::spans::{Span, merged, spans};
 use crate::batches::Fetch;
 use crate::counts::Reads;
 use crate::large::has_large_rows;
-use crate::rows::{missing_row, row_keys_of};
+use crate::rows::{index_key, missing_row, row_keys_of};
 use crate::{ExecutionContext, Output};
 
 /// How many ranges one request reads.
@@ -21,6 +24,22 @@ const MAX_RANGES: usize = 1_024;
 const MAX_ENTRY_KEYS: usize = 1_000;
 /// If the first entries of a scan with LIMIT were not enough, it asks for at least so many more.
 const SECOND_PAGE: u64 = 32;
+
+/// How far one request has read.
+#[derive(Default)]
+struct Progress {
+    entries: u64,
+    last_key: Option<Bytes>,
+}
+
+impl Progress {
+    fn note(&mut self, entries: &[KeyValue]) {
+        self.entries += entries.len() as u64;
+        if let Some((key, _)) = entries.last() {
+            self.last_key = Some(key.clone());
+        }
+    }
+}
 
 /// A running scan. What it sends has the key of the index entry, and as its value the row, or that
 /// of the entry if the scan needs no rows.
@@ -34,6 +53,8 @@ pub(super) struct Reader<'a> {
     for_update: bool,
     /// `false`: entries are sent as the index has them.
     pub(super) fetches_rows: bool,
+    /// `false`: rows may be sent with empty keys, which their decoder does not read.
+    pub(super) needs_keys: bool,
     pub(super) is_reverse: bool,
     /// How many entries the next request asks for; 0: all.
     limit: u64,
@@ -59,6 +80,7 @@ impl<'a> Reader<'a> {
             reads: Reads::default(),
             for_update,
             fetches_rows: scan.fetches_rows(),
+            needs_keys: false,
             is_reverse: scan.is_reverse,
             limit,
             skipped: 0,
@@ -155,46 +177,118 @@ impl<'a> Reader<'a> {
 
     async fn ranges(&mut self, ranges: &[(Bytes, Bytes)]) -> SqlResult<()> {
         for ranges in ranges.chunks(MAX_RANGES) {
-            let mut pages = self.run.reader().scan_ranges(ranges.to_vec()).await?;
-            loop {
-                let page = pages.next().await?;
-                if page.is_empty() {
-                    break;
-                }
-                self.emit(page).await?;
-            }
+            self.request(ranges).await?;
         }
         Ok(())
     }
 
     /// Reads a range of an index. With LIMIT the first pages are short.
     async fn range(&mut self, mut start: Bytes, mut end: Bytes) -> SqlResult<()> {
-        let is_reverse = self.is_reverse;
         loop {
-            let request = Scan {
-                start: start.clone(),
-                end: end.clone(),
-                limit: self.limit,
-                reverse: is_reverse,
-                for_update: self.for_update,
-            };
-            let mut pages = self.run.reader().scan(request).await?;
-            let mut read = 0;
-            loop {
-                let page = pages.next().await?;
-                match page.last() {
-                    None if self.limit > 0 && read >= self.limit => break,
-                    None => return Ok(()),
-                    // Only a request with a limit is followed by another.
-                    Some(_) if self.limit == 0 => {}
-                    Some((last, _)) if is_reverse => end = last.clone(),
-                    Some((last, _)) => start = [&last[..], &[0]].concat().into(),
-                }
-                read += u64::try_from(page.len()).unwrap_or_default();
-                self.emit(page).await?;
+            let read = self.request(&[(start.clone(), end.clone())]).await?;
+            // Only a request that has reached its limit is followed by another.
+            let is_full = (1..=read.entries).contains(&self.limit);
+            match read.last_key.filter(|_| is_full) {
+                None => return Ok(()),
+                Some(last) if self.is_reverse => end = last,
+                Some(last) => start = [&last[..], &[0]].concat().into(),
             }
             self.limit = self.limit.saturating_mul(4).max(SECOND_PAGE);
         }
+    }
+
+    /// Emits all pages of one request. Several ranges are read forwards, and without a limit.
+    async fn request(&mut self, ranges: &[(Bytes, Bytes)]) -> SqlResult<Progress> {
+        let txn = self.run.reader();
+        if let Some(request) = self.row_lookup(ranges)
+            && let Some(pages) = txn.scan_with_program(request).await?
+        {
+            return self.emit_with_rows(pages).await;
+        }
+        let pages = match ranges {
+            [(start, end)] => txn.scan(Scan {
+                start: start.clone(),
+                end: end.clone(),
+                limit: self.limit,
+                reverse: self.is_reverse,
+                for_update: self.for_update,
+            }),
+            _ => txn.scan_ranges(ranges.to_vec()),
+        };
+        let mut pages = pages.await?;
+        let mut progress = Progress::default();
+        loop {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                return Ok(progress);
+            }
+            progress.note(&page);
+            self.emit(page).await?;
+        }
+    }
+
+    /// The request for entries together with their rows, if the scan needs all these rows.
+    fn row_lookup(&self, ranges: &[(Bytes, Bytes)]) -> Option<ProgramScan> {
+        if !self.fetches_rows || self.skipped > 0 {
+            return None;
+        }
+        let indexes = &self.scan.table.indexes;
+        let lookup = RowLookup {
+            index: indexes.first()?.id,
+            has_included: indexes.get(self.scan.index)?.stores_included,
+        };
+        Some(ProgramScan {
+            ranges: ranges.to_vec(),
+            program: lookup.to_program(),
+            limit: self.limit,
+            reverse: self.is_reverse,
+            first_page_rows: 0,
+            for_update: self.for_update,
+        })
+    }
+
+    /// Emits the rows that storage has looked up, and fetches those of the other entries.
+    async fn emit_with_rows(&mut self, mut pages: Box<dyn ProgramPages>) -> SqlResult<Progress> {
+        let mut progress = Progress::default();
+        while let Some(page) = pages.next().await? {
+            for output in page.outputs {
+                let rows = self.unpack(&output, page.evaluated)?;
+                progress.note(&rows);
+                self.reads.entries(self.scan, rows.len(), rows.len());
+                self.send(rows).await?;
+            }
+            if !page.entries.is_empty() {
+                progress.note(&page.entries);
+                self.emit(page.entries).await?;
+            }
+        }
+        Ok(progress)
+    }
+
+    /// The rows of an output, which share its memory. At least the last one has its entry's key.
+    fn unpack(&self, output: &Bytes, expected: u64) -> SqlResult<Vec<KeyValue>> {
+        let prefix = index_key(&self.scan.table, self.scan.index, &[]);
+        // The keys in an output have the prefix of their database, unless that is the first one.
+        let own_key = |key: &[u8]| match key.starts_with(&prefix) {
+            true => output.slice_ref(key),
+            false => Bytes::from([&prefix[..], after_index(key)].concat()),
+        };
+        let mut rows: Vec<KeyValue> = Vec::with_capacity(output.len().min(expected as usize));
+        let mut last_key: &[u8] = &[];
+        for found in found_rows(output) {
+            let found = found?;
+            last_key = found.entry_key;
+            let key = if self.needs_keys {
+                own_key(last_key)
+            } else {
+                Bytes::new()
+            };
+            rows.push((key, output.slice_ref(found.row)));
+        }
+        if let Some((key, _)) = rows.last_mut() {
+            *key = own_key(last_key);
+        }
+        Ok(rows)
     }
 
     /// Emits these entries, with their rows if the scan needs them.

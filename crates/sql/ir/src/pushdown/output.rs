@@ -3,6 +3,7 @@
 
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_types::FoundRow;
 
 use crate::expr::Row;
 
@@ -63,6 +64,14 @@ impl<'a> Iterator for Entries<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         (!self.0.is_empty()).then(|| self.take_entry().ok_or_else(malformed))
     }
+}
+
+/// The items in the output of a [`meridian_types::RowLookup`], which has a format of its own.
+#[inline]
+pub fn found_rows(mut output: &[u8]) -> impl Iterator<Item = SqlResult<FoundRow<'_>>> {
+    std::iter::from_fn(move || {
+        (!output.is_empty()).then(|| FoundRow::take(&mut output).ok_or_else(malformed))
+    })
 }
 
 fn malformed() -> SqlError {

@@ -5,8 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::store::{Pages, ProgramPages, ProgramScan, Scan, Transaction};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::pushdown::found_rows;
+use meridian_sql_ir::store::{Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Transaction};
 use meridian_sql_types::SqlResult;
+use meridian_types::RowLookup;
 
 use super::Workspace;
 use super::writes::read_only;
@@ -52,6 +57,40 @@ struct Sources {
     txn: Arc<dyn Transaction>,
     /// `None`: nothing lies over its keys.
     reading: Option<Reading>,
+}
+
+/// The pages of a lookup whose rows join the read set.
+struct CheckedRows {
+    pages: Box<dyn ProgramPages>,
+    workspace: Arc<Workspace>,
+    /// The beginning of the keys of all rows.
+    prefix: Bytes,
+    /// The scan keeps its snapshot when the transaction takes a newer one.
+    since: u64,
+}
+
+impl CheckedRows {
+    fn check(&self, output: &[u8]) -> SqlResult<()> {
+        let mut state = self.workspace.state();
+        for found in found_rows(output) {
+            let key = [&self.prefix[..], found?.primary_key].concat();
+            state.check((key.into(), None), self.since);
+        }
+        Ok(())
+    }
+}
+
+impl ProgramPages for CheckedRows {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
+        async move {
+            let page = self.pages.next().await?;
+            for output in page.iter().flat_map(|page| &page.outputs) {
+                self.check(output)?;
+            }
+            Ok(page)
+        }
+        .boxed()
+    }
 }
 
 impl Workspace {
@@ -164,7 +203,7 @@ impl Workspace {
         };
         let (snapshot, is_load) = {
             let state = self.state();
-            let storage = meridian_sql_ir::catalog::keys::storage(&span.0);
+            let storage = keys::storage(&span.0);
             (
                 state.snapshot.clone(),
                 storage.is_some_and(|storage| state.loads.contains_key(&storage)),
@@ -207,6 +246,9 @@ impl Workspace {
         sight: &Sight,
         mut scan: ProgramScan,
     ) -> SqlResult<Option<Box<dyn ProgramPages>>> {
+        if let Some(lookup) = RowLookup::from_program(&scan.program) {
+            return self.read_with_rows(sight, scan, lookup).await;
+        }
         self.note_spans(sight, &scan.ranges, std::mem::take(&mut scan.for_update))?;
         let Sources { txn, reading } = self.sources(sight, &hull(&scan.ranges)).await?;
         let Some(reading) = reading else {
@@ -214,6 +256,41 @@ impl Workspace {
         };
         let pages = Box::pin(Interleaved::begin(&txn, scan, reading)).await?;
         Ok(pages.map(|pages| Box::new(pages) as _))
+    }
+
+    /// Scans an index, and lets storage look up its rows. `None`: own writes, a layer or a load may
+    /// have changed the entries or the rows, which storage does not know.
+    async fn read_with_rows(
+        &self,
+        sight: &Sight,
+        mut scan: ProgramScan,
+        lookup: RowLookup,
+    ) -> SqlResult<Option<Box<dyn ProgramPages>>> {
+        let entries = hull(&scan.ranges);
+        let storage = keys::storage(&entries.0).filter(|storage| !self.state().loads.contains_key(storage));
+        let (Some(storage), Some(workspace)) = (storage, self.this.upgrade()) else {
+            return Ok(None);
+        };
+        let rows = keys::entries(storage, lookup.index);
+        let Sources { txn, reading } = self.sources(sight, &rows).await?;
+        if reading.is_some() || self.sources(sight, &entries).await?.reading.is_some() {
+            return Ok(None);
+        }
+        let for_update = std::mem::take(&mut scan.for_update);
+        self.note_spans(sight, &scan.ranges, for_update)?;
+        if matches!(sight, Sight::Committed) || !self.is_checked(for_update)? {
+            return txn.scan_with_program(scan).await;
+        }
+        let (prefix, since) = (rows.0, self.state().since());
+        let Some(pages) = txn.scan_with_program(scan).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Box::new(CheckedRows {
+            pages,
+            workspace,
+            prefix,
+            since,
+        })))
     }
 
     pub(super) async fn count_keys(&self, sight: &Sight, span: Span) -> SqlResult<Option<u64>> {

@@ -74,9 +74,7 @@ async fn compare(rng: &mut SmallRng, txn: &dyn Transaction, table: u32, model: &
 
     let scan = ProgramScan {
         ranges,
-        program: Bytes::new(),
-        first_page_rows: 0,
-        for_update: false,
+        ..ProgramScan::default()
     };
     if let Some(mut pages) = txn.scan_with_program(scan).await.unwrap() {
         let mut entries = Vec::new();

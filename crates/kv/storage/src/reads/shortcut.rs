@@ -65,6 +65,8 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
     if let Some(Answer::Page(page)) = &mut reply.result
         && is_cut
         && page.count >= MAX_KEYS
+        // A page with the rows of its entries has cost too much to be read again.
+        && page.evaluated < MAX_KEYS / 2
     {
         if !is_broken(Rule::ShortcutCut) {
             return None;

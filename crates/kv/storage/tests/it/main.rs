@@ -17,6 +17,7 @@ mod ranges;
 mod reads;
 mod replicas;
 mod retention;
+mod row_lookups;
 mod running;
 mod scans;
 mod world;

@@ -26,6 +26,7 @@ mod explain;
 mod exported_snapshots;
 mod formats;
 mod incremental_catalog;
+mod index_scans;
 mod inverted;
 mod large_commits;
 mod large_values;

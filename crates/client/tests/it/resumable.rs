@@ -69,6 +69,12 @@ async fn scans_resume_after_their_last_key_in_their_own_snapshot() {
         .map(|(start, end)| (start.into(), end.into()))
         .to_vec();
     let mut scans = vec![(txn.scan_ranges(request).await.unwrap(), "abceg")];
+    for (limit, keys) in [(0, "fedcb"), (3, "fed"), (4, "fedc")] {
+        let mut request = RangesRequest::default();
+        request.ranges = vec![("b".into(), "g".into())];
+        (request.limit, request.reverse) = (limit, true);
+        scans.push((txn.scan_ranges(request).await.unwrap(), keys));
+    }
     let plain = ScanOptions::default;
     for (options, keys) in [
         (plain(), "abcdefg"),

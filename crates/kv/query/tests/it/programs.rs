@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::{BeginRequest, Isolation, KeySpan, ScanRequest};
-use meridian_types::{Key, KeyRange};
+use meridian_types::{Key, KeyRange, RowLookup};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -197,5 +197,77 @@ async fn wrong_ranges_and_programs_of_other_clients_are_refused() {
     ] {
         let refused = txn.scan(wrong.clone()).await;
         assert!(matches!(refused, Err(KvError::Invalid { .. })), "{wrong:?}");
+    }
+}
+
+/// An index with the values `a` to `g`, and a scan that asks for their rows.
+async fn indexed() -> (Cluster, ScanRequest) {
+    let entry = |rest: &str| Bytes::from([&b"\xffSt\0\0\0\x07\0\0\0\x02"[..], rest.as_bytes()].concat());
+    let cluster = Cluster::start().await;
+    let mut txn = begin(&cluster, Isolation::Snapshot).await;
+    for value in ["a", "b", "c", "d", "e", "f", "g"] {
+        txn.put(entry(value), value).await.unwrap();
+    }
+    txn.commit().await.unwrap();
+    let lookup = RowLookup {
+        index: 1,
+        has_included: false,
+    };
+    let request = ScanRequest {
+        start: entry("a"),
+        end: entry("z"),
+        program: lookup.to_program(),
+        ..ScanRequest::default()
+    };
+    (cluster, request)
+}
+
+/// Other clients may have the right to read an index, but not its table.
+#[tokio::test]
+async fn rows_are_looked_up_only_for_sql_engines_without_checks_or_writes() {
+    let (cluster, request) = indexed().await;
+    let mut writer = begin(&cluster, Isolation::Snapshot).await;
+    writer.put("k", "own").await.unwrap();
+    let of_other_client = BeginRequest {
+        isolation: Isolation::Snapshot.into(),
+        ..BeginRequest::default()
+    };
+    for (mut txn, unresolved) in [
+        (begin(&cluster, Isolation::Snapshot).await, 2),
+        (cluster.begin_with(of_other_client).await, 7),
+        (begin(&cluster, Isolation::Serializable).await, 7),
+        (writer, 7),
+    ] {
+        assert_eq!(txn.scan(request.clone()).await.unwrap().0.len(), unresolved);
+    }
+}
+
+#[tokio::test]
+async fn a_backward_lookup_can_resume_after_each_page() {
+    let (cluster, request) = indexed().await;
+    // Pages end with an output, or with an unresolved entry.
+    for page_rows in [2, 3] {
+        cluster.world.core().page_rows = page_rows;
+        let (mut values, mut end) = (Vec::<u8>::new(), request.end.clone());
+        loop {
+            let mut txn = begin(&cluster, Isolation::Snapshot).await;
+            let rest = ScanRequest {
+                transaction: txn.handle(),
+                end,
+                reverse: true,
+                limit: 5 - values.len() as u64,
+                ..request.clone()
+            };
+            let mut pages = txn.client.scan(rest).await.unwrap().into_inner();
+            let page = pages.message().await.unwrap().unwrap();
+            assert!(page.evaluated > 0);
+            values.extend(page.outputs.concat());
+            values.extend(page.rows.into_iter().flat_map(|row| row.value));
+            if page.last {
+                break;
+            }
+            end = page.resume;
+        }
+        assert_eq!(values, b"gfedc");
     }
 }

@@ -333,7 +333,8 @@ impl Core {
         }
     }
 
-    /// Goes on with the further ranges, and lists the rows if there is any program.
+    /// Goes on with the further ranges, and lists the rows if there is any program. For a lookup,
+    /// it lists the values of the first two.
     fn scan_further(&self, scan: &ScanKeys, at: Timestamp) -> ScannedPage {
         let mut page = self.scan(scan.clone(), at);
         for v1::KeySpan { start, end } in scan.further.iter().cloned() {
@@ -351,6 +352,11 @@ impl Core {
             page.rows.extend(next.rows);
             (page.more, page.resume) = (next.more, next.resume);
             page.further_begun += 1;
+        }
+        if !scan.row_prefix.is_empty() {
+            let resolved = page.rows.len().min(2);
+            page.output = page.rows.drain(..resolved).flat_map(|row| row.value).collect();
+            page.evaluated = resolved as u64;
         }
         if !scan.program.is_empty() {
             let rows = page.rows.drain(..);

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Begin, ProgramScan, Store, Transaction};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{Transactions, Workspace};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
+use meridian_types::RowLookup;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_VALUE_BYTES};
 
 use crate::store::{Fault, TestStore};
@@ -90,6 +91,26 @@ async fn half_folded() -> (TestStore, Arc<Transactions>) {
         }
     }
     unreachable!()
+}
+
+#[tokio::test(start_paused = true)]
+async fn storage_looks_up_no_rows_if_a_layer_has_rows_or_entries() {
+    let (_store, transactions) = half_folded().await;
+    let txn = begin(&transactions).await;
+    // The layer has keys of index 1 of table 7.
+    for (table, scanned, index, is_pushed) in [(7, 2, 1, false), (7, 1, 2, false), (8, 2, 1, true)] {
+        let lookup = RowLookup {
+            index,
+            has_included: false,
+        };
+        let scan = ProgramScan {
+            ranges: vec![keys::entries(table, scanned)],
+            program: lookup.to_program(),
+            ..ProgramScan::default()
+        };
+        let pages = txn.scan_with_program(scan).await.unwrap();
+        assert_eq!(pages.is_some(), is_pushed, "{table} {scanned}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

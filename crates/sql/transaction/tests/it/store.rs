@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    Begin, ChecksSince, CommitOptions, KeyValue, Locker, OnCommit, Pages, Scan, Store, Transaction,
-    Validation,
+    Begin, ChecksSince, CommitOptions, KeyValue, Locker, OnCommit, Pages, ProgramPage, ProgramPages,
+    ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -240,6 +240,25 @@ impl Transaction for Txn {
         ready(Ok(Box::new(SmallPages(rows.into_iter())) as _)).boxed()
     }
 
+    /// It accepts any program but the empty one, and evaluates no entry.
+    fn scan_with_program(
+        &self,
+        scan: ProgramScan,
+    ) -> BoxFuture<'_, SqlResult<Option<Box<dyn ProgramPages>>>> {
+        async move {
+            if scan.program.is_empty() {
+                return Ok(None);
+            }
+            let entries = crate::drain(self.scan_ranges(scan.ranges).await?).await;
+            let page = ProgramPage {
+                entries,
+                ..ProgramPage::default()
+            };
+            Ok(Some(Box::new(OnePage(Some(page))) as Box<dyn ProgramPages>))
+        }
+        .boxed()
+    }
+
     fn put(&self, key: Bytes, value: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         assert!(value.len() <= meridian_types::limits::MAX_VALUE_BYTES);
         self.own().writes.insert(key, Some(value));
@@ -348,5 +367,13 @@ struct SmallPages(std::vec::IntoIter<KeyValue>);
 impl Pages for SmallPages {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
         ready(Ok(self.0.by_ref().take(7).collect())).boxed()
+    }
+}
+
+struct OnePage(Option<ProgramPage>);
+
+impl ProgramPages for OnePage {
+    fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
+        ready(Ok(self.0.take())).boxed()
     }
 }

@@ -3,6 +3,7 @@
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use super::embedded::Layout;
 use super::server::{Server, code, rows};
 
 const TABLE: &str = "
@@ -59,6 +60,10 @@ async fn storage_reads(store: &meridian_client::Client) -> u64 {
 async fn rows_by_index_take_no_more_requests_than_rows_by_primary_key() {
     let server = Server::open().await;
     let (client, store) = (server.connect().await, server.store());
+    // The first objects are cut into ranges, and a lookup does not wait for those of its rows.
+    for number in 0..Layout::ONE_NODE.cut_objects {
+        rows(&client, &format!("CREATE TABLE cut_{number} (id int)")).await;
+    }
     rows(&client, TABLE).await;
     let mut counts = Vec::new();
     for rest in [

@@ -37,6 +37,8 @@ const EXPECTED: [&str; 20] = [
 const PATHS: &[(&str, u64)] = &[
     ("direct-call", 24),
     ("shortcut", 24),
+    ("hole-skipped", 200),
+    ("row-lookup", 200),
     ("sweep", 24),
     ("purge", 24),
     ("compaction", 24),

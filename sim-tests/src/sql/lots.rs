@@ -23,7 +23,7 @@ const LOTS: i64 = 16;
 const START: i64 = 100;
 
 pub(super) const SETUP: &str = "
-    CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL);
+    CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL, note text);
     CREATE INDEX lot_n ON lot (n);
     CREATE TABLE voucher (id bigint PRIMARY KEY);
     INSERT INTO lot SELECT id, 100 FROM generate_series(1, 16) AS id;";
@@ -136,10 +136,18 @@ async fn read_long(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> Sq
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
-    for filter in ["", "WHERE n > -1000000"] {
+    // No index has `note`, so the last filter needs the rows of its entries.
+    for (setting, filter) in [
+        ("", ""),
+        ("", "WHERE n > -1000000"),
+        (
+            "SET LOCAL enable_seqscan = off; ",
+            "WHERE n > -1000000 AND note IS NULL",
+        ),
+    ] {
         let sum = integer(
             &session
-                .run(&format!("SELECT sum(n)::bigint FROM lot {filter}"))
+                .run(&format!("{setting}SELECT sum(n)::bigint FROM lot {filter}"))
                 .await?,
             0,
         );

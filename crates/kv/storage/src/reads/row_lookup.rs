@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use meridian_protocol::visibility::Consulted;
 use meridian_rpc::internal::ScannedPage;
 use meridian_rpc::v1::Row;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{FoundRow, Key, KeyRange, RowKeys, Timestamp};
 
 use super::job::look_up;
@@ -70,6 +70,7 @@ impl Rows {
             };
             found.append(&mut output);
             if resolved == 0 {
+                tracing::trace!(target: PATHS, path = "row-lookup");
                 output.reserve(max_bytes.min(output.len() * readable));
             }
             resolved += 1;

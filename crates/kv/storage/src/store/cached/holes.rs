@@ -11,12 +11,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use meridian_types::mutation::CAN_BREAK;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use crate::store::{Direction, VersionWrite};
 
-/// So many adjacent tombstones make a hole, or a further part of one.
-pub(super) const MIN_TOMBSTONES: u64 = 16;
+/// So many adjacent tombstones make a hole, or a further part of one. Debug builds need fewer, so
+/// that the small tables of the simulation have holes. Unit tests count the steps of a release.
+pub(super) const MIN_TOMBSTONES: u64 = if CAN_BREAK && !cfg!(test) { 2 } else { 16 };
 const MAX_PARTS: usize = 16;
 /// Holes may take this fraction of the cache's capacity on top of it, but at least `MIN_BYTES`.
 const CACHE_FRACTION: u64 = 64;

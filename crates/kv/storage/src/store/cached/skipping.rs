@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use meridian_protocol::visibility::Version;
+use meridian_types::mutation::PATHS;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::holes::{Ahead, Hole, MIN_TOMBSTONES, Part, trailing};
@@ -44,6 +45,7 @@ impl CachedStore {
             let (mut keys, ahead) = self.holes.lock().ahead(&rest, at, direction);
             let (mut tally, mut is_over) = (Tally::default(), false);
             if let Ahead::Deleted(timestamp) = ahead {
+                tracing::trace!(target: PATHS, path = "hole-skipped");
                 is_over = visit(
                     &keys.start,
                     &Version {

@@ -38,6 +38,8 @@ const PATHS: &[(&str, u64)] = &[
     ("direct-call", 24),
     ("shortcut", 24),
     ("local-closure", 24),
+    ("hole-skipped", 200),
+    ("row-lookup", 200),
     ("sweep", 24),
     ("purge", 24),
     ("compaction", 24),

@@ -9,14 +9,16 @@ use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ScanKeys, ScannedPage};
 use meridian_rpc::v1::{Predicate, Row};
 use meridian_rpc::{KvError, predicate};
-use meridian_types::{Key, KeyRange, Timestamp};
+use meridian_types::{Key, KeyRange, RowKeys, Timestamp};
 
 use super::evaluation::Evaluation;
 use super::job::{ROW_OVERHEAD_BYTES, Step};
 use super::prefetch::Lookup;
+use super::row_lookup::{MAX_ENTRIES, Rows};
 use crate::config::Config;
 use crate::error::StoreError;
-use crate::store::{Direction, VersionRef, VersionStore, stop_if};
+use crate::shared::Shared;
+use crate::store::{Direction, VersionStore, stop_if};
 
 /// To find the start of a further range counts as so many versions.
 const RANGE_STEPS: usize = 8;
@@ -36,6 +38,8 @@ pub(super) struct Scan {
     bytes_wanted: usize,
     page_keys: usize,
     evaluation: Option<Evaluation>,
+    /// The rows that its entries name, if it is to look them up.
+    rows: Option<Rows>,
     progress: Progress,
     consulted: Consulted,
 }
@@ -73,6 +77,17 @@ impl Scan {
                 "further ranges and programs are for forward scans of all values",
             ));
         }
+        if !scan.row_prefix.is_empty() && (scan.keys_only || scan.count_only || !scan.program.is_empty()) {
+            return Err(KvError::invalid(
+                "rows are looked up only in scans of values without a program",
+            ));
+        }
+        let row_keys = RowKeys {
+            prefix: scan.row_prefix,
+            has_included: scan.has_included,
+        };
+        let rows = Rows::new(row_keys, &config.keys);
+        let max_rows = if rows.is_some() { MAX_ENTRIES } else { u64::MAX };
         let first = range_from_bytes(scan.start, scan.end);
         let asked = usize::try_from(scan.page_bytes).unwrap_or(usize::MAX);
         Ok(Self {
@@ -85,7 +100,12 @@ impl Scan {
             keys_only: scan.keys_only,
             count_only: scan.count_only,
             predicates: scan.predicates,
-            rows_wanted: if scan.limit == 0 { u64::MAX } else { scan.limit },
+            rows_wanted: if scan.limit == 0 {
+                max_rows
+            } else {
+                scan.limit.min(max_rows)
+            },
+            rows,
             bytes_wanted: if asked == 0 {
                 config.page_bytes
             } else {
@@ -164,6 +184,20 @@ impl Scan {
         Ok(self.finish())
     }
 
+    /// Looks up the rows of a finished page, if the scan asks for them. Returns their number.
+    pub fn look_up_rows(
+        &mut self,
+        step: &mut Step,
+        shared: &Shared,
+        at: Timestamp,
+    ) -> Result<u32, StoreError> {
+        let (Some(rows), Step::Done(Answer::Page(page), consulted)) = (&mut self.rows, step) else {
+            return Ok(0);
+        };
+        rows.resolve(page, self.bytes_wanted, shared, at, consulted)?;
+        Ok(u32::try_from(page.evaluated).unwrap_or(u32::MAX))
+    }
+
     fn next_range(&mut self) -> Option<KeyRange> {
         self.progress.remaining.take().or_else(|| {
             let next = self.further.get(self.progress.begun)?;
@@ -181,18 +215,11 @@ impl Scan {
         steps: usize,
     ) -> Result<(usize, Option<Key>), StoreError> {
         let (mut looked_at, mut work) = (0, 0);
-        let resume = match self.is_evaluating() {
-            true => store.walk_borrowed(range, at, steps, &mut |version| {
-                looked_at += 1;
-                work += self.evaluate(version);
-                stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
-            }),
-            false => store.walk(range, at, self.direction, steps, &mut |key, version| {
-                looked_at += 1;
-                self.visit(key, version);
-                stop_if(self.is_full())
-            }),
-        };
+        let resume = store.walk_values(range, at, self.direction, steps, &mut |key, version| {
+            looked_at += 1;
+            work += self.visit(key, version);
+            stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
+        });
         Ok((usize::max(looked_at, work / WORK_PER_STEP), resume?))
     }
 
@@ -238,39 +265,33 @@ impl Scan {
         );
     }
 
-    /// Offers the visible version of a key to the program. Returns the work that it has done.
+    /// Handles the visible version of a key. Returns the work that the program has done.
     #[inline]
-    fn evaluate(&mut self, version: VersionRef<'_>) -> usize {
-        self.consulted.note(version.timestamp);
-        let (Some(value), Some(evaluation)) = (version.value, &mut self.evaluation) else {
-            return 0;
-        };
-        evaluation.add(version.key, value).unwrap_or_else(|| {
-            let declined = Version {
-                timestamp: version.timestamp,
-                value: Some(Bytes::copy_from_slice(value)),
-            };
-            self.visit(version.key.into(), declined);
-            0
-        })
-    }
-
-    /// Handles the visible version of a key.
-    fn visit(&mut self, key: Key, version: Version<Bytes>) {
+    fn visit(&mut self, key: &Key, version: &Version<Bytes>) -> usize {
         // R4 covers rejected and deleted versions too, because their absence is information.
         self.consulted.note(version.timestamp);
-        let Some(value) = version.value else { return };
-        if !predicate::all_hold(&self.predicates, &value) {
-            return;
+        let Some(value) = &version.value else { return 0 };
+        let evaluation = self.evaluation.as_mut();
+        let work = evaluation.and_then(|evaluation| evaluation.add(&key.0, value));
+        if work.is_none() && predicate::all_hold(&self.predicates, value) {
+            self.add_row(key, value, version.timestamp);
         }
+        work.unwrap_or(0)
+    }
+
+    fn add_row(&mut self, key: &Key, value: &Bytes, timestamp: Timestamp) {
         self.progress.page.count += 1;
         if !self.count_only {
-            let value = if self.keys_only { Bytes::new() } else { value };
+            let value = if self.keys_only {
+                Bytes::new()
+            } else {
+                value.clone()
+            };
             self.progress.bytes += ROW_OVERHEAD_BYTES + key.0.len() + value.len();
             self.progress.page.rows.push(Row {
-                key: key.0,
+                key: key.0.clone(),
                 value,
-                timestamp: version.timestamp.0,
+                timestamp: timestamp.0,
             });
         }
     }

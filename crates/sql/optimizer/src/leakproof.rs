@@ -3,10 +3,12 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
+use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
-use crate::properties::widened;
+use crate::properties::{is_volatile, widened};
+use crate::restriction::{self, IsLocal, Restriction, Test, uses};
 
 /// Types whose comparisons cannot fail.
 const COMPARABLE: [Oid; 17] = [
@@ -32,6 +34,12 @@ const COMPARABLE: [Oid; 17] = [
 /// Whether no row can make an expression fail or have an effect. Parts without columns must be so,
 /// too: whether they are reached tells something about the row.
 pub(crate) fn is_leakproof(expr: &Expr) -> bool {
+    is_leakproof_with(expr, &|_| false)
+}
+
+/// The same if the parts for which `is_given` holds are computed before any row is read.
+pub(crate) fn is_leakproof_with(expr: &Expr, is_given: &dyn Fn(&Expr) -> bool) -> bool {
+    let is_leakproof = |part: &Expr| is_given(part) || is_leakproof_with(part, is_given);
     with_stack(|| match &expr.kind {
         Kind::Const(_) | Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Param(_) => true,
         Kind::And(operands) | Kind::Or(operands) => operands.iter().all(is_leakproof),
@@ -55,6 +63,54 @@ pub(crate) fn is_leakproof(expr: &Expr) -> bool {
         }
         _ => false,
     })
+}
+
+/// Whether an expression can be computed before the rows with the local columns are read.
+pub(crate) fn is_value(expr: &Expr, is_local: IsLocal<'_>) -> bool {
+    !uses(expr, is_local) && !is_volatile(expr)
+}
+
+/// Whether a scan with these columns may make bounds of a condition above its barrier. They must
+/// select no other rows than leakproof comparisons could, because EXPLAIN ANALYZE counts them.
+pub(crate) fn may_bound(condition: &Expr, columns: &[ColumnId]) -> bool {
+    let is_local = |id: ColumnId| columns.contains(&id);
+    if is_leakproof_with(condition, &|part| is_value(part, &is_local)) {
+        return uses(condition, &is_local);
+    }
+    // Comparisons of rows, and those that cast their column, as `day < now()` does.
+    let is_plain = |key: &Expr| {
+        matches!(key.kind, Kind::Var(_)) && (COMPARABLE.contains(&key.ty.oid) || key.ty.oid == Oid::VARCHAR)
+    };
+    let is_range = |found: &Restriction| {
+        is_plain(&found.key)
+            && matches!(&found.test, Test::From(bound) | Test::To(bound) if bound.more.iter().all(|(key, _)| is_plain(key)))
+    };
+    let all = restriction::all(&[condition], &is_local);
+    !all.is_empty() && all.iter().all(is_range)
+}
+
+/// The plan in which a join looks up rows, and the join predicates that may find them. A lookup
+/// makes only bounds of these, so it can pass a barrier whose conditions the scan itself applies.
+pub(crate) fn lookup_target<'p, 'e>(
+    plan: &'p Plan,
+    on: impl Iterator<Item = &'e Expr>,
+) -> (&'p Plan, Vec<&'e Expr>) {
+    let joining = on.filter(|condition| !condition.can_wait());
+    if let Plan::Barrier(secured) = plan {
+        let rows = match &**secured {
+            Plan::Filter(input, condition) if !condition.can_wait() => &**input,
+            other => other,
+        };
+        if let Plan::Scan(_, columns) = rows {
+            return (
+                &**secured,
+                joining
+                    .filter(|condition| may_bound(condition, columns))
+                    .collect(),
+            );
+        }
+    }
+    (plan, joining.collect())
 }
 
 fn is_safe_comparison(function: &Descriptor) -> bool {

@@ -1,5 +1,6 @@
 //! Lowering: turns a logical plan into a physical one, and column ids into positions.
 
+mod barrier;
 pub(crate) mod condition_order;
 mod expr;
 mod filter;
@@ -58,6 +59,10 @@ struct Lowering<'a> {
     /// How many join trees enclose the current operator.
     join_depth: usize,
     write_mode: WriteMode,
+    /// The conditions above the barriers around the current operator that scans may use.
+    offers: Vec<barrier::Offer>,
+    /// The latest column that lowering has added. They are counted down.
+    last_column: ColumnId,
 }
 
 struct OuterRow {
@@ -77,6 +82,8 @@ impl<'a> Lowering<'a> {
             unread: Vec::new(),
             join_depth: 0,
             write_mode: WriteMode::Chunks,
+            offers: Vec::new(),
+            last_column: ColumnId(u32::MAX),
         }
     }
 

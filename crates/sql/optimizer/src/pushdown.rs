@@ -98,7 +98,13 @@ fn push_below(plan: &mut Plan, mut conditions: Vec<Expr>, inlines: bool) -> Vec<
                 !has_subquery(condition) && free_columns(condition).is_disjoint(&varying)
             })
         }
-        Plan::Barrier(_) => extract(&mut conditions, &is_leakproof),
+        // A condition without its columns stays, to guard the values that are computed for it.
+        Plan::Barrier(input) if !conditions.is_empty() => {
+            let columns = input.columns();
+            extract(&mut conditions, &|condition| {
+                is_leakproof(condition) && !free_columns(condition).is_disjoint(&columns)
+            })
+        }
         // As in PostgreSQL, rows that the enclosing query leaves out are not locked, unless they
         // count against a LIMIT.
         Plan::Lock(input, _) if matches!(**input, Plan::Limit(..)) => Vec::new(),

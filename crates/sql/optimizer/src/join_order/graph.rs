@@ -17,9 +17,10 @@ use meridian_sql_types::interrupt::tick;
 
 use self::parts::{Part, Parts};
 use crate::access_path::{self, Request};
-use crate::estimate::Estimator;
+use crate::estimate::{Estimator, ScanInfo};
+use crate::leakproof::may_bound;
 use crate::ordering::Wanted;
-use crate::properties::{comparison, has_effects, is_volatile};
+use crate::properties::{comparison, conjuncts_of, has_effects, is_volatile};
 use crate::restriction::{self, is_same_key};
 
 /// A set of inputs, with one bit for each.
@@ -319,6 +320,20 @@ impl Builder<'_> {
         owners.fold(0, |set, position| set | 1 << position)
     }
 
+    /// The table of an input with its conditions, unless a barrier keeps one from the indexes.
+    fn table<'p>(&self, plan: &'p Plan) -> Option<(&ScanInfo, Vec<&'p Expr>)> {
+        let (input, above) = match plan {
+            Plan::Filter(input, condition) => (&**input, Some(condition)),
+            other => (other, None),
+        };
+        let Plan::Barrier(secured) = input else {
+            return self.estimator.filtered_scan(plan);
+        };
+        let ((scan, below), above) = (self.estimator.filtered_scan(secured)?, conjuncts_of(above));
+        let are_offered = above.iter().all(|condition| may_bound(condition, &scan.columns));
+        are_offered.then(|| (scan, [below, above].concat()))
+    }
+
     fn input<'p>(&self, position: usize, Part { plan, kind, on }: Part<'p>) -> Input<'p> {
         let estimator = self.estimator;
         let on: Option<Vec<_>> = on.map(|on| {
@@ -331,7 +346,7 @@ impl Builder<'_> {
             .iter()
             .flatten()
             .fold(lateral, |set, condition| set | condition.uses);
-        let (estimate, all_rows) = match estimator.filtered_scan(plan) {
+        let (estimate, all_rows) = match self.table(plan) {
             Some((scan, conditions)) => {
                 let (is_needed, wanted) = (|id| self.needed.contains(&id), Wanted::default());
                 let path =
@@ -360,7 +375,7 @@ impl Builder<'_> {
     /// to the other side of an equality, and must not count twice.
     fn remaining(&self, key: &Expr, inputs: Inputs) -> f64 {
         let plan = members(inputs).next().and_then(|input| self.plans.get(input));
-        let Some((scan, conditions)) = plan.and_then(|plan| self.estimator.filtered_scan(plan)) else {
+        let Some((scan, conditions)) = plan.and_then(|plan| self.table(plan)) else {
             return 1.0;
         };
         let all = restriction::all(&conditions, &|id| scan.columns.contains(&id));

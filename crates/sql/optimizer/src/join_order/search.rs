@@ -11,6 +11,7 @@ use super::graph::{Edge, Graph, Input, Inputs, members};
 use crate::access_path::{self, Path, Request};
 use crate::cost;
 use crate::estimate::Estimator;
+use crate::leakproof::lookup_target;
 use crate::ordering::Wanted;
 use crate::properties::contains;
 
@@ -301,7 +302,8 @@ impl<'a> Search<'a> {
     /// The cost of looking up the rows of `inner`, if that is one input, for so many of `outer`.
     fn lookup(&self, inner: Inputs, outer: Inputs, edge: &Edge<'_>, rows: f64) -> Option<f64> {
         let input = self.graph.only(inner).filter(|input| !input.has_effects)?;
-        let Some((scan, mut conditions)) = self.estimator.filtered_scan(input.plan) else {
+        let (target, joining) = lookup_target(input.plan, edge.on.iter().map(|condition| &condition.expr));
+        let Some((scan, mut conditions)) = self.estimator.filtered_scan(target) else {
             let mut keys = edge
                 .on
                 .iter()
@@ -314,8 +316,7 @@ impl<'a> Search<'a> {
         let givers = edge.on.iter().fold(0, |set, condition| set | condition.uses) & outer;
         let path = lookups.entry((inner, givers)).or_insert_with(|| {
             let first_joining = conditions.len();
-            let joining = edge.on.iter().map(|condition| &condition.expr);
-            conditions.extend(joining.filter(|condition| !condition.can_wait()));
+            conditions.extend(joining);
             let (is_needed, wanted) = (|id| self.graph.needed.contains(&id), Wanted::default());
             access_path::choose_lookup(
                 self.estimator,

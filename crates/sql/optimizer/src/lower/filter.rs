@@ -6,6 +6,7 @@ use meridian_sql_ir::logical::{ColumnId, Plan as Logical, free_columns};
 use meridian_sql_ir::plan::{Estimate, HashLookup, KeyMatch, Plan, TableScan};
 use meridian_sql_types::{SqlError, SqlResult};
 
+use super::barrier::Offer;
 use super::expr::{cache_key, hash_long_lists};
 use super::{Lowered, Lowering, condition_order};
 use crate::access_path::{self, Path, Request};
@@ -41,13 +42,8 @@ impl Lowering<'_> {
                 scan
             }
             input => {
-                let passing = |condition| self.estimator.passing(&input, condition);
-                let wanted = wanted.below(
-                    wanted
-                        .rows
-                        .map_or(1.0, |_| conditions.iter().map(passing).product()),
-                );
-                let (input, depends_on) = self.tracked(|this| this.wanted(input, &wanted))?;
+                let (input, depends_on) =
+                    self.tracked(|this| this.filter_input(input, &mut conditions, wanted))?;
                 may_hash &= depends_on.is_none() && input.ordered == 0;
                 input
             }
@@ -94,11 +90,21 @@ impl Lowering<'_> {
             .copied()
             .filter(|id| self.live_above(above).contains(id))
             .collect();
-        let (borrowed, is_needed) = (Vec::from_iter(&conditions), |id| needed.contains(&id));
+        let is_own = |offer: &Offer| offer.scan == columns.first().copied();
+        let offered = self.offers.iter().filter(|offer| is_own(offer));
+        let borrowed: Vec<&Expr> = conditions
+            .iter()
+            .chain(offered.map(|offer| &offer.condition))
+            .collect();
+        let is_needed = |id| needed.contains(&id);
         let path = access_path::choose(estimator, &Request::new(table, &borrowed, &is_needed, wanted));
         let has_alternative = table.table.indexes.len() > 1 || self.join_depth > 0;
         if has_alternative && !path.is_single_row() {
             estimator.assume_rows(table, &borrowed);
+        }
+        let offered = self.offers.iter_mut().filter(|offer| is_own(offer));
+        for (offer, position) in offered.zip(conditions.len()..) {
+            offer.is_served = path.served.contains(&position);
         }
         let ordered = path.ordered;
         let (scan, conditions) = self.path(path, &columns, conditions, &needed)?;

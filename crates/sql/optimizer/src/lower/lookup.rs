@@ -8,6 +8,7 @@ use meridian_sql_types::SqlResult;
 use super::{Lowered, Lowering, condition_order};
 use crate::access_path::{self, Request};
 use crate::join_order::{Node, Tree};
+use crate::leakproof::lookup_target;
 use crate::ordering::Wanted;
 use crate::properties::{conjuncts_of, has_effects, hash_keys, is_volatile};
 use crate::{cost, pushdown};
@@ -49,9 +50,9 @@ impl Lowering<'_> {
         whole: &Lowered,
         expected: Option<f64>,
     ) -> SqlResult<Option<Lookup>> {
-        let joining: Vec<&Expr> = on.iter().filter(|condition| !condition.can_wait()).collect();
-        let found = match self.estimator.filtered_scan(&target) {
-            Some(_) => self.inside(left, |this| this.table_lookup(&target, &joining, &whole.columns))?,
+        let (table, joining) = lookup_target(&target, on.iter());
+        let found = match self.estimator.filtered_scan(table) {
+            Some(_) => self.inside(left, |this| this.table_lookup(table, &joining, &whole.columns))?,
             None if self.join_depth > MAX_JOIN_DEPTH => None,
             None => self.inside(left, |this| this.subplan_lookup(target, &joining, &whole.columns))?,
         };

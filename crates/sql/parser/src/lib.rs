@@ -25,7 +25,7 @@ pub use fingerprint::Fingerprint;
 use lexer::Lexer;
 pub use limits::count_tokens;
 use parser::Parser;
-pub use parser::qualifiable_operator_length;
+pub use parser::{qualifiable_operator_length, with_explicit_operators};
 pub use passwords::without_passwords;
 pub use redact::redact_with;
 

@@ -10,6 +10,7 @@ mod constraints;
 mod copy;
 mod create_table;
 mod dml;
+mod explicit_operators;
 mod expr;
 mod from;
 mod names;
@@ -39,6 +40,7 @@ use meridian_sql_types::interrupt::tick;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
+pub use self::explicit_operators::with_explicit_operators;
 pub use self::expr::qualifiable_operator_length;
 use crate::ast::Location;
 use crate::lexer::{Kind, Token, Tokens};
@@ -61,6 +63,7 @@ pub(crate) struct Parser<'a> {
     max_depth: usize,
     /// A missing feature within the current statement, for which the tree has no node.
     unsupported: Option<&'static str>,
+    rewriting: Option<Box<explicit_operators::Rewriting>>,
 }
 
 /// Marks the parentheses that enclose a query. Any number of tokens can come before the one that
@@ -111,6 +114,7 @@ impl<'a> Parser<'a> {
             deepest: 0,
             max_depth,
             unsupported: None,
+            rewriting: None,
         }
     }
 

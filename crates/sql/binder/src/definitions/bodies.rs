@@ -1,15 +1,16 @@
 //! The statements of routines with RETURN or BEGIN ATOMIC.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use meridian_sql_ir::catalog::{PG_CATALOG, Routine, definition_text};
 use meridian_sql_ir::logical::Query;
 use meridian_sql_parser::ast::{Dml, QueryBody, Statement};
-use meridian_sql_parser::qualifiable_operator_length;
+use meridian_sql_parser::{qualifiable_operator_length, with_explicit_operators};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::{Definition, Tree};
-use crate::{Binder, Inputs};
+use crate::{Binder, Inputs, has_modifying_cte};
 
 impl<'a> Binder<'a> {
     /// Binds a statement of a body. `is_return`: it is a SELECT of the expression after RETURN.
@@ -40,13 +41,13 @@ impl<'a> Binder<'a> {
         self.variables = Some(inputs);
         let tree = tree.unwrap_or(Tree::Change);
         let (mut definition, query) = self.define(|binder| Ok((tree, binder.statement(&statement)?)))?;
-        // A change in WITH is exempt, because earlier releases accept such an operator there.
+        // A change is stored as its text, where a user's operator needs a place for its schema.
         let length = |start: &u32| text.get(*start as usize..).and_then(qualifiable_operator_length);
-        let mut operators = definition.mentions.operators.keys();
-        if matches!(definition.tree, Tree::Change) && operators.any(|start| length(start).is_none()) {
-            let what = "a user's operator with a standard symbol in a change within BEGIN ATOMIC";
-            let hint = "Write it as OPERATOR(schema.symbol), with parentheses for its precedence.";
-            return Err(SqlError::unsupported(what).hint(hint));
+        let operators = definition.mentions.operators.keys().copied();
+        let bare: BTreeSet<u32> = operators.filter(|start| length(start).is_none()).collect();
+        let only_reads = matches!(&statement, Dml::Query(query) if !has_modifying_cte(query));
+        if !only_reads && !bare.is_empty() {
+            return self.define_body(routine, inputs, &with_explicit_operators(text, bare)?, is_return);
         }
         definition.original = text.to_owned();
         definition.routine = Some(routine);

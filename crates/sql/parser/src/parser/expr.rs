@@ -84,13 +84,17 @@ impl Parser<'_> {
     /// An expression whose operators all bind more tightly than `floor`.
     fn expr_above(&mut self, floor: Precedence, operators: Operators) -> SqlResult<Expr> {
         self.nested(1, |parser| {
+            let first = parser.index;
             let mut left = parser.prefixed(operators)?;
+            parser.note_operation(&left, first, first);
             loop {
                 let precedence = parser.next_precedence(operators);
                 if precedence <= floor || floor == Precedence::Lowest && parser.at_operator_as_label() {
                     return Ok(left);
                 }
+                let operator = parser.index;
                 left = parser.infix(left, precedence, operators)?;
+                parser.note_operation(&left, first, operator);
             }
         })
     }

@@ -20,6 +20,7 @@
 //! | `from`, `joins`, `table_functions`, `sample` | FROM |
 //! | `locks` | FOR UPDATE, LOCK TABLE |
 //! | `modify` | INSERT, UPDATE, DELETE and MERGE, also through views |
+//! | `inline` | replaces calls of functions in SQL by their bodies |
 //! | `triggers` | WHEN conditions, transition tables |
 //! | `definitions`, `deparse`, `mentions`, `rules` | the SQL that the catalog stores |
 //!
@@ -41,6 +42,7 @@ mod domains;
 mod expr;
 mod from;
 mod grouping;
+mod inline;
 mod joins;
 mod level;
 mod locks;
@@ -89,6 +91,7 @@ pub use access::Checks;
 pub use clause::Clause;
 pub use coerce::names_objects;
 pub use domains::Constraints as DomainConstraints;
+pub use inline::Inliner;
 pub use locks::TableLocks;
 pub use names::Found;
 pub use output::output_name;
@@ -125,8 +128,10 @@ pub struct Binder<'a> {
     pub variables: Option<&'a dyn Variables>,
     /// The slot and the type of the variable that each parameter of the plan stands for.
     pub used_variables: Vec<(usize, Shape)>,
-    /// The relations that the statement uses.
+    /// The relations that the statement uses, and the functions that were inlined into it.
     pub uses: Vec<Oid>,
+    /// Whether it calls a user-defined routine.
+    pub calls_routines: bool,
     /// Those of the trigger whose function runs the statement.
     pub transition_tables: Option<&'a TransitionTables>,
     /// The innermost query level.
@@ -172,6 +177,7 @@ impl<'a> Binder<'a> {
             variables: None,
             used_variables: Vec::new(),
             uses: Vec::new(),
+            calls_routines: false,
             transition_tables: None,
             level: level::Level::default(),
             outer: Vec::new(),

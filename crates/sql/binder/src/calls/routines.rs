@@ -295,6 +295,7 @@ impl Binder<'_> {
     /// The call, with a converted argument for each input.
     fn arranged(&mut self, found: &Match, values: Vec<Expr>) -> SqlResult<Expr> {
         let routine = &found.routine;
+        self.calls_routines = true;
         // The call checks it in any case. Stored expressions are also bound where they do not run.
         if !self.is_stored() {
             self.require(routine.oid, Privilege::Execute)?;

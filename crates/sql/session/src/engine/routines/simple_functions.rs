@@ -1,4 +1,5 @@
-//! A fast path for functions in SQL that compute one expression from their arguments.
+//! A fast path for functions in SQL that compute one expression from their arguments. It serves
+//! the calls that are not inlined, such as those of indexes, constraints and aggregates.
 //!
 //! The first call takes the usual way, which checks rights and makes the plan. Further calls from
 //! the same call site evaluate its expression directly, while nothing has changed that it depends

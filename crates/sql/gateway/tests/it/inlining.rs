@@ -1,0 +1,153 @@
+//! Conditions reach indexes through functions in SQL, policies and security barriers.
+
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::server::{Server, code, rows};
+
+const SCHEMA: &str = "
+    CREATE TABLE doc (id int PRIMARY KEY, owner int, mail text, at timestamp, is_open bool);
+    INSERT INTO doc SELECT i, i, 'm' || i, now() - i * interval '1 day', i % 2 = 1 FROM generate_series(1, 2000) i;
+    CREATE INDEX by_owner ON doc (owner); CREATE INDEX by_mail ON doc (mail); CREATE INDEX by_time ON doc (at);
+    CREATE ROLE inline_reader; GRANT ALL ON doc TO inline_reader; SET app.id = 7;
+    CREATE FUNCTION me() RETURNS int STABLE RETURN current_setting('app.id')::int;
+    CREATE FUNCTION mine(o int) RETURNS bool STABLE LANGUAGE sql AS 'SELECT o = me()';
+    CREATE FUNCTION seven() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN 7; END';
+    CREATE FUNCTION alarm() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RAISE ''called''; END';
+    ANALYZE doc";
+
+async fn client_with(server: &Server, more: &str) -> Client {
+    let client = server.connect().await;
+    rows(&client, SCHEMA).await;
+    rows(&client, more).await;
+    client
+}
+
+/// Asserts that a statement returns 7, and that no operator of its plan has more than a few rows.
+async fn finds_seven(client: &Client, statement: &str) {
+    let text = format!("BEGIN; EXPLAIN (ANALYZE, VERBOSE, TIMING OFF, COSTS OFF) {statement}; ROLLBACK");
+    let plan = rows(client, &text).await.join("\n");
+    let mut counts = plan
+        .split("actual rows=")
+        .skip(1)
+        .map(|rest| rest.split(' ').next().unwrap());
+    assert!(
+        counts.all(|count| count.parse::<f64>().unwrap() < 10.0),
+        "{statement}\n{plan}"
+    );
+    assert!(plan.contains("Index Cond"), "{statement}\n{plan}");
+    assert_eq!(
+        rows(client, &format!("BEGIN; {statement}; ROLLBACK")).await,
+        ["7"],
+        "{statement}"
+    );
+}
+
+#[tokio::test]
+async fn conditions_reach_indexes_through_functions() {
+    let server = Server::open().await;
+    let setup = "
+        CREATE FUNCTION same(anyelement, anyelement) RETURNS bool STRICT LANGUAGE sql AS 'SELECT $2 = $1';
+        CREATE FUNCTION near(a int, b int) RETURNS bool BEGIN ATOMIC SELECT a >= b AND a < b + 1; END;
+        CREATE OPERATOR =~ (leftarg = int, rightarg = int, function = near);
+        CREATE FUNCTION docs(low int) RETURNS SETOF doc STABLE LANGUAGE sql AS 'SELECT * FROM doc WHERE id > low';
+        CREATE FUNCTION pairs() RETURNS SETOF record STABLE LANGUAGE sql AS 'SELECT id, mail FROM docs(0)';
+        CREATE FUNCTION loud(text) RETURNS text IMMUTABLE RETURN upper($1);
+        CREATE FUNCTION odd(int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT $1 % 2 = 1';
+        CREATE INDEX ON doc (loud(mail)) WHERE odd(id);
+        CREATE VIEW own AS SELECT id FROM doc WHERE mine(owner);
+        ALTER TABLE doc ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON doc USING (mine(owner))";
+    let client = client_with(&server, setup).await;
+    for from in [
+        "own",
+        "doc WHERE same(mail, 'm7')",
+        "doc WHERE owner =~ 7",
+        "docs(3) WHERE owner = 7",
+        "pairs() AS (id int, mail text) WHERE mail = 'm7'",
+        "doc WHERE loud(mail) = 'M7' AND odd(id)",
+    ] {
+        finds_seven(&client, &format!("SELECT id FROM {from}")).await;
+    }
+    rows(&client, "SET ROLE inline_reader").await;
+    finds_seven(&client, "SELECT id FROM doc").await;
+    finds_seven(&client, "SELECT id FROM docs(0)").await;
+}
+
+#[tokio::test]
+async fn policies_and_barriers_keep_indexes_and_hide_their_rows() {
+    let server = Server::open().await;
+    let setup = "
+        CREATE VIEW shown WITH (security_barrier) AS SELECT *, id + 1 AS next FROM doc WHERE is_open;
+        CREATE VIEW joined WITH (security_barrier) AS
+            SELECT a.id, a.mail, b.owner FROM doc a JOIN doc b USING (id) WHERE b.is_open;
+        GRANT ALL ON shown, joined TO inline_reader;
+        ALTER TABLE doc ENABLE ROW LEVEL SECURITY; CREATE POLICY open ON doc USING (is_open);
+        SET ROLE inline_reader";
+    let client = client_with(&server, setup).await;
+    for condition in [
+        "id = (SELECT 7)",
+        "mine(owner)",
+        "owner = seven()",
+        "mail = lower('M' || me())",
+        "id = ANY (ARRAY[me(), me() + 1])",
+        "at > now() - interval '8 days' AND id + 0 > 5",
+    ] {
+        for statement in [
+            "SELECT id FROM doc WHERE ?",
+            "SELECT next - 1 FROM shown WHERE ?",
+            "UPDATE doc SET is_open = true WHERE ? RETURNING id",
+            "DELETE FROM shown WHERE ? RETURNING id",
+        ] {
+            finds_seven(&client, &statement.replace('?', condition)).await;
+        }
+    }
+    finds_seven(&client, "SELECT id FROM joined WHERE owner = seven()").await;
+    let join = "SELECT b.id FROM doc a JOIN doc b ON b.owner = a.id + 2 WHERE a.id = me() - 2";
+    finds_seven(&client, join).await;
+    assert!(rows(&client, &join.replace("+ 2", "+ 3")).await.is_empty());
+    // A hidden row gives the same outcome as a missing one.
+    for relation in ["doc", "shown", "joined"] {
+        for test in [
+            "owner = alarm()",
+            "owner <> 1 / (me() - 7)",
+            "(id < 0 OR owner = alarm())",
+        ] {
+            let mut outcomes = Vec::new();
+            for mail in ["m8", "m8x"] {
+                let query = format!("SELECT id FROM {relation} WHERE mail = '{mail}' AND {test}");
+                outcomes.push(client.query(&query, &[]).await.ok().map(|found| found.len()));
+            }
+            assert_eq!(outcomes[0], outcomes[1], "{relation}: {test}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cached_plan_follows_the_function_that_it_has_inlined() {
+    let server = Server::open().await;
+    let (admin, client) = (server.connect().await, server.connect().await);
+    let setup = "CREATE ROLE ann; CREATE FUNCTION f() RETURNS int RETURN 1;
+        CREATE VIEW v AS SELECT f(); GRANT SELECT ON v TO ann";
+    rows(&admin, setup).await;
+    rows(&client, "SET ROLE ann; PREPARE p AS TABLE v").await;
+    assert_eq!(rows(&client, "EXECUTE p").await, ["1"]);
+    rows(&admin, "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 2").await;
+    assert_eq!(rows(&client, "BEGIN; EXECUTE p").await, ["2"]);
+    rows(&admin, "REVOKE EXECUTE ON FUNCTION f FROM public").await;
+    assert_eq!(code(&client, "EXECUTE p").await, SqlState::INSUFFICIENT_PRIVILEGE);
+}
+
+#[tokio::test]
+async fn a_serializable_writer_conflicts_with_the_replacement_of_an_inlined_function() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    rows(
+        &a,
+        "CREATE TABLE t (n int); CREATE FUNCTION f() RETURNS int RETURN 1",
+    )
+    .await;
+    rows(&a, "BEGIN ISOLATION LEVEL SERIALIZABLE").await;
+    assert_eq!(rows(&a, "INSERT INTO t VALUES (f()) RETURNING n").await, ["1"]);
+    rows(&b, "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 2").await;
+    assert_eq!(code(&a, "COMMIT").await, SqlState::T_R_SERIALIZATION_FAILURE);
+}

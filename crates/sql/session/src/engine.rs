@@ -7,6 +7,7 @@
 //! | `frame` | the environment of a running statement; nested statements |
 //! | `routines` | the functions and procedures of users |
 //! | `plans` | binder, optimizer and plan cache |
+//! | `inlining` | inlines functions in SQL |
 //! | `statistics` | samples tables for the optimizer |
 //! | `point_query` | point queries, without a transaction |
 //! | `utility` | dispatches all statements but DML; PREPARE, EXECUTE, DISCARD, … |
@@ -65,6 +66,7 @@ mod explain;
 mod frame;
 mod garbage;
 mod imported;
+mod inlining;
 mod jobs;
 mod limits;
 mod loaded;

@@ -26,6 +26,7 @@ mod explain;
 mod exported_snapshots;
 mod formats;
 mod incremental_catalog;
+mod inlining;
 mod inverted;
 mod large_commits;
 mod large_values;

@@ -127,7 +127,8 @@ async fn a_statement_of_a_routine_counts_at_every_call_and_a_simple_expression_n
         "CREATE TABLE t (a int)",
         "CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS \
          'BEGIN IF i > 1 THEN i := i + 5; END IF; RETURN (SELECT count(*) FROM t); END'",
-        "CREATE FUNCTION g(i int) RETURNS int LANGUAGE sql AS 'SELECT i * i'",
+        // A STRICT function whose body is not strict is not inlined.
+        "CREATE FUNCTION g(i int) RETURNS int STRICT LANGUAGE sql AS 'SELECT coalesce(i, i)'",
         "SET pg_stat_statements.track = 'all'",
         "SELECT f(n), g(n) FROM generate_series(1, 4) n",
     ];

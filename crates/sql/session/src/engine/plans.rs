@@ -76,7 +76,8 @@ pub(super) struct Properties {
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
-    /// What it reads even if no scan runs: views by OID, and tables with policies by storage id.
+    /// What it reads even if no scan runs: views and inlined functions by OID, and tables with
+    /// policies by storage id.
     pub(super) implied_reads: Vec<u32>,
 }
 
@@ -224,13 +225,16 @@ impl Frame {
         let mut binder = self.binder(text);
         let mut query = body.bind(&mut binder)?;
         self.check_parameters(&binder)?;
+        self.inline_functions(&mut query.plan, &mut binder)?;
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
-        let views = binder
-            .uses
-            .iter()
-            .filter_map(|oid| self.env.catalog.object(*oid)?.as_view());
-        properties.implied_reads.extend(views.map(|view| view.oid.0));
+        for object in binder.uses.iter().filter_map(|oid| self.env.catalog.object(*oid)) {
+            let is_inlined = object.as_routine().is_some();
+            properties.uses_user_objects |= is_inlined;
+            if is_inlined || object.as_view().is_some() {
+                properties.implied_reads.push(object.oid().0);
+            }
+        }
         properties.shown = Shown::by(&mut query);
         let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
         if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {

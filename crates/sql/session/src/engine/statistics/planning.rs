@@ -154,7 +154,10 @@ impl Metadata for StatementMetadata<'_> {
     }
 
     fn rules(&self, table: &Table) -> Option<TableRules> {
-        let bind = || StoredDefinitions.rules(table, &self.frame.env).ok();
+        let bind = || {
+            let rules = StoredDefinitions.rules(table, &self.frame.env).ok()?;
+            Some(self.frame.with_inlined_indexes(rules))
+        };
         self.rules
             .borrow_mut()
             .entry(table.oid)

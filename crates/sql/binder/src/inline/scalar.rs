@@ -21,6 +21,7 @@ impl Inliner<'_, '_> {
             && is_candidate(&callee.routine)
             && !callee.routine.returns_set
             && !self.open.contains(&callee.routine.oid)
+            && !self.indexed.contains(&callee.routine.oid)
             && let Some(mut body) = self.expression(callee)
             && body.ty.oid == node.ty.oid
             && let Some(nodes) = inlined_size(&body, args, callee.routine.is_strict)

@@ -65,6 +65,7 @@ async fn conditions_reach_indexes_through_functions() {
         "docs(3) WHERE owner = 7",
         "pairs() AS (id int, mail text) WHERE mail = 'm7'",
         "doc WHERE loud(mail) = 'M7' AND odd(id)",
+        "docs(0) WHERE loud(mail) = 'M7' AND odd(id)",
     ] {
         finds_seven(&client, &format!("SELECT id FROM {from}")).await;
     }
@@ -120,6 +121,21 @@ async fn policies_and_barriers_keep_indexes_and_hide_their_rows() {
             assert_eq!(outcomes[0], outcomes[1], "{relation}: {test}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_search_path_does_not_change_what_an_index_holds() {
+    let server = Server::open().await;
+    let setup = "
+        CREATE FUNCTION picked(o int) RETURNS bool IMMUTABLE RETURN o < 4;
+        CREATE FUNCTION listed(o int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT picked(o)';
+        CREATE INDEX ON doc (id) WHERE listed(owner); ANALYZE doc;
+        CREATE SCHEMA other; GRANT USAGE ON SCHEMA other TO inline_reader;
+        CREATE FUNCTION other.picked(o int) RETURNS bool IMMUTABLE RETURN o % 5000 = 7;
+        ALTER TABLE doc ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON doc USING (owner % 5000 = 7)";
+    let client = client_with(&server, setup).await;
+    rows(&client, "SET ROLE inline_reader; SET search_path = other, public").await;
+    assert_eq!(rows(&client, "SELECT id FROM doc").await, ["7"]);
 }
 
 #[tokio::test]

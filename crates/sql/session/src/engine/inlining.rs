@@ -1,8 +1,8 @@
-//! Inlines functions in SQL: in a statement, and alike in the indexes that it is matched with.
+//! Inlines the functions in SQL that a statement calls.
 
 use meridian_sql_binder::{Binder, Inliner};
 use meridian_sql_ir::catalog::PG_CATALOG;
-use meridian_sql_ir::logical::{Plan, TableRules};
+use meridian_sql_ir::logical::Plan;
 use meridian_sql_types::{Oid, SqlResult, interrupt};
 
 use super::client::search_path_of;
@@ -18,17 +18,6 @@ impl Frame {
             Inliner::new(binder, self.path_for_bodies()).plan(plan);
             Ok(())
         })
-    }
-
-    /// Gives the expressions of indexes the form that they have in a plan. Only the optimizer may
-    /// get the result: stored keys are computed by calls.
-    pub(super) fn with_inlined_indexes(&self, mut rules: TableRules) -> TableRules {
-        for (keys, predicate) in &mut rules.indexes {
-            for expr in keys.iter_mut().chain(predicate).filter(|expr| expr.can_wait()) {
-                Inliner::new(&mut self.binder(""), self.path_for_bodies()).expr(expr);
-            }
-        }
-        rules
     }
 
     /// The search path with which a call would bind a quoted body, if a change of it invalidates

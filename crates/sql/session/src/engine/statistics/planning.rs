@@ -154,10 +154,7 @@ impl Metadata for StatementMetadata<'_> {
     }
 
     fn rules(&self, table: &Table) -> Option<TableRules> {
-        let bind = || {
-            let rules = StoredDefinitions.rules(table, &self.frame.env).ok()?;
-            Some(self.frame.with_inlined_indexes(rules))
-        };
+        let bind = || StoredDefinitions.rules(table, &self.frame.env).ok();
         self.rules
             .borrow_mut()
             .entry(table.oid)

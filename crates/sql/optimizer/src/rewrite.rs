@@ -37,7 +37,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use meridian_sql_ir::expr::{Env, Expr, Kind};
-use meridian_sql_ir::logical::{ColumnId, JoinKind, Plan, Relation, visit_deep_mut};
+use meridian_sql_ir::logical::{ColumnId, JoinKind, Plan, Query, Relation, visit_deep_mut};
 use meridian_sql_types::SqlResult;
 
 pub(crate) use self::normalize::normalize;
@@ -70,6 +70,11 @@ pub(crate) fn rewrite(
         next_column: Cell::new(FIRST_NEW_COLUMN),
     };
     rewriter.all_passes(relation)
+}
+
+/// Fails if planning a query would, because of a constant expression. `env` has no parameters.
+pub fn check_constants(query: Query, env: &Env) -> SqlResult<()> {
+    crate::planning(|| rewrite(&mut Relation::from(query), env, &(), false))
 }
 
 /// Rewrites an expression that belongs to no query, and its subqueries.

@@ -49,6 +49,7 @@ pub use self::cost::estimate_operator;
 use self::estimate::Estimator;
 pub use self::estimate::{Assumptions, Distribution};
 pub use self::restriction::{like_prefix, regex_prefix};
+pub use self::rewrite::check_constants;
 
 /// What the optimizer knows of a table beyond its descriptor.
 pub trait Metadata {

@@ -225,7 +225,7 @@ impl Frame {
         let mut binder = self.binder(text);
         let mut query = body.bind(&mut binder)?;
         self.check_parameters(&binder)?;
-        self.inline_functions(&mut query.plan, &mut binder)?;
+        super::inlining::inline_functions(&mut query, &mut binder, &self.env.catalog)?;
         let mut columns = query.columns.clone();
         let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
         for object in binder.uses.iter().filter_map(|oid| self.env.catalog.object(*oid)) {

@@ -27,6 +27,7 @@ mod exported_snapshots;
 mod formats;
 mod incremental_catalog;
 mod index_scans;
+mod inlining;
 mod inverted;
 mod large_commits;
 mod large_values;

@@ -10,6 +10,7 @@
 
 mod definition;
 mod server;
+mod slots;
 mod special;
 mod table;
 #[cfg(test)]
@@ -18,9 +19,11 @@ mod text;
 mod units;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 pub use self::definition::{Access, Effect, List, Setting, ValueType, boolean};
+pub use self::slots::Generation;
+use self::slots::Slots;
 pub use self::table::{SETTINGS, find};
 pub use self::text::Text;
 pub use self::units::Unit;
@@ -90,14 +93,23 @@ struct Values {
     /// The values that SET LOCAL hides until the end of the transaction.
     masked: BTreeMap<Text, Text>,
     search_path: Vec<String>,
+    slots: Slots,
+}
+
+impl Values {
+    fn set(&mut self, name: Text, value: Text) {
+        self.slots.set(&name, &value);
+        self.current.insert(name, value);
+    }
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self(Arc::new(Values {
+        static DEFAULTS: LazyLock<Values> = LazyLock::new(|| Values {
             search_path: special::identifiers(default_of("search_path")).unwrap_or_default(),
             ..Values::default()
-        }))
+        });
+        Self(Arc::new(DEFAULTS.clone()))
     }
 }
 
@@ -122,8 +134,13 @@ fn shared(values: &BTreeMap<Text, Text>, name: &str) -> Text {
 
 impl Settings {
     /// The canonical value of a setting; empty if there is no such setting.
+    #[inline]
     pub fn text(&self, name: &str) -> &str {
-        self.resolved(name, stored(&self.0.current, name))
+        let value = match self.0.slots.get(name) {
+            Some((text, _)) => text.as_str(),
+            None => stored(&self.0.current, name),
+        };
+        self.resolved(name, value)
     }
 
     /// The value for which a stored one stands.
@@ -136,13 +153,18 @@ impl Settings {
     }
 
     /// The value of a Boolean setting.
+    #[inline]
     pub fn is_on(&self, name: &str) -> bool {
         self.text(name) == "on"
     }
 
     /// The value of an integer setting, in its base unit.
+    #[inline]
     pub fn integer(&self, name: &str) -> i64 {
-        self.text(name).parse().unwrap_or(0)
+        match self.0.slots.get(name) {
+            Some((_, integer)) => *integer,
+            None => stored(&self.0.current, name).parse().unwrap_or(0),
+        }
     }
 
     /// The names in `search_path`, which may include `$user` and `pg_temp`.
@@ -182,12 +204,9 @@ impl Settings {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Whether a statement means the same under both, given the same schemas to search.
-    pub fn binds_like(&self, other: &Self) -> bool {
-        self.is_clone_of(other)
-            || table::READ_BY_BINDER
-                .iter()
-                .all(|name| self.text(name) == other.text(name))
+    /// A statement has the same plans under settings of equal generations.
+    pub fn generation(&self) -> &Generation {
+        &self.0.slots.generation
     }
 
     /// Whether SET LOCAL has changed something.
@@ -197,9 +216,7 @@ impl Settings {
 
     /// Sets, without checks, a value that mirrors the state of the session, like `is_superuser`.
     pub fn publish(&mut self, name: &str, value: &str) {
-        Arc::make_mut(&mut self.0)
-            .current
-            .insert(Text::uncounted(name), Text::uncounted(value));
+        Arc::make_mut(&mut self.0).set(Text::uncounted(name), Text::uncounted(value));
     }
 
     /// About the memory of a changed copy, which shares the names and values.
@@ -311,7 +328,7 @@ impl Context {
         if name.as_str() == "search_path" {
             values.search_path = special::identifiers(value).unwrap_or_default();
         }
-        values.current.insert(name.clone(), value.clone());
+        values.set(name.clone(), value.clone());
         self.follow_user(name);
         self.backend.follow_setting(name, value);
         Ok(())

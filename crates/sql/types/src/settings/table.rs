@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use super::definition::{Access, Effect, List, Setting, ValueType};
 use super::units::Unit::{self, Blocks, Bytes, Kilobytes, Milliseconds, Seconds};
 
-/// The settings besides `search_path` on which a bound statement can depend, mostly through its
-/// constants. A change of one invalidates cached plans.
+/// The settings on which a plan can depend, mostly through its constants. A change of one
+/// invalidates cached plans.
 pub(super) const READ_BY_BINDER: &[&str] = &[
     "array_nulls",
     "bytea_output",
@@ -19,10 +19,12 @@ pub(super) const READ_BY_BINDER: &[&str] = &[
     "intervalstyle",
     "meridian.optimizer",
     "meridian.pushdown",
+    "plan_cache_mode",
     "plpgsql.variable_conflict",
     "quote_all_identifiers",
     "role",
     "row_security",
+    "search_path",
     "session_authorization",
     "session_replication_role",
     "timezone",
@@ -219,7 +221,7 @@ pub static SETTINGS: &[Setting] = &[
     real("pg_trgm.similarity_threshold", "0.3", 0.0, 1.0),
     real("pg_trgm.strict_word_similarity_threshold", "0.5", 0.0, 1.0),
     real("pg_trgm.word_similarity_threshold", "0.6", 0.0, 1.0),
-    choice("plan_cache_mode", "auto", &["auto", "force_generic_plan", "force_custom_plan"]).hint(),
+    choice("plan_cache_mode", "auto", &["auto", "force_generic_plan", "force_custom_plan"]),
     switch("plpgsql.check_asserts", "on"),
     text("plpgsql.extra_errors", "none"),
     text("plpgsql.extra_warnings", "none"),

@@ -89,3 +89,25 @@ fn defaults_of_a_process_are_checked() {
     assert_eq!(code("lock_timeout", "soon"), Some("22023"));
     assert_eq!(code("transaction_isolation", "serializable"), Some("55P02"));
 }
+
+#[test]
+fn each_slot_follows_its_own_setting() {
+    let mut settings = Settings::default();
+    for (number, name) in (100_i64..).zip(slots::NAMES) {
+        assert_eq!(settings.text(name), find(name).unwrap().default, "{name}");
+        settings.publish(name, &number.to_string());
+        assert_eq!(settings.integer(name), number, "{name}");
+    }
+}
+
+#[test]
+fn the_generation_returns_with_the_values_that_plans_depend_on() {
+    let mut context = Context::default();
+    let first = context.settings.generation().clone();
+    context.assign_setting("work_mem", "100", false).unwrap();
+    assert_eq!(*context.settings.generation(), first);
+    context.assign_setting("search_path", "other", true).unwrap();
+    assert_ne!(*context.settings.generation(), first);
+    context.end_local_settings().unwrap();
+    assert_eq!(*context.settings.generation(), first);
+}

@@ -6,6 +6,7 @@
 mod assumptions;
 mod cardinality;
 mod distribution;
+mod facts;
 mod selectivity;
 mod tables;
 
@@ -20,6 +21,7 @@ use meridian_sql_types::Datum;
 
 pub use self::assumptions::Assumptions;
 pub use self::distribution::Distribution;
+pub(crate) use self::facts::{Facts, MIN_HASHED_LIST, Question};
 use self::tables::Tables;
 pub(crate) use self::tables::{IndexInfo, IndexKey, ScanInfo};
 use crate::Metadata;

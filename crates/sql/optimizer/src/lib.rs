@@ -2,6 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `parameters` | folds the parameters that choose among conditions |
 //! | `rewrite` | the passes that improve a plan whatever the sizes of its tables |
 //! | `estimate` | cardinalities, from statistics |
 //! | `cost` | the cost model |
@@ -25,6 +26,7 @@ mod join_order;
 mod leakproof;
 mod lower;
 mod ordering;
+mod parameters;
 mod properties;
 mod prune;
 mod pullup;
@@ -46,8 +48,9 @@ use meridian_sql_types::interrupt::{self, spend};
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 pub use self::cost::estimate_operator;
-use self::estimate::Estimator;
 pub use self::estimate::{Assumptions, Distribution};
+use self::estimate::{Estimator, Facts};
+pub use self::parameters::{hoist_parameters, is_instance};
 pub use self::restriction::{like_prefix, regex_prefix};
 
 /// What the optimizer knows of a table beyond its descriptor.
@@ -73,6 +76,53 @@ impl Metadata for () {
     }
 }
 
+/// What a plan may know of its parameters: the setting `plan_cache_mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlanCacheMode {
+    /// What can change the choice of a plan.
+    Auto,
+    /// Nothing, so it serves all values.
+    ForceGeneric,
+    /// They are constants, so it serves one execution.
+    ForceCustom,
+}
+
+impl PlanCacheMode {
+    /// The mode of a session.
+    pub fn of(context: &Context) -> Self {
+        match context.settings.text("plan_cache_mode") {
+            "force_generic_plan" => Self::ForceGeneric,
+            "force_custom_plan" => Self::ForceCustom,
+            _ => Self::Auto,
+        }
+    }
+}
+
+/// Like [`optimize`], in any mode.
+pub fn optimize_in(
+    mode: PlanCacheMode,
+    mut query: logical::Query,
+    env: &Env,
+    metadata: &dyn Metadata,
+) -> SqlResult<(plan::Plan, Assumptions)> {
+    if mode == PlanCacheMode::Auto || env.params.is_empty() {
+        return optimize(query, env, metadata);
+    }
+    let mut assumptions = Assumptions::default();
+    if mode == PlanCacheMode::ForceCustom {
+        query
+            .plan
+            .visit_exprs_mut(&mut |node| parameters::substitute(node, &env.params));
+        assumptions.is_custom = true;
+    }
+    let (plan, _) = optimize(
+        query,
+        &Env::new(env.context.clone(), env.catalog.clone()),
+        metadata,
+    )?;
+    Ok((plan, assumptions))
+}
+
 /// The physical plan of a statement, with the test for whether it can serve other parameters than
 /// those of `env`. As in PostgreSQL, it fails if a constant expression does.
 pub fn optimize(
@@ -83,12 +133,17 @@ pub fn optimize(
     planning(|| {
         let mut relation = Relation::from(query);
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
+        let facts = match is_optimizing {
+            true => parameters::decide(&mut relation.plan, env),
+            false => Facts::default(),
+        };
         let constants = Env::new(env.context.clone(), env.catalog.clone());
         rewrite::rewrite(&mut relation, &constants, metadata, is_optimizing)?;
         if is_optimizing {
             system_keys::pass_on(&mut relation.plan);
         }
         let estimator = Estimator::new(&[&relation.plan], env, metadata, is_optimizing);
+        estimator.start_from(facts);
         let mut plan = lower::statement(relation, &estimator)?;
         storage::push_down(&mut plan, &env.context);
         Ok((plan, estimator.into_assumptions()))

@@ -7,7 +7,7 @@ use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::ColumnId;
 
 use super::tables::Tables;
-use super::{Estimator, ScanInfo};
+use super::{Estimator, Facts, ScanInfo};
 
 /// A plan suits estimates that differ by less than this factor.
 const TOLERANCE: f64 = 8.0;
@@ -18,7 +18,8 @@ const MIN_ROWS: f64 = 25.0;
 #[derive(Default)]
 pub struct Assumptions {
     /// Whether the plan is a custom one: correct only for the current values.
-    is_custom: bool,
+    pub(crate) is_custom: bool,
+    pub(super) facts: Facts,
     tables: Option<Arc<Tables>>,
     filters: Vec<Filter>,
 }
@@ -31,11 +32,22 @@ struct Filter {
 }
 
 impl Assumptions {
+    /// Whether the plan serves only the execution for which it was made.
+    pub fn is_custom(&self) -> bool {
+        self.is_custom
+    }
+
+    /// Whether the plan is correct for all values, even if it is slow for some.
+    pub fn is_generic(&self) -> bool {
+        !self.is_custom && self.facts.is_empty()
+    }
+
     /// Whether the plan can serve another execution. If not, the statement must be replanned.
     pub fn hold(&self, env: &Env) -> bool {
-        let Some(tables) = self.tables.as_ref().filter(|_| !self.is_custom) else {
-            return !self.is_custom;
-        };
+        if self.is_custom || !self.facts.hold(env) {
+            return false;
+        }
+        let Some(tables) = &self.tables else { return true };
         let estimator = Estimator::over(tables.clone(), env, &(), true);
         self.filters.iter().all(|filter| {
             let conditions: Vec<_> = filter.conditions.iter().collect();
@@ -74,9 +86,9 @@ impl Estimator<'_> {
         }
     }
 
-    /// Notes that the plan would be wrong for other parameters.
-    pub(crate) fn assume_parameters(&self) {
-        self.assumptions.borrow_mut().is_custom = true;
+    /// Takes over the facts on which the logical plan relies, before any estimate.
+    pub(crate) fn start_from(&self, facts: Facts) {
+        self.assumptions.borrow_mut().facts = facts;
     }
 
     pub(crate) fn into_assumptions(self) -> Assumptions {

@@ -6,7 +6,7 @@ use meridian_sql_ir::plan::Estimate;
 use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
-use super::{DEFAULT_DISTINCT, DEFAULT_ROWS, Estimator};
+use super::{DEFAULT_DISTINCT, DEFAULT_ROWS, Estimator, Question};
 use crate::access_path::{self, Request};
 use crate::cost::{self, count};
 use crate::join_order;
@@ -130,6 +130,9 @@ impl Estimator<'_> {
 
     /// How many rows a limit takes from its input. `None`: perhaps all.
     pub(crate) fn limit(&self, limit: &Limit) -> Option<f64> {
+        for count in limit.count.iter().chain(&limit.offset) {
+            self.ask(Question::Magnitude, count);
+        }
         let rows = |count: &Expr| match self.value(count) {
             Some(value) => value.as_int().map(|count| count.max(0) as f64),
             None => Some(FEW_ROWS),

@@ -2,17 +2,30 @@
 //! before left joins, and in each input of UNION ALL.
 
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{ColumnSet, JoinKind, Limit, Plan, Set, SetOperation, SortKey, free_columns};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, Oid};
 
 use super::conditions::{count_nodes, is_repeatable};
+use crate::parameters::has_parameter;
 use crate::properties::{has_effects, is_volatile};
 use crate::prune::substitute;
 use crate::pullup;
 
 /// A sort key does not grow further by the definitions of its columns.
 const MAX_KEY_NODES: usize = 64;
+
+/// LIMIT plus OFFSET. It gives NULL, which is no limit, for values that the outer limit refuses.
+static ROWS_NEEDED: Descriptor =
+    Descriptor::pure("rows_needed", &[Oid::INT8, Oid::INT8], Oid::INT8, |_, args| {
+        Ok(match args {
+            [Datum::Int8(count), Datum::Int8(offset)] if *count >= 0 && *offset >= 0 => {
+                count.checked_add(*offset).map_or(Datum::Null, Datum::Int8)
+            }
+            _ => Datum::Null,
+        })
+    });
 
 pub(super) fn push(plan: &mut Plan) {
     plan.subqueries_mut(&mut |subquery| push(&mut subquery.query.plan));
@@ -60,6 +73,12 @@ fn is_sorted(mut plan: &Plan) -> bool {
 fn rows_needed(limit: &Limit) -> Option<Expr> {
     let number = |expr: &Expr| expr.as_constant()?.as_int().filter(|number| *number >= 0);
     let count = limit.count.as_ref()?;
+    if let Some(offset) = &limit.offset
+        && (has_parameter(count) || has_parameter(offset))
+    {
+        let sum = Expr::call(&ROWS_NEEDED, vec![count.clone(), offset.clone()], Oid::INT8);
+        return is_repeatable(&sum).then_some(sum);
+    }
     match limit.offset.as_ref().map_or(Some(0), number)? {
         0 => is_repeatable(count).then(|| count.clone()),
         offset => Some(Expr::constant(

@@ -1,0 +1,184 @@
+//! Folds parameters where their values decide which indexes a plan can use.
+//!
+//! In `$1 IS NULL OR id = $1`, only the first operand becomes a constant. The plan notes that as
+//! one of its [`Facts`], and serves all values for which that is so.
+
+use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns};
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, SqlResult};
+
+use crate::estimate::{Facts, Question};
+use crate::{fold, planning};
+
+pub(crate) fn has_parameter(expr: &Expr) -> bool {
+    expr.any(&mut |node| matches!(node.kind, Kind::Param(_)))
+}
+
+/// Whether an expression has parameters, and would be folded if those were constants.
+pub(crate) fn depends_only_on_parameters(expr: &Expr) -> bool {
+    let varies = expr.any(&mut |node| match &node.kind {
+        Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Operand | Kind::Routine { .. } => true,
+        Kind::Call { function, .. } | Kind::VariadicCall { function, .. }
+            if !matches!(function.implementation, Implementation::Pure(_)) =>
+        {
+            true
+        }
+        _ => node.own_volatility() != Volatility::Immutable,
+    });
+    !varies && has_parameter(expr)
+}
+
+/// Replaces a node that is a parameter with its value.
+pub(crate) fn substitute(node: &mut Expr, values: &[Datum]) {
+    if let Kind::Param(number) = node.kind
+        && let Some(value) = values.get(number)
+    {
+        node.kind = Kind::Const(value.clone());
+    }
+}
+
+/// Takes all that only parameters determine out of a plan, and returns it. The values of those
+/// expressions are the plan's new parameters.
+pub fn hoist_parameters(plan: &mut Plan) -> Vec<Expr> {
+    let mut hoisted = Vec::new();
+    let mut hoist = |node: &Expr| {
+        if !depends_only_on_parameters(node) {
+            return None;
+        }
+        hoisted.push(node.clone());
+        Some(Expr::new(Kind::Param(hoisted.len() - 1), node.ty))
+    };
+    plan.transform(&mut |operator| operator.exprs_mut(&mut |expr| expr.replace(&mut hoist)));
+    hoisted
+}
+
+/// Whether two plans are equal after constant folding, except that the first has the values of
+/// `env` where the second has parameters.
+pub fn is_instance(mut instance: Plan, mut template: Plan, env: &Env) -> SqlResult<bool> {
+    planning(|| {
+        fold::constants(&mut instance, env)?;
+        fold::constants(&mut template, env)?;
+        template.visit_exprs_mut(&mut |node| substitute(node, &env.params));
+        Ok(instance == template)
+    })
+}
+
+/// Chooses among the alternatives in conditions and sort keys. Constant folding drops the others.
+pub(crate) fn decide(plan: &mut Plan, env: &Env) -> Facts {
+    let mut decider = Decider {
+        env,
+        facts: Facts::default(),
+    };
+    if env.params.is_empty() {
+        return decider.facts;
+    }
+    let (mut has_scan, mut sorted) = (false, ColumnSet::new());
+    plan.visit(&mut |operator| match operator {
+        Plan::Scan(..) | Plan::System(..) => has_scan = true,
+        Plan::Sort(_, keys) => sorted.extend(keys.iter().flat_map(|key| free_columns(&key.expr))),
+        _ => {}
+    });
+    if has_scan {
+        plan.transform(&mut |operator| match operator {
+            Plan::Filter(..) | Plan::Join(_) | Plan::Sort(..) => {
+                operator.exprs_mut(&mut |expr| decider.conjuncts(expr));
+            }
+            Plan::Project(_, columns) => {
+                for (_, expr) in columns.iter_mut().filter(|(id, _)| sorted.contains(id)) {
+                    decider.within(expr);
+                }
+            }
+            _ => {}
+        });
+    }
+    decider.facts
+}
+
+struct Decider<'a> {
+    env: &'a Env,
+    facts: Facts,
+}
+
+impl Decider<'_> {
+    /// A whole conjunct stays, because it hides no other from an index.
+    fn conjuncts(&mut self, expr: &mut Expr) {
+        with_stack(|| match &mut expr.kind {
+            Kind::And(parts) => parts.iter_mut().for_each(|part| self.conjuncts(part)),
+            _ => self.within(expr),
+        });
+    }
+
+    fn within(&mut self, expr: &mut Expr) {
+        if depends_only_on_parameters(expr) {
+            return;
+        }
+        inline_operand(expr);
+        with_stack(|| match &mut expr.kind {
+            Kind::And(operands) | Kind::Or(operands) => {
+                for operand in operands {
+                    self.truth(operand);
+                }
+            }
+            Kind::Case(branches, otherwise) => {
+                for (condition, result) in branches {
+                    match self.truth(condition) {
+                        Some(true) => return self.within(result),
+                        Some(false) => {}
+                        None => self.within(result),
+                    }
+                }
+                self.within(otherwise);
+            }
+            Kind::Coalesce(args) => self.coalesce(args),
+            _ => expr.for_each_child_mut(&mut |child| self.within(child)),
+        });
+    }
+
+    /// Folds a condition if the parameters decide it, and then tells whether it is true.
+    fn truth(&mut self, condition: &mut Expr) -> Option<bool> {
+        if !depends_only_on_parameters(condition) {
+            self.within(condition);
+            return None;
+        }
+        let answer = self.facts.ask(Question::Truth(condition.clone()), self.env)?;
+        condition.kind = Kind::Const(match answer {
+            0 | 1 => Datum::Bool(answer == 1),
+            _ => Datum::Null,
+        });
+        Some(answer == 1)
+    }
+
+    fn coalesce(&mut self, args: &mut Vec<Expr>) {
+        while let [first, _, ..] = args.as_slice()
+            && depends_only_on_parameters(first)
+        {
+            match self.facts.ask(Question::IsNull(first.clone()), self.env) {
+                Some(0) => args.truncate(1),
+                Some(_) => drop(args.remove(0)),
+                None => break,
+            }
+        }
+        args.iter_mut().for_each(|arg| self.within(arg));
+    }
+}
+
+/// Turns `CASE $1 WHEN a` into `CASE WHEN $1 = a`.
+fn inline_operand(expr: &mut Expr) {
+    let mut has_scope = |node: &Expr| {
+        matches!(
+            node.kind,
+            Kind::Let { .. } | Kind::Each { .. } | Kind::Subquery(_)
+        )
+    };
+    if let Kind::Let { value, body } = &mut expr.kind
+        && matches!(body.kind, Kind::Case(..))
+        && depends_only_on_parameters(value)
+        && !body.any(&mut has_scope)
+    {
+        body.replace(&mut |node| matches!(node.kind, Kind::Operand).then(|| Expr::clone(value)));
+        let inlined = body.take();
+        *expr = inlined;
+    }
+}

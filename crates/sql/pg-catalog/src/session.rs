@@ -91,9 +91,8 @@ pub(super) static RELATIONS: &[Relation] = &[
         prepare_time: timestamptz = Datum::TimestampTz(named.prepared_at),
         parameter_types: regtype_array = named.parameters.clone(),
         from_sql: bool = named.is_from_sql,
-        // Plans never depend on the values of parameters.
-        generic_plans: int8 = named.executions,
-        custom_plans: int8 = 0_i64,
+        generic_plans: int8 = named.executions - named.custom_plans(),
+        custom_plans: int8 = named.custom_plans(),
     },
 ];
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{
     CopyFormat, Execution, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
-    TransactionStatus,
+    TransactionStatus, is_misdescribed,
 };
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, interrupt};
 
@@ -83,16 +83,27 @@ impl Channel {
 
     /// Runs a statement of the simple protocol, and returns its tag.
     pub(crate) async fn run(&mut self, statement: &Arc<Statement>) -> Result<String, Stop> {
-        let prepared = self.prepare(statement, &[]).await?;
-        if !prepared.parameters.is_empty() {
-            return Err(Stop::refused(
-                state::UNDEFINED_PARAMETER,
-                "there is no parameter $1",
-            ));
-        }
-        // The session knows whether the query has further statements.
-        self.session.expect_sync();
-        match self.execute(prepared.clone(), Vec::new()).await? {
+        self.check_transaction(statement)?;
+        let mut presumed = self.session.presume(statement, &[]);
+        let (prepared, execution) = loop {
+            let prepared = match presumed.take() {
+                Some(prepared) => prepared,
+                None => self.prepare(statement, &[]).await?,
+            };
+            if !prepared.parameters.is_empty() {
+                return Err(Stop::refused(
+                    state::UNDEFINED_PARAMETER,
+                    "there is no parameter $1",
+                ));
+            }
+            // The session knows whether the query has further statements.
+            self.session.expect_sync();
+            match self.execute(prepared.clone(), Vec::new()).await {
+                Err(Stop::Failed(error)) if is_misdescribed(&error) => {}
+                execution => break (prepared, execution?),
+            }
+        };
+        match execution {
             Execution::Done(tag) => Ok(tag),
             Execution::Rows(portal) => {
                 let columns = prepared.columns.as_deref().unwrap_or_default();

@@ -257,6 +257,18 @@ impl Io {
         request::is_sync(&self.input)
     }
 
+    /// Takes the messages that execute the unnamed statement, if they come next and are short.
+    pub(crate) fn take_execution(&mut self) -> Option<BytesMut> {
+        let length = request::execution_length(&self.input).filter(|length| *length <= READ_BYTES)?;
+        Some(self.input.split_to(length))
+    }
+
+    /// Lets messages that were taken come next again.
+    pub(crate) fn put_back(&mut self, mut messages: BytesMut) {
+        messages.unsplit(std::mem::take(&mut self.input));
+        self.input = messages;
+    }
+
     async fn read(&mut self) -> io::Result<()> {
         poll_fn(|cx| self.poll_read(cx)).await
     }

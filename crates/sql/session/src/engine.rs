@@ -126,7 +126,7 @@ use parking_lot::Mutex;
 pub use client::EngineSession;
 pub use databases::Engines;
 use frame::Frame;
-pub(crate) use plans::CachedPlan;
+pub(crate) use plans::CachedPlans;
 use removals::Removals;
 pub use replication::SlotHold;
 use role_sessions::RoleSessions;

@@ -11,7 +11,7 @@ use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
 use meridian_sql_types::session::{Prepared, Statement, StatementKind};
 
-use crate::engine::CachedPlan;
+use crate::engine::CachedPlans;
 
 /// The limit of what statistics and the log show of a statement.
 const SHOWN_BYTES: usize = 8 << 10;
@@ -23,8 +23,8 @@ struct Syntax {
     options: Options,
     /// The statements of PL/pgSQL get theirs when it is first needed.
     fingerprint: OnceLock<Fingerprint>,
-    /// The plan lies here, so that it is freed with the tree, also by an eviction.
-    plan: Mutex<Option<CachedPlan>>,
+    /// The plans lie here, so that they are freed with the tree, also by an eviction.
+    plans: Mutex<CachedPlans>,
 }
 
 /// Splits a text into its statements, as with the default settings.
@@ -50,10 +50,9 @@ pub fn tree(statement: &Statement) -> Option<&ast::Statement> {
     statement.tree::<Syntax>().map(|syntax| &syntax.tree)
 }
 
-/// The place for the plan of a statement, unless it is empty.
-pub(crate) fn plan(statement: &Statement) -> Option<MutexGuard<'_, Option<CachedPlan>>> {
-    let plan = &statement.tree::<Syntax>()?.plan;
-    Some(plan.lock())
+/// The place for the plans of a statement, unless it is empty.
+pub(crate) fn plans(statement: &Statement) -> Option<MutexGuard<'_, CachedPlans>> {
+    Some(statement.tree::<Syntax>()?.plans.lock())
 }
 
 /// Whether it is a `DELETE`.
@@ -76,7 +75,7 @@ pub(crate) fn statement(
     fingerprint: Option<Fingerprint>,
 ) -> Statement {
     let syntax = Syntax {
-        plan: Mutex::default(),
+        plans: Mutex::default(),
         tree,
         options,
         fingerprint: fingerprint.map(OnceLock::from).unwrap_or_default(),

@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 pub use self::budget::Budget;
-pub(crate) use self::eviction::{Evictable, EvictionQueue};
+pub use self::eviction::Evictable;
+pub(crate) use self::eviction::EvictionQueue;
 use crate::tenant::add_within;
 use crate::{Datum, SqlResult};
 

@@ -9,8 +9,8 @@ mod replication;
 
 use std::any::Any;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,6 +21,7 @@ pub use self::named_statement::{NamedStatement, Reparse};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, SessionObjects};
 pub use self::refusal::Refusal;
 pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, WalSender};
+use crate::error::ErrorNames;
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
@@ -36,6 +37,8 @@ pub struct Statement {
     /// Counts the text and the trees of all its statements.
     pub memory: Option<Arc<Held>>,
     tree: Box<dyn Any + Send + Sync>,
+    /// The counter of its [`NamedStatement`].
+    custom_plans: OnceLock<Arc<AtomicI64>>,
 }
 
 /// The statements that affect the protocol's own state.
@@ -78,6 +81,7 @@ impl Statement {
             kind,
             memory: None,
             tree,
+            custom_plans: OnceLock::new(),
         }
     }
 
@@ -89,6 +93,13 @@ impl Statement {
     /// Its syntax tree, if that has this type.
     pub fn tree<T: Any>(&self) -> Option<&T> {
         self.tree.downcast_ref()
+    }
+
+    /// Counts an execution with a custom plan, if the statement has a name.
+    pub fn count_custom_plan(&self) {
+        if let Some(count) = self.custom_plans.get() {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Whether there is nothing to do.
@@ -198,6 +209,21 @@ impl Notice {
     }
 }
 
+const MISDESCRIBED: &str = "presume";
+
+/// The error of an execution whose description by [`Session::presume`] was outdated.
+pub fn misdescribed() -> SqlError {
+    SqlError::internal("the statement must be described again").names(ErrorNames {
+        routine: Some(MISDESCRIBED),
+        ..ErrorNames::default()
+    })
+}
+
+/// Whether an error is [`misdescribed`].
+pub fn is_misdescribed(error: &SqlError) -> bool {
+    error.names.as_ref().and_then(|names| names.routine) == Some(MISDESCRIBED)
+}
+
 /// A session. Statements run one after another. If a future is dropped before it is ready, the
 /// server calls [`Session::abort`] next.
 pub trait Session: Send {
@@ -222,6 +248,13 @@ pub trait Session: Send {
         statement: &'a Arc<Statement>,
         parameters: &'a [Oid],
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>>;
+
+    /// A cheaper [`Session::prepare`] for a statement that is executed next, before the client
+    /// sees its description. If that execution is [`misdescribed`], nothing has happened and the
+    /// transaction has not failed: the caller prepares the statement, and executes it again.
+    fn presume(&mut self, _statement: &Arc<Statement>, _parameters: &[Oid]) -> Option<Arc<Prepared>> {
+        None
+    }
 
     /// Executes a statement with values for its parameters. Begins a transaction if there is none;
     /// without a transaction block, [`Session::sync`] ends it.

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
-use meridian_sql_types::Oid;
+use bytes::BytesMut;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Execution, Portal, Prepared, Statement};
+use meridian_sql_types::session::{Execution, Portal, Prepared, Statement, is_misdescribed};
+use meridian_sql_types::{Oid, interrupt};
 
 use super::Connection;
 use crate::channel::{Sent, is_commit};
 use crate::statements::{Bound, Progress, check_name};
 use crate::stop::Stop;
 use crate::values::{Format, parameters, result_formats};
-use crate::wire::request::{Bind, Request, Target};
+use crate::wire::request::{self, Bind, Request, Target};
 
 impl Connection {
     /// Handles a message of the extended protocol, except Flush and Sync.
@@ -63,6 +64,23 @@ impl Connection {
                 ));
             }
         };
+        if let Some(statement) = statement.filter(|_| name.is_empty())
+            && let Some(messages) = self.channel.io.take_execution()
+        {
+            let answered = self.channel.io.responses.bytes.len();
+            if let Some(prepared) = self.presume(statement, &types)?
+                && let Some(limit) = self.bind_presumed(prepared, &messages)?
+            {
+                match self.execute("", limit).await {
+                    Err(Stop::Failed(error)) if is_misdescribed(&error) => {}
+                    outcome => return outcome,
+                }
+            }
+            // The client has seen none of these answers, so its messages can be handled again.
+            self.channel.io.responses.bytes.truncate(answered);
+            self.channel.io.put_back(messages);
+            self.named.remove_statement("", self.channel.session.context());
+        }
         let prepared = match statement {
             Some(statement) => {
                 let timeout_ms = self.statement_timeout_ms();
@@ -75,6 +93,10 @@ impl Connection {
                 columns: None,
             }),
         };
+        self.add_statement(name, prepared)
+    }
+
+    fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) -> Result<(), Stop> {
         let session = &self.channel.session;
         self.named.add_statement(
             name,
@@ -84,6 +106,35 @@ impl Connection {
         )?;
         self.channel.io.responses.parsed();
         Ok(())
+    }
+
+    fn presume(&mut self, statement: &Arc<Statement>, types: &[Oid]) -> Result<Option<Arc<Prepared>>, Stop> {
+        self.channel.check_transaction(statement)?;
+        let _armed = self.interrupts.arm(self.statement_timeout_ms());
+        let prepared = self.channel.session.presume(statement, types);
+        // Unlike the other errors, an interruption would not occur again.
+        interrupt::repeat_failure().map_err(Stop::Refused)?;
+        Ok(prepared)
+    }
+
+    /// Answers Parse and the messages before Execute by a presumed description, and returns the
+    /// row limit of Execute. `None`: they have an error, which may be due to that description.
+    fn bind_presumed(&mut self, prepared: Arc<Prepared>, messages: &BytesMut) -> Result<Option<usize>, Stop> {
+        self.add_statement(String::new(), prepared)?;
+        let (mut messages, charset) = (messages.clone(), self.channel.io.responses.charset);
+        while !self.channel.io.is_full() {
+            let answered = match request::next(&mut messages, charset).map_err(Stop::Fatal)? {
+                Some(Request::Bind(bind)) => self.bind(bind),
+                Some(Request::Describe(target)) => self.describe(target),
+                Some(Request::Execute { portal: _, limit }) => return Ok(Some(limit)),
+                _ => break,
+            };
+            match answered {
+                Err(Stop::Refused(error)) if error.code != state::QUERY_CANCELED => break,
+                answered => answered?,
+            }
+        }
+        Ok(None)
     }
 
     fn bind(&mut self, bind: Bind) -> Result<(), Stop> {

@@ -142,6 +142,24 @@ pub(crate) fn is_sync(mut input: &[u8]) -> bool {
     input.starts_with(b"S\0\0\0\x04")
 }
 
+/// The length of the messages with which the input begins, if they are complete, bind the unnamed
+/// statement to the unnamed portal, perhaps describe these, and execute that.
+pub(crate) fn execution_length(input: &[u8]) -> Option<usize> {
+    let (mut end, mut is_bound) = (0, false);
+    loop {
+        let rest = input.get(end..)?;
+        let message = rest.get(..next_length(rest)?)?;
+        end += message.len();
+        match (*message.first()?, message.get(HEADER..)?) {
+            (b'B', [0, 0, ..]) if !is_bound => is_bound = true,
+            (b'D', [b'S', 0]) => {}
+            (b'D', [b'P', 0]) if is_bound => {}
+            (b'E', [0, ..]) if is_bound => return Some(end),
+            _ => return None,
+        }
+    }
+}
+
 /// Takes the next message of a login, without its header.
 pub(crate) fn next_of_login(input: &mut BytesMut) -> SqlResult<Option<BytesMut>> {
     let Some(&[kind, a, b, c, d]) = input.first_chunk::<HEADER>() else {

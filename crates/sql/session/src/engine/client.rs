@@ -11,8 +11,8 @@ mod calls;
 mod ending;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use meridian_sql_executor::{SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
@@ -32,6 +32,7 @@ use super::copy::{CopyIn, CopyOut};
 use super::cursor::Cursors;
 use super::modes::Modes;
 use super::notifications::Listener;
+use super::plans::PlanCache;
 use super::portal::OpenPortal;
 use super::replication::Export;
 use super::startup::{Startup, initial_context};
@@ -80,8 +81,7 @@ pub struct EngineSession {
     is_replication: bool,
     /// Lasts until the next command of a replication connection.
     pub(super) export: Option<Export>,
-    /// The statements that have a cached plan.
-    pub(super) planned: Vec<Weak<Prepared>>,
+    pub(super) plans: PlanCache,
     pub(super) tracker: Tracker,
 }
 
@@ -130,7 +130,7 @@ impl EngineSession {
             listener: None,
             is_replication: false,
             export: None,
-            planned: Vec::new(),
+            plans: PlanCache::default(),
         })
     }
 

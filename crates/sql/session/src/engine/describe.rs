@@ -18,16 +18,14 @@ use super::plans::Plannable;
 use crate::syntax;
 
 impl EngineSession {
-    /// For the protocol, where a parameter whose type nothing determines is a text.
+    /// Describes a statement for the protocol.
     pub(super) async fn describe(
         &mut self,
         statement: &Arc<Statement>,
         given: &[Oid],
     ) -> SqlResult<Arc<Prepared>> {
         let mut prepared = self.infer_types(statement, given).await?;
-        for ty in prepared.parameters.iter_mut().filter(|ty| **ty == Oid::UNKNOWN) {
-            *ty = Oid::TEXT;
-        }
+        settle_types(&mut prepared);
         Ok(Arc::new(prepared))
     }
 
@@ -48,14 +46,7 @@ impl EngineSession {
 
     async fn bind_types(&mut self, statement: &Arc<Statement>, given: &[Oid]) -> SqlResult<Prepared> {
         self.check_not_failed(statement)?;
-        let mut prepared = Prepared {
-            statement: statement.clone(),
-            parameters: given
-                .iter()
-                .map(|oid| if oid.0 == 0 { Oid::UNKNOWN } else { *oid })
-                .collect(),
-            columns: None,
-        };
+        let mut prepared = with_given_types(statement, given);
         let Some(tree) = syntax::tree(statement) else {
             return Ok(prepared);
         };
@@ -74,6 +65,25 @@ impl EngineSession {
         let catalog = self.transaction().await?.catalog.clone();
         let search_path = self.search_path(&catalog);
         infer(prepared, tree, &catalog, &self.context, &search_path)
+    }
+}
+
+/// A statement of which only the client's types are known.
+pub(super) fn with_given_types(statement: &Arc<Statement>, given: &[Oid]) -> Prepared {
+    let types = given
+        .iter()
+        .map(|oid| if oid.0 == 0 { Oid::UNKNOWN } else { *oid });
+    Prepared {
+        statement: statement.clone(),
+        parameters: types.collect(),
+        columns: None,
+    }
+}
+
+/// In the protocol, a parameter whose type nothing determines is a text.
+pub(super) fn settle_types(prepared: &mut Prepared) {
+    for ty in prepared.parameters.iter_mut().filter(|ty| **ty == Oid::UNKNOWN) {
+        *ty = Oid::TEXT;
     }
 }
 

@@ -19,7 +19,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::plans::{Destination, Plannable, Properties, StatementPlan};
 use super::routines::{Captured, sql};
@@ -111,13 +111,14 @@ impl Frame {
     async fn nest_prepared(&self, text: &str, execute: &ast::Execute) -> SqlResult<Nested> {
         let frame = self.enter_prepared(text, execute).await?;
         let statement = frame.prepared.statement.clone();
-        frame
-            .into_nested(
-                &statement.text,
-                plannable(crate::syntax::tree(&statement))?,
-                Destination::Engine,
-            )
-            .await
+        let body = plannable(crate::syntax::tree(&statement))?;
+        let nested = frame
+            .into_nested(&statement.text, body, Destination::Engine)
+            .await?;
+        if nested.planned.parameters.is_custom() {
+            statement.count_custom_plan();
+        }
+        Ok(nested)
     }
 
     /// Plans the query of CREATE TABLE AS as a part of this statement.
@@ -255,8 +256,7 @@ impl Frame {
             plan,
             columns,
             properties,
-            assumptions: _,
-            parameters: _,
+            ..
         } = planned;
         self.check_access_mode(properties)?;
         let env = self.env_for(plan, properties).await?;
@@ -343,6 +343,21 @@ impl Nested {
         run.measures = Some(Measures::default());
         self.frame.run = Arc::new(run);
     }
+}
+
+/// The parameters of an execution. Those that stand for literals are read already.
+pub(super) fn parameter_values(
+    values: impl IntoIterator<Item = Datum>,
+    prepared: &Prepared,
+    catalog: &Catalog,
+    context: &Context,
+) -> SqlResult<Arc<[Datum]>> {
+    let mut types = prepared.parameters.iter();
+    let read = |value: Datum| match types.next() {
+        Some(ty) => catalog.parameter(value, *ty, context),
+        None => Ok(value),
+    };
+    values.into_iter().map(read).collect()
 }
 
 fn plannable(statement: Option<&ast::Statement>) -> SqlResult<Plannable<'_>> {

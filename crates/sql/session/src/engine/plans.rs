@@ -1,31 +1,42 @@
 //! Plans statements, through the binder and the optimizer, and caches their plans.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `cache` | the plans of a statement, and their validity |
+//! | `presumed` | binds a text statement once, without a snapshot |
+//! | `literals`, `templates` | lets texts that differ in their literals share plans |
 
-use std::sync::{Arc, Weak};
+mod cache;
+mod literals;
+mod presumed;
+mod templates;
+
+use std::sync::Arc;
 
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::{Definitions, is_lock_function};
-use meridian_sql_ir::catalog::{Basis, Catalog, Column, PUBLIC, Table, View};
+use meridian_sql_ir::catalog::{Column, PUBLIC, Table, View};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical;
 use meridian_sql_ir::plan::{Plan, QueryColumn, TableRules};
-use meridian_sql_optimizer::{self as optimizer, optimize, optimize_expr};
+use meridian_sql_optimizer::{self as optimizer, PlanCacheMode, optimize, optimize_expr, optimize_in};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, Refusal, state};
-use meridian_sql_types::roles::Roles;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::settings::Settings;
-use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 
-use super::client::EngineSession;
+pub(crate) use self::cache::CachedPlans;
+pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan, note_plan};
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
-use crate::syntax;
 
-/// The capacity of a session's plan cache.
-const MAX_PLANS: usize = 500;
+/// About the memory of an operator of a plan, and of a column or a node of an expression.
+const OPERATOR_BYTES: usize = 1 << 10;
+const NODE_BYTES: usize = 2 * size_of::<Expr>();
 
 /// A statement that runs as a plan.
 #[derive(Clone, Copy)]
@@ -61,9 +72,12 @@ pub(super) struct StatementPlan {
     pub(super) properties: Properties,
     pub(super) assumptions: Assumptions,
     pub(super) parameters: optimizer::Assumptions,
+    /// `None`: it is not in a session's cache.
+    validity: Option<Validity>,
 }
 
 /// What a statement does, found before the optimizer may remove parts of it.
+#[derive(Clone)]
 pub(super) struct Properties {
     pub(super) command: Command,
     /// Whether it changes rows, or calls a routine that may.
@@ -78,17 +92,18 @@ pub(super) struct Properties {
     pub(super) uses_user_objects: bool,
     /// What it reads even if no scan runs: views by OID, and tables with policies by storage id.
     pub(super) implied_reads: Vec<u32>,
+    /// Whether it calls a volatile function or any routine, which may leave work for the commit.
+    pub(super) may_have_effects: bool,
+    /// About the memory of one of its plans.
+    pub(super) bytes: usize,
 }
 
-/// A plan with all that its binding has read.
-pub(crate) struct CachedPlan {
-    prepared: Weak<Prepared>,
-    basis: Basis,
-    search_path: Arc<[Oid]>,
-    /// Privileges were checked for these.
-    roles: Arc<Roles>,
-    settings: Settings,
-    plan: Arc<StatementPlan>,
+/// The logical plan of a statement, with the columns that the client is told.
+#[derive(Clone)]
+struct Bound {
+    query: logical::Query,
+    columns: Vec<QueryColumn>,
+    properties: Properties,
 }
 
 impl<'a> Plannable<'a> {
@@ -159,7 +174,10 @@ impl Properties {
         });
         let (mut locks, mut uses_user_objects) = (false, writes);
         let mut implied_reads = Vec::new();
+        let (mut may_have_effects, mut bytes) = (false, 0);
         plan.visit(&mut |operator| {
+            bytes += OPERATOR_BYTES;
+            operator.defined(&mut |_| bytes += NODE_BYTES);
             locks |= matches!(operator, logical::Plan::Lock(..));
             uses_user_objects |= matches!(operator, logical::Plan::Scan(..));
             if let logical::Plan::Scan(table, _) = operator
@@ -169,6 +187,8 @@ impl Properties {
             }
         });
         plan.visit_exprs(&mut |node| {
+            bytes += NODE_BYTES + node.as_constant().map_or(0, size::heap);
+            may_have_effects |= node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. });
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
             locks |= matches!(node.kind, Kind::Call { function, .. } if is_lock_function(function));
         });
@@ -181,7 +201,57 @@ impl Properties {
             shown: Shown::Nothing,
             uses_user_objects,
             implied_reads,
+            may_have_effects,
+            bytes,
         }
+    }
+}
+
+impl Bound {
+    fn new(binder: &mut Binder<'_>, body: Plannable<'_>, to: Destination) -> SqlResult<Self> {
+        let given = binder.params.len();
+        let mut query = body.bind(binder)?;
+        if binder.params.len() > given {
+            return Err(SqlError::undefined_parameter(binder.params.len()));
+        }
+        let mut columns = query.columns.clone();
+        let mut properties = Properties::of(&query.plan, body.command(), binder.context);
+        let views = binder
+            .uses
+            .iter()
+            .filter_map(|oid| binder.catalog.object(*oid)?.as_view());
+        properties.implied_reads.extend(views.map(|view| view.oid.0));
+        properties.shown = Shown::by(&mut query);
+        let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
+        if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
+            query = binder.shown_query(query)?;
+            binder.show_columns(&mut columns);
+        }
+        if to == Destination::RoutineCursor && properties.command == Command::Select {
+            properties.cursor = Some(CursorPlan::of_query(&mut query, binder));
+        }
+        if let Plannable::Cursor(declare) = body {
+            // Such a cursor takes rows from a queue one by one.
+            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::Skip;
+            properties.locks &= !declare.query.locking.iter().any(skips);
+            properties.cursor = Some(CursorPlan::new(
+                declare,
+                &mut query,
+                values.unwrap_or_default(),
+                properties.writes,
+                binder,
+            )?);
+        } else {
+            query.plan.visit_exprs(&mut |node| {
+                properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
+                    if callee.routine.volatility == Volatility::Volatile);
+            });
+        }
+        Ok(Self {
+            query,
+            columns,
+            properties,
+        })
     }
 }
 
@@ -192,7 +262,26 @@ impl Frame {
         body: Plannable<'_>,
         to: Destination,
     ) -> SqlResult<StatementPlan> {
-        let (query, columns, properties) = self.bind(text, body, to)?;
+        let bound = Bound::new(&mut self.binder(text), body, to)?;
+        // As in PostgreSQL, the simple expressions of routines are never planned for their values.
+        let mode = match to == Destination::Routine && scanned_tables(&bound.query.plan).is_empty() {
+            true => PlanCacheMode::Auto,
+            false => PlanCacheMode::of(&self.env.context),
+        };
+        self.plan_bound(bound, to, mode).await
+    }
+
+    async fn plan_bound(
+        &self,
+        bound: Bound,
+        to: Destination,
+        mode: PlanCacheMode,
+    ) -> SqlResult<StatementPlan> {
+        let Bound {
+            query,
+            columns,
+            properties,
+        } = bound;
         // EXPLAIN shows estimates also where they decide nothing.
         let tables = match to == Destination::Engine || has_choice(&query.plan) {
             true => scanned_tables(&query.plan),
@@ -204,60 +293,15 @@ impl Frame {
             }
         }
         let assumptions = Assumptions::new(tables, self);
-        let (plan, parameters) = self.optimize(query)?;
+        let (plan, parameters) = optimize_in(mode, query, &self.env, &StatementMetadata::new(self))?;
         Ok(StatementPlan {
-            plan,
+            plan: Arc::new(plan),
+            validity: None,
             parameters,
             columns,
             properties,
             assumptions,
         })
-    }
-
-    /// The logical plan of a statement, with the columns that the client is told.
-    fn bind(
-        &self,
-        text: &str,
-        body: Plannable<'_>,
-        to: Destination,
-    ) -> SqlResult<(logical::Query, Vec<QueryColumn>, Properties)> {
-        let mut binder = self.binder(text);
-        let mut query = body.bind(&mut binder)?;
-        self.check_parameters(&binder)?;
-        let mut columns = query.columns.clone();
-        let mut properties = Properties::of(&query.plan, body.command(), &self.env.context);
-        let views = binder
-            .uses
-            .iter()
-            .filter_map(|oid| self.env.catalog.object(*oid)?.as_view());
-        properties.implied_reads.extend(views.map(|view| view.oid.0));
-        properties.shown = Shown::by(&mut query);
-        let values = matches!(body, Plannable::Cursor(_)).then(|| columns.clone());
-        if matches!(to, Destination::Client | Destination::Copy { is_binary: false }) {
-            query = binder.shown_query(query)?;
-            binder.show_columns(&mut columns);
-        }
-        if to == Destination::RoutineCursor && properties.command == Command::Select {
-            properties.cursor = Some(CursorPlan::of_query(&mut query, &mut binder));
-        }
-        if let Plannable::Cursor(declare) = body {
-            // Such a cursor takes rows from a queue one by one.
-            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::Skip;
-            properties.locks &= !declare.query.locking.iter().any(skips);
-            properties.cursor = Some(CursorPlan::new(
-                declare,
-                &mut query,
-                values.unwrap_or_default(),
-                properties.writes,
-                &mut binder,
-            )?);
-        } else {
-            query.plan.visit_exprs(&mut |node| {
-                properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
-                    if callee.routine.volatility == Volatility::Volatile);
-            });
-        }
-        Ok((query, columns, properties))
     }
 
     /// The physical plan, by the statistics that are known now.
@@ -268,13 +312,13 @@ impl Frame {
     }
 
     /// Plans the frame's own statement, whose columns the client knows already.
-    pub(super) async fn plan_prepared(&self, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
+    pub(super) async fn plan_prepared(&self, body: Plannable<'_>) -> SqlResult<StatementPlan> {
         let planned = self
             .plan(&self.prepared.statement.text, body, Destination::Client)
             .await?;
         let now = planned.columns.iter().map(|column| (&column.name, column.ty));
         check_result_type(&self.prepared, now)?;
-        Ok(Arc::new(planned))
+        Ok(planned)
     }
 }
 
@@ -312,82 +356,6 @@ pub(super) fn check_result_type<'a>(
         "cached plan must not change result type",
     )
     .names(names))
-}
-
-/// The plan with which a statement ran last, even if that is no longer valid.
-pub(super) fn last_plan(prepared: &Prepared) -> Option<Arc<StatementPlan>> {
-    Some(syntax::plan(&prepared.statement)?.as_ref()?.plan.clone())
-}
-
-/// The plan of an earlier run of a statement, if it is still cached and suits this catalog.
-pub(super) fn kept_plan(
-    prepared: &Prepared,
-    used: &Weak<StatementPlan>,
-    catalog: &Arc<Catalog>,
-) -> Option<Arc<StatementPlan>> {
-    let place = syntax::plan(&prepared.statement)?;
-    let cached = place.as_ref()?;
-    used.upgrade()
-        .filter(|used| Arc::ptr_eq(used, &cached.plan) && cached.basis.holds(catalog))
-}
-
-impl EngineSession {
-    pub(super) fn cached_plan(
-        &self,
-        prepared: &Arc<Prepared>,
-        catalog: &Arc<Catalog>,
-    ) -> Option<Arc<StatementPlan>> {
-        let place = syntax::plan(&prepared.statement)?;
-        let cached = place.as_ref()?;
-        let is_valid = cached.basis.holds(catalog)
-            && std::ptr::eq(cached.prepared.as_ptr(), Arc::as_ptr(prepared))
-            && Arc::ptr_eq(&cached.roles, &self.context.roles)
-            && cached.settings.binds_like(&self.context.settings)
-            && cached.search_path == self.search_path(catalog);
-        is_valid.then(|| cached.plan.clone())
-    }
-
-    /// Empties the plan cache.
-    pub(super) fn discard_plans(&mut self) {
-        for prepared in self.planned.drain(..).filter_map(|prepared| prepared.upgrade()) {
-            if let Some(mut place) = syntax::plan(&prepared.statement) {
-                *place = None;
-            }
-        }
-    }
-
-    /// The plan of a frame's statement; cached for its next execution.
-    pub(super) async fn plan(&mut self, frame: &Frame, body: Plannable<'_>) -> SqlResult<Arc<StatementPlan>> {
-        let cached = self.cached_plan(&frame.prepared, &frame.env.catalog);
-        if let Some(plan) =
-            cached.filter(|plan| plan.assumptions.hold(frame) && plan.parameters.hold(&frame.env))
-        {
-            return Ok(plan);
-        }
-        let began = self.tracker.begin_planning(&self.context);
-        let (plan, basis) = Basis::of(&frame.env.catalog, Box::pin(frame.plan_prepared(body))).await;
-        let plan = plan?;
-        self.tracker.planned(&frame.env, began);
-        if self.planned.len() >= MAX_PLANS {
-            self.planned.retain(|prepared| prepared.strong_count() > 0);
-            if self.planned.len() >= MAX_PLANS {
-                self.discard_plans();
-            }
-        }
-        let cached = CachedPlan {
-            prepared: Arc::downgrade(&frame.prepared),
-            basis,
-            search_path: frame.search_path.clone(),
-            roles: frame.env.context.roles.clone(),
-            settings: frame.env.context.settings.clone(),
-            plan: plan.clone(),
-        };
-        let former = syntax::plan(&frame.prepared.statement).and_then(|mut place| place.replace(cached));
-        if former.is_none() {
-            self.planned.push(Arc::downgrade(&frame.prepared));
-        }
-        Ok(plan)
-    }
 }
 
 /// Lends the binder to the executor.

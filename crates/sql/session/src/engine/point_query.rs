@@ -20,13 +20,15 @@ use meridian_sql_transaction::covers_any;
 use meridian_sql_types::{Datum, SqlResult};
 
 use super::client::EngineSession;
+use super::frame::parameter_values;
+use super::plans::{StatementPlan, note_plan};
 use crate::session::{Execution, Prepared};
 
 impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
     pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Vec<Bytes>> {
         let catalog = self.engine.known_catalog();
-        let planned = self.cached_plan(prepared, &catalog)?;
+        let planned = self.cached_plan(prepared, &catalog, |plan| !plan.parameters.is_custom())?;
         let env = self.guessed_env(catalog, prepared, params)?;
         point::first_keys(&planned.plan, &env)
     }
@@ -52,14 +54,31 @@ impl EngineSession {
 
     /// `None` stands for all errors, because with an old catalog they may be wrong.
     fn guessed_env(&self, catalog: Arc<Catalog>, prepared: &Prepared, params: &[Datum]) -> Option<Env> {
-        let values = params.iter().cloned().zip(&prepared.parameters);
-        let values = values.map(|(value, ty)| catalog.parameter(value, *ty, &self.context).ok());
         Some(Env {
-            params: values.collect::<Option<_>>()?,
+            params: parameter_values(params.iter().cloned(), prepared, &catalog, &self.context).ok()?,
             context: self.context.clone(),
             catalog,
             outer: Vec::new(),
         })
+    }
+
+    /// The cached plan for these values, if it is that of a point query.
+    fn point_plan(
+        &mut self,
+        prepared: &Arc<Prepared>,
+        params: &[Datum],
+    ) -> Option<(Arc<StatementPlan>, Env)> {
+        let catalog = Some(self.engine.known_catalog()).filter(|known| known.version > 0)?;
+        let is_point = |planned: &StatementPlan| point::reads(&planned.plan).is_some();
+        let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
+        let context = Arc::make_mut(&mut self.context);
+        context.transaction_time = context.statement_time;
+        let env = self.guessed_env(catalog, prepared, params)?;
+        if !planned.parameters.hold(&env) {
+            let serves = |other: &StatementPlan| is_point(other) && other.parameters.hold(&env);
+            planned = self.cached_plan(prepared, &env.catalog, serves)?;
+        }
+        Some((planned, env))
     }
 
     /// Runs a query that is the only statement of its transaction. `None`: it needs a transaction.
@@ -68,20 +87,11 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         params: &[Datum],
     ) -> SqlResult<Option<Execution>> {
-        let catalog = self.engine.known_catalog();
-        let planned = self
-            .cached_plan(prepared, &catalog)
-            .filter(|_| catalog.version > 0);
-        let planned = planned.and_then(|planned| Some((point::reads(&planned.plan)?, planned)));
-        let Some((reads, planned)) = planned else {
+        let Some((planned, env)) = self.point_plan(prepared, params) else {
             return Ok(None);
         };
-        let context = Arc::make_mut(&mut self.context);
-        context.transaction_time = context.statement_time;
-        let env = self.guessed_env(catalog, prepared, params);
-        let Some(env) = env.filter(|env| planned.parameters.hold(env)) else {
-            return Ok(None);
-        };
+        note_plan(prepared, &planned);
+        let reads = point::reads(&planned.plan).unwrap_or(0);
         let mut further = Vec::new();
         for _ in 0..reads {
             let all_keys = || {

@@ -12,6 +12,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
+use super::plans::Properties;
 use super::replay::Checksum;
 use super::statement::Command;
 
@@ -29,6 +30,8 @@ pub(super) struct OpenPortal {
     /// Rows that were read but not asked for yet.
     pub(super) ready: VecDeque<Vec<Datum>>,
     pub(super) checksum: Checksum,
+    /// Whether the checksum covers the rows. If not, it only counts them, and no replay matches it.
+    pub(super) hashes_rows: bool,
     /// The index of the statement among the steps of its transaction, until the last row was read.
     pub(super) step: Option<usize>,
     /// Whether `rows` is at its end, and the error that it ended with.
@@ -48,6 +51,7 @@ impl OpenPortal {
             run: None,
             ready: VecDeque::new(),
             checksum: Checksum::default(),
+            hashes_rows: true,
             step: None,
             has_ended: false,
             failure: None,
@@ -150,7 +154,11 @@ impl OpenPortal {
                 if let (Some(run), bytes @ 1..) = (&self.run, sending_bytes(rows)) {
                     run.memory.hold().set(bytes)?;
                 }
-                self.checksum.add(rows);
+                if self.hashes_rows {
+                    self.checksum.add(rows);
+                } else {
+                    self.checksum.rows += rows.len() as u64;
+                }
             }
             None => self.has_ended = true,
         }
@@ -183,6 +191,18 @@ impl EngineSession {
         self.next_portal += 1;
         self.portals.insert(number, portal);
         Execution::Rows(Portal(number))
+    }
+
+    /// Whether the running statement can be replayed. One that is alone and only reads leaves its
+    /// commit nothing to conflict on. EXECUTE has arguments too, and temporary tables ON COMMIT.
+    pub(super) fn may_be_replayed(&self, properties: &Properties) -> bool {
+        !self.block.is_autocommit()
+            || properties.writes
+            || properties.locks
+            || properties.may_have_effects
+            || self.depth > 0
+            || self.modes.begin.serializable
+            || self.context.temporary_schema.is_some()
     }
 
     /// Whether a logged result is not read to its end, so that a replay could not compare it.

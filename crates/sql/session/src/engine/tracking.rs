@@ -109,6 +109,11 @@ impl Tracker {
         self.unused_time.take()
     }
 
+    /// Forgets a description or an execution that does not count.
+    pub(super) fn forget_call(&mut self) {
+        (self.running, self.describing_micros) = (None, 0);
+    }
+
     /// The running statement is an EXECUTE of this one.
     pub(super) fn executes(&mut self, named: &Arc<Prepared>) {
         if let Some(call) = &mut self.running {

@@ -120,7 +120,7 @@ impl Budget {
     }
 
     /// Keeps a value, which holds memory of this budget, as long as no one needs that.
-    pub(crate) fn cache(&self, value: Box<dyn Any + Send>) -> Arc<Evictable> {
+    pub fn cache(&self, value: Box<dyn Any + Send>) -> Arc<Evictable> {
         let cached = Evictable::new(value);
         self.limits().for_each(|(_, _, queue)| queue.push(&cached));
         cached

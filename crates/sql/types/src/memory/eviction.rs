@@ -11,7 +11,7 @@ use crate::stack::with_stack;
 
 /// Keeps a value alive until this is dropped, or until any session needs the value's memory.
 #[derive(Debug)]
-pub(crate) struct Evictable {
+pub struct Evictable {
     value: Mutex<Option<Box<dyn Any + Send>>>,
     is_referenced: AtomicBool,
 }
@@ -25,7 +25,7 @@ impl Evictable {
     }
 
     /// Notes a use, so that idle values are evicted before this one.
-    pub(crate) fn touch(&self) {
+    pub fn touch(&self) {
         self.is_referenced.store(true, Relaxed);
     }
 }

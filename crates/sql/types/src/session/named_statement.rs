@@ -3,6 +3,7 @@
 //! Drivers keep hundreds for each connection, and a syntax tree with its plan is a hundred times as
 //! large as its text. So these can be evicted, and the next use parses the text again.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::{Prepared, ResultColumn, Statement};
@@ -28,6 +29,7 @@ pub struct NamedStatement {
     pub prepared_at: i64,
     /// How often it was executed.
     pub executions: i64,
+    custom_plans: Arc<AtomicI64>,
     /// The columns that the client was told, which no later plan may change.
     columns: Option<Vec<ResultColumn>>,
     /// Lives as long as `cached`, a portal or a transaction keeps it.
@@ -60,12 +62,18 @@ impl NamedStatement {
             is_from_sql: false,
             prepared_at,
             executions: 0,
+            custom_plans: prepared.statement.custom_plans.get_or_init(Arc::default).clone(),
             columns: prepared.columns.clone(),
             prepared: Arc::downgrade(prepared),
             cached: cache(prepared, budget)?,
             reparse,
             budget: budget.clone(),
         })
+    }
+
+    /// How many of its executions had a plan for their values alone.
+    pub fn custom_plans(&self) -> i64 {
+        self.custom_plans.load(Ordering::Relaxed)
     }
 
     /// The statement with its syntax tree.
@@ -79,6 +87,10 @@ impl NamedStatement {
             parameters: self.parameters.clone(),
             columns: self.columns.clone(),
         });
+        prepared
+            .statement
+            .custom_plans
+            .get_or_init(|| self.custom_plans.clone());
         self.cached = cache(&prepared, &self.budget)?;
         self.prepared = Arc::downgrade(&prepared);
         Ok(prepared)

@@ -13,7 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
     Batch, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
-    TransactionStatus,
+    TransactionStatus, misdescribed,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
@@ -101,13 +101,18 @@ impl Session for EngineSession {
         .boxed()
     }
 
+    fn presume(&mut self, statement: &Arc<Statement>, parameters: &[Oid]) -> Option<Arc<Prepared>> {
+        self.describe_by_presumption(statement, parameters)
+    }
+
     fn execute(
         &mut self,
         prepared: Arc<Prepared>,
-        parameters: Vec<Datum>,
+        mut parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
         async move {
-            let now = (self.engine.clock)();
+            let presumed_at = self.plans.begin_execution(&prepared, &mut parameters);
+            let now = presumed_at.unwrap_or_else(&*self.engine.clock);
             self.begin_call(&prepared, now);
             let context = Arc::make_mut(&mut self.context);
             context.query = Some(prepared.statement.text.clone());
@@ -128,6 +133,10 @@ impl Session for EngineSession {
             }
             self.cursors.forget_undo();
             let mut result = self.run_statement(prepared, parameters, 0).await;
+            if result.as_ref().is_err_and(|error| self.takes_back(error)) {
+                return Err(misdescribed());
+            }
+            self.plans.end_execution();
             if result.is_ok() {
                 result = self.check_locks().await.and(result);
             }
@@ -249,6 +258,7 @@ impl Session for EngineSession {
     }
 
     fn abort(&mut self) {
+        self.plans.end_execution();
         self.end_running(Some(state::QUERY_CANCELED));
         // Dropping the transaction rolls it back.
         if let Some(open) = self.interrupt() {

@@ -6,20 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
 use meridian_sql_ir::catalog::{Basis, Catalog};
-use meridian_sql_ir::expr::{Expr, Fields};
+use meridian_sql_ir::expr::{Env, Expr, Fields};
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::{Options, ast};
 use meridian_sql_plpgsql::{self as plpgsql, Statement as _};
-use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::{Prepared, Statement};
-use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use parking_lot::Mutex;
 
 use super::spi::Present;
 use crate::engine::describe::fields_of;
 use crate::engine::frame::Frame;
-use crate::engine::plans::{Destination, Plannable, StatementPlan};
+use crate::engine::plans::{Destination, Plannable, StatementPlan, Validity, Variants};
 use crate::engine::statistics::Shown;
 use crate::syntax;
 
@@ -27,16 +25,13 @@ use crate::syntax;
 pub(crate) struct Embedded {
     pub(in crate::engine) prepared: Arc<Prepared>,
     pub(in crate::engine) is_for_cursor: AtomicBool,
-    planned: Mutex<Option<Arc<Planned>>>,
+    planned: Mutex<Variants<Planned>>,
 }
 
 /// A plan with all that its binding has read.
 pub(super) struct Planned {
-    basis: Basis,
+    validity: Validity,
     search_path: Arc<[Oid]>,
-    user: String,
-    roles: Arc<Roles>,
-    settings: Settings,
     pub(super) bound: Bound,
     pub(super) statement: StatementPlan,
     /// `None`: it returns no rows.
@@ -76,7 +71,7 @@ impl plpgsql::Statement for Embedded {
     }
 
     fn used_variables(&self) -> Vec<usize> {
-        let planned = self.planned.lock();
+        let planned = self.planned.lock().find(|_| true);
         let used = planned.iter().flat_map(|planned| &planned.bound.variables);
         used.map(|(slot, _)| *slot).collect()
     }
@@ -93,18 +88,20 @@ impl Embedded {
 
     /// Its last plan, if the statement still means the same.
     pub(super) fn planned(&self, present: &Present, variables: &dyn Variables) -> Option<Arc<Planned>> {
-        let (planned, context) = (self.planned.lock().clone()?, &present.env.context);
-        let is_valid = planned.basis.holds(&present.env.catalog)
-            && planned.search_path == present.search_path
-            && planned.user == context.user
-            && Arc::ptr_eq(&planned.roles, &context.roles)
-            && planned.settings.binds_like(&context.settings)
-            && planned
-                .bound
-                .variables
-                .iter()
-                .all(|(slot, shape)| variables.shape(*slot) == *shape);
-        is_valid.then_some(planned)
+        self.planned
+            .lock()
+            .find(|planned| planned.is_valid(&present.env, &present.search_path, variables))
+    }
+
+    /// A plan for the values of the variables, which the frame gets as its parameters.
+    pub(super) fn plan_for(&self, frame: &mut Frame, variables: &dyn Variables) -> Option<Arc<Planned>> {
+        self.planned.lock().find(|planned| {
+            if !planned.is_current(frame, variables) {
+                return false;
+            }
+            Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
+            planned.statement.parameters.hold(&frame.env)
+        })
     }
 
     /// Makes a plan, and caches it.
@@ -129,24 +126,40 @@ impl Embedded {
         let is_query = matches!(body, Plannable::Dml(ast::Dml::Query(_)));
         let context = &frame.env.context;
         let planned = Arc::new(Planned {
-            basis,
+            validity: Validity::new(basis, context),
             search_path: frame.search_path.clone(),
-            user: context.user.clone(),
-            roles: context.roles.clone(),
-            settings: context.settings.clone(),
             columns: (is_query || !statement.columns.is_empty()).then(|| fields_of(&statement.columns)),
             is_simple: matches!(statement.properties.shown, Shown::Nothing)
                 && statement.properties.implied_reads.is_empty()
+                && statement.parameters.is_generic()
                 && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
             bound,
             statement,
         });
-        *self.planned.lock() = Some(planned.clone());
+        let bytes = planned.statement.properties.bytes;
+        let is_current = |known: &Planned| known.is_current(&frame, variables);
+        self.planned
+            .lock()
+            .add(planned.clone(), bytes, context, is_current);
         Ok(planned)
     }
 }
 
 impl Planned {
+    fn is_valid(&self, env: &Env, search_path: &[Oid], variables: &dyn Variables) -> bool {
+        let mut used = self.bound.variables.iter();
+        self.validity.holds(&env.catalog, &env.context)
+            && *self.search_path == *search_path
+            && used.all(|(slot, shape)| variables.shape(*slot) == *shape)
+    }
+
+    /// Whether it can serve the frame's statement with some values of the variables.
+    fn is_current(&self, frame: &Frame, variables: &dyn Variables) -> bool {
+        !self.statement.parameters.is_custom()
+            && self.is_valid(&frame.env, &frame.search_path, variables)
+            && self.statement.assumptions.hold(frame)
+    }
+
     /// The expression that is all that it computes, if that needs no executor.
     pub(super) fn simple(&self) -> Option<&Expr> {
         only_value(&self.statement.plan).filter(|_| self.is_simple)

@@ -255,21 +255,12 @@ impl Spi {
         body: Plannable<'_>,
         variables: &dyn Variables,
     ) -> SqlResult<(Arc<Planned>, Frame)> {
-        let present = self.present()?;
-        let frame_with = |planned: &Planned| {
-            let mut frame = self.frame_for(&statement.prepared, present.clone());
-            Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
-            frame
-        };
-        if let Some(planned) = statement.planned(&present, variables) {
-            let (frame, plan) = (frame_with(&planned), &planned.statement);
-            if plan.assumptions.hold(&frame) && plan.parameters.hold(&frame.env) {
-                return Ok((planned, frame));
-            }
+        let mut frame = self.frame_for(&statement.prepared, self.present()?);
+        if let Some(planned) = statement.plan_for(&mut frame, variables) {
+            return Ok((planned, frame));
         }
-        let frame = self.frame_for(&statement.prepared, present.clone());
-        let planned = Box::pin(statement.plan(frame, body, variables, &self.first_catalog)).await?;
-        let frame = frame_with(&planned);
+        let planned = Box::pin(statement.plan(frame.clone(), body, variables, &self.first_catalog)).await?;
+        Arc::make_mut(&mut frame.env).params = planned.bound.values(variables);
         Ok((planned, frame))
     }
 

@@ -1,0 +1,233 @@
+//! Plans for the values of parameters, and those that text statements share.
+
+use tokio_postgres::Client;
+use tokio_postgres::error::{ErrorPosition, SqlState};
+use tokio_postgres::types::Type;
+
+use crate::server::{Server, code, error, rows};
+
+/// From this execution on, a text statement finds a plan.
+const WARM: usize = 3;
+
+async fn open() -> (Server, Client) {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n smallint, name varchar(5), at timestamptz)
+            WITH (autovacuum_enabled = false);
+        INSERT INTO t SELECT g, g, 'n' || g FROM generate_series(1, 1000) g;
+        SET pg_stat_statements.track_planning = on";
+    rows(&client, setup).await;
+    rows(&client, "ANALYZE t").await;
+    (server, client)
+}
+
+/// The calls and the plans of the statements that begin with a text.
+async fn counts(client: &Client, start: &str) -> String {
+    let query = format!("SELECT sum(calls), sum(plans) FROM pg_stat_statements WHERE query LIKE '{start}%'");
+    rows(client, &query).await.concat()
+}
+
+async fn uses(client: &Client, statement: &str, index: &str) -> bool {
+    rows(client, &format!("EXPLAIN {statement}"))
+        .await
+        .concat()
+        .contains(index)
+}
+
+#[tokio::test]
+async fn an_optional_condition_has_one_plan_for_each_case() {
+    let (_server, client) = open().await;
+    for (name, condition) in [
+        ("a", "$1 IS NULL OR id = $1"),
+        ("b", "id = coalesce($1, id)"),
+        ("c", "CASE WHEN $1 > 0 THEN id = $1 ELSE true END"),
+        ("d", "CASE $1 / $1 WHEN 1 THEN id = $1 ELSE true END"),
+    ] {
+        rows(
+            &client,
+            &format!("PREPARE {name} (int) AS SELECT sum(n) FROM t WHERE {condition}"),
+        )
+        .await;
+        for (value, sum) in [("1", "1"), ("NULL", "500500"), ("7", "7")].repeat(2) {
+            assert_eq!(rows(&client, &format!("EXECUTE {name} ({value})")).await, [sum]);
+        }
+        assert_eq!(
+            counts(&client, &format!("PREPARE {name} ")).await,
+            "6|2",
+            "{condition}"
+        );
+        assert!(
+            uses(&client, &format!("EXECUTE {name} (1)"), "t_pkey").await,
+            "{condition}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_limit_and_a_partial_index_have_a_plan_for_each_kind_of_value() {
+    let (_server, client) = open().await;
+    rows(
+        &client,
+        "PREPARE l (int) AS SELECT id FROM t ORDER BY name LIMIT $1",
+    )
+    .await;
+    for count in [900, 2, 800, 3] {
+        assert_eq!(rows(&client, &format!("EXECUTE l ({count})")).await.len(), count);
+    }
+    assert_eq!(counts(&client, "PREPARE l ").await, "4|2");
+    rows(&client, "CREATE INDEX low ON t (n) WHERE n < 10").await;
+    rows(&client, "ANALYZE t").await;
+    rows(&client, "PREPARE p (int) AS SELECT id FROM t WHERE n = $1").await;
+    for n in ["500", "1", "600", "2"] {
+        assert_eq!(rows(&client, &format!("EXECUTE p ({n})")).await, [n]);
+    }
+    assert_eq!(counts(&client, "PREPARE p ").await, "4|2");
+}
+
+#[tokio::test]
+async fn plan_cache_mode_decides_what_a_plan_knows() {
+    let (_server, client) = open().await;
+    let setup = "PREPARE p (int) AS SELECT n FROM t WHERE $1 IS NULL OR id = $1;
+        CREATE FUNCTION f(k int) RETURNS bigint LANGUAGE plpgsql
+            AS 'BEGIN k := k + 1; RETURN (SELECT sum(n) FROM t WHERE k IS NULL OR id = k); END'";
+    rows(&client, setup).await;
+    for (mode, has_index, plans) in [
+        ("auto", true, "3|0"),
+        ("force_generic_plan", false, "6|0"),
+        ("force_custom_plan", true, "6|3"),
+    ] {
+        rows(&client, &format!("SET plan_cache_mode = {mode}")).await;
+        assert_eq!(rows(&client, "EXECUTE p (1); EXECUTE p (2)").await, ["1", "2"]);
+        assert_eq!(
+            uses(&client, "EXECUTE p (1)", "t_pkey").await,
+            has_index,
+            "{mode}"
+        );
+        let counted = "SELECT generic_plans, custom_plans FROM pg_prepared_statements";
+        assert_eq!(rows(&client, counted).await, [plans]);
+        assert_eq!(rows(&client, "SELECT f(1), f(NULL), f(2)").await, ["2|500500|3"]);
+    }
+}
+
+#[tokio::test]
+async fn texts_that_differ_in_their_values_share_a_plan() {
+    let (_server, client) = open().await;
+    for n in 1..=6_i32 {
+        rows(
+            &client,
+            &format!("INSERT INTO t VALUES (-{n}, {n}, 'x''{n}', 'now')"),
+        )
+        .await;
+        rows(&client, &format!("UPDATE t SET n = n + {n} WHERE id = -{n}")).await;
+        let found = rows(&client, &format!("SELECT n, name FROM t WHERE id = '-{n}'")).await;
+        assert_eq!(found, [format!("{}|x'{n}", 2 * n)]);
+        let found = client
+            .query_typed("SELECT id FROM t WHERE id = $1", &[(&n, Type::INT4)])
+            .await;
+        assert_eq!(found.unwrap()[0].get::<_, i32>(0), n);
+    }
+    for start in ["INSERT INTO t VALUES", "UPDATE", "SELECT n,", "SELECT id"] {
+        assert_eq!(counts(&client, start).await, "6|2", "{start}");
+    }
+}
+
+#[tokio::test]
+async fn literals_keep_their_meaning_and_their_errors() {
+    let (_server, client) = open().await;
+    let cases = [
+        ("SELECT count(*) FROM t WHERE id < 3", "2"),
+        ("SELECT count(*) FROM t WHERE id < 3.4", "3"),
+        ("SELECT count(*) FROM t WHERE id < 3000000000", "1000"),
+        (
+            "SELECT id, -id FROM t WHERE id IN (1, 2) ORDER BY 1 LIMIT 1",
+            "1|-1",
+        ),
+        (
+            "SELECT id, -id FROM t WHERE id IN (1, 2) ORDER BY 2 LIMIT 1",
+            "2|-2",
+        ),
+        ("SELECT id / 5 FROM t WHERE id < 3 GROUP BY id / 5", "0"),
+        ("SELECT 'now'::timestamptz = now()", "t"),
+        ("UPDATE t SET at = 'now' WHERE id = 1 RETURNING at = now()", "t"),
+        ("UPDATE t SET n = 1, name = 'a' WHERE id = 0", ""),
+    ];
+    for (text, expected) in cases.repeat(WARM) {
+        assert_eq!(rows(&client, text).await.concat(), expected, "{text}");
+    }
+    let large = "UPDATE t SET n = 70000, name = 'a' WHERE id = 0";
+    assert_eq!(code(&client, large).await, SqlState::NUMERIC_VALUE_OUT_OF_RANGE);
+    let long = "UPDATE t SET n = 1, name = 'abcdef' WHERE id = 0";
+    assert_eq!(code(&client, long).await, SqlState::STRING_DATA_RIGHT_TRUNCATION);
+    let wrong = error(&client, "UPDATE t SET at = 'x' WHERE id = 1 RETURNING at = now()").await;
+    assert_eq!(wrong.position(), Some(&ErrorPosition::Original(19)));
+}
+
+#[tokio::test]
+async fn a_text_follows_the_role_and_the_search_path() {
+    let (_server, client) = open().await;
+    for (change, expected) in [
+        ("CREATE ROLE ann; GRANT SELECT ON t TO ann; SET ROLE ann", "1"),
+        ("RESET ROLE; ALTER TABLE t ENABLE ROW LEVEL SECURITY", "1"),
+        ("SET ROLE ann", ""),
+        ("RESET ROLE; SET search_path = s, public", "1"),
+        ("CREATE SCHEMA s; CREATE TABLE s.t AS SELECT 1 id, 2 n", "2"),
+        ("CREATE TEMP TABLE t AS SELECT 1 id, 3 n", "3"),
+    ] {
+        rows(&client, change).await;
+        for _ in 0..WARM {
+            assert_eq!(
+                rows(&client, "SELECT n FROM t WHERE id = 1").await.concat(),
+                expected,
+                "{change}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_text_sees_a_schema_change_that_its_node_has_not_heard_of() {
+    let servers = Server::two_over_fake();
+    let (here, there) = (servers[0].connect().await, servers[1].connect().await);
+    rows(
+        &there,
+        "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)",
+    )
+    .await;
+    let (read, write) = (
+        "SELECT * FROM t WHERE id = 1",
+        "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING *",
+    );
+    let mut columns = 2;
+    for (text, is_simple) in [(read, true), (read, false), (write, true), (write, false)] {
+        for round in 0..=WARM {
+            if round == WARM {
+                columns += 1;
+                rows(&there, &format!("ALTER TABLE t ADD c{columns} int")).await;
+            }
+            let found = match is_simple {
+                true => rows(&here, text).await[0].split('|').count(),
+                false => here.query_typed(text, &[]).await.unwrap()[0].len(),
+            };
+            assert_eq!(found, columns, "{text}");
+        }
+    }
+    assert_eq!(rows(&here, "SELECT n FROM t").await, ["8"]);
+}
+
+#[tokio::test]
+async fn a_replay_has_the_literals_of_each_statement() {
+    let (server, client) = open().await;
+    let other = server.connect().await;
+    for end in ["COMMIT", "DISCARD PLANS; COMMIT"] {
+        rows(&client, "BEGIN").await;
+        for id in 1..=4 {
+            rows(&client, &format!("UPDATE t SET n = n * {id} WHERE id = {id}")).await;
+        }
+        rows(&other, "UPDATE t SET n = 10 WHERE id <= 4").await;
+        rows(&client, end).await;
+        assert_eq!(
+            rows(&client, "SELECT n FROM t WHERE id <= 4 ORDER BY id").await,
+            ["10", "20", "30", "40"]
+        );
+    }
+}

@@ -1,0 +1,227 @@
+//! Templates: normalized statements that are bound, with the plans that their instances share.
+//!
+//! The second statement with a normalized text makes its template. That is kept only if, given the
+//! statement's values, it has exactly the statement's own logical plan. All that constant folding
+//! would compute from the literals is computed before each execution, so no error is lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Weak};
+
+use meridian_sql_ir::catalog::Basis;
+use meridian_sql_ir::expr::{Env, Expr};
+use meridian_sql_ir::logical::Plan;
+use meridian_sql_optimizer::{hoist_parameters, is_instance};
+use meridian_sql_parser::ast::Literal;
+use meridian_sql_types::memory::Evictable;
+use meridian_sql_types::session::{Prepared, ResultColumn};
+use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
+use parking_lot::Mutex;
+
+use super::cache::{Validity, Variants, hold};
+use super::literals::Normalized;
+use super::{Bound, Destination, Plannable, StatementPlan};
+use crate::engine::client::search_path_of;
+use crate::engine::describe::result_columns;
+
+/// How many templates a session keeps, and of how many other texts it remembers the hash.
+const MAX_TEMPLATES: usize = 256;
+const MAX_SEEN: usize = 512;
+/// A text that got no template, perhaps because of one value, tries again after so many lookups.
+const RETRY_LOOKUPS: u64 = 1_000;
+
+/// A normalized statement that is bound.
+pub(super) struct Template {
+    pub(super) normalized: Normalized,
+    pub(super) validity: Arc<Validity>,
+    pub(super) bound: Bound,
+    /// What the client is told.
+    pub(super) parameters: Vec<Oid>,
+    pub(super) columns: Option<Vec<ResultColumn>>,
+    /// The types that the literals are read as.
+    types: Vec<Oid>,
+    /// Computes the parameters of the plans from the literals.
+    hoisted: Vec<Expr>,
+    pub(super) plans: Mutex<Variants<StatementPlan>>,
+}
+
+impl Template {
+    /// `own`: the bound statement with these literals. `None`: it cannot have a template.
+    pub(super) fn new(
+        normalized: Normalized,
+        literals: &[&Literal],
+        prepared: &Prepared,
+        own: &Bound,
+        env: &Env,
+    ) -> SqlResult<Option<Self>> {
+        let given = if normalized.has_literals {
+            &normalized.types
+        } else {
+            &prepared.parameters
+        };
+        let (bound, basis) = Basis::of_call(&env.catalog, || bind(&normalized.text, given, literals, env));
+        let (mut bound, types) = bound?;
+        let mut hoisted = Vec::new();
+        if normalized.has_literals {
+            // How an interval is read depends on its modifier, which a parameter lacks.
+            if types.contains(&Oid::INTERVAL) || types.contains(&Oid::UNKNOWN) {
+                return Ok(None);
+            }
+            hoisted = hoist_parameters(&mut bound.query.plan);
+        }
+        if has_time(&bound.query.plan, &hoisted)
+            || result_columns(bound.columns.clone()) != result_columns(own.columns.clone())
+        {
+            return Ok(None);
+        }
+        let template = Self {
+            normalized,
+            validity: Arc::new(Validity::new(basis, &env.context)),
+            bound,
+            parameters: prepared.parameters.clone(),
+            columns: prepared.columns.clone(),
+            types,
+            hoisted,
+            plans: Mutex::default(),
+        };
+        let env = Env {
+            params: template.values(literals, env)?.into(),
+            ..env.clone()
+        };
+        let is_equal = is_instance(own.query.plan.clone(), template.bound.query.plan.clone(), &env)?;
+        Ok(is_equal.then_some(template))
+    }
+
+    /// The parameters with which its plans run a statement that has these literals.
+    pub(super) fn values(&self, literals: &[&Literal], env: &Env) -> SqlResult<Vec<Datum>> {
+        let env = Env {
+            params: read(literals, &self.types, env)?,
+            ..env.clone()
+        };
+        self.hoisted.iter().map(|expr| expr.eval(&[], &env)).collect()
+    }
+}
+
+/// Binds a normalized text, and returns the types of its parameters too.
+fn bind(text: &str, given: &[Oid], literals: &[&Literal], env: &Env) -> SqlResult<(Bound, Vec<Oid>)> {
+    let parsed = meridian_sql_parser::parse(text)?;
+    let body = parsed.first().and_then(|parsed| Plannable::of(&parsed.statement));
+    let body = body.ok_or_else(|| SqlError::internal("a normalized text has no statement"))?;
+    let path = search_path_of(&env.context, &env.catalog);
+    let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &path, "", given.to_vec());
+    let bound = Bound::new(&mut binder, body, Destination::Client)?;
+    // The basis must have what reading a literal looks up, such as the labels of an enum.
+    read(literals, &binder.params, env)?;
+    Ok((bound, std::mem::take(&mut binder.params)))
+}
+
+fn read(literals: &[&Literal], types: &[Oid], env: &Env) -> SqlResult<Arc<[Datum]>> {
+    let values = literals.iter().zip(types).map(|(literal, ty)| match literal {
+        Literal::Integer(value) => Ok(i32::try_from(*value).map_or(Datum::Int8(*value), Datum::Int4)),
+        Literal::Numeric(text) | Literal::String(text) => {
+            env.catalog.read_text(text, (*ty).into(), &env.context)
+        }
+        _ => Err(SqlError::internal("a parameter for a literal that is no value")),
+    });
+    values.collect()
+}
+
+/// Whether a constant may have been read from a text like `now` or `today`.
+fn has_time(plan: &Plan, hoisted: &[Expr]) -> bool {
+    let mut found = false;
+    let mut test = |node: &Expr| found |= node.as_constant().is_some_and(may_hold_time);
+    plan.visit_exprs(&mut test);
+    hoisted.iter().for_each(|expr| expr.walk(&mut test));
+    found
+}
+
+fn may_hold_time(value: &Datum) -> bool {
+    match value {
+        Datum::Date(_) | Datum::Time(_) | Datum::TimeTz(..) | Datum::Timestamp(_) | Datum::TimestampTz(_) => {
+            true
+        }
+        Datum::Record(_) | Datum::Range(_) => true,
+        Datum::Array(array) => array.values.iter().any(may_hold_time),
+        _ => false,
+    }
+}
+
+/// The templates of a session, by [`Self::key`].
+#[derive(Default)]
+pub(super) struct Templates {
+    entries: BTreeMap<u64, Entry>,
+    /// The keys of statements that have come once.
+    seen: BTreeSet<u64>,
+    lookups: u64,
+}
+
+struct Entry {
+    /// `None`: the text cannot have a template.
+    template: Option<(Weak<Template>, Arc<Evictable>)>,
+    last_lookup: u64,
+}
+
+/// What a session knows of a normalized text.
+pub(super) enum Lookup {
+    Found(Arc<Template>),
+    /// It has come before, so it deserves a template.
+    Repeated,
+    Missing,
+}
+
+impl Templates {
+    /// A session that serves several tenants in turn has templates for each.
+    pub(super) fn key(normalized: &Normalized, context: &Context) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (normalized, &context.user, context.settings.search_path()).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    pub(super) fn find(&mut self, key: u64, normalized: &Normalized, env: &Env) -> Lookup {
+        self.lookups += 1;
+        if let Some(entry) = self.entries.get_mut(&key) {
+            if entry.template.is_none() && self.lookups - entry.last_lookup < RETRY_LOOKUPS {
+                return Lookup::Missing;
+            }
+            entry.last_lookup = self.lookups;
+            if let Some((template, cached)) = &entry.template
+                && let Some(template) = template.upgrade()
+                && template.normalized == *normalized
+                && template.validity.holds(&env.catalog, &env.context)
+            {
+                cached.touch();
+                return Lookup::Found(template);
+            }
+            self.entries.remove(&key);
+        }
+        if self.seen.remove(&key) {
+            return Lookup::Repeated;
+        }
+        if self.seen.len() >= MAX_SEEN {
+            self.seen.clear();
+        }
+        self.seen.insert(key);
+        Lookup::Missing
+    }
+
+    /// Keeps a template until its place or its memory is needed, or notes that there is none.
+    pub(super) fn add(&mut self, key: u64, template: Option<&Arc<Template>>, context: &Context) {
+        let mut entry = Entry {
+            template: None,
+            last_lookup: self.lookups,
+        };
+        if let Some(template) = template {
+            // The logical plan, and the first physical one.
+            let bytes = 2 * template.bound.properties.bytes + template.normalized.text.len();
+            let Some(held) = hold(bytes, context) else { return };
+            let cached = context.memory.cache(Box::new((template.clone(), held)));
+            entry.template = Some((Arc::downgrade(template), cached));
+        }
+        if self.entries.len() >= MAX_TEMPLATES
+            && let Some((&oldest, _)) = self.entries.iter().min_by_key(|(_, entry)| entry.last_lookup)
+        {
+            self.entries.remove(&oldest);
+        }
+        self.entries.insert(key, entry);
+    }
+}

@@ -53,8 +53,6 @@ pub(crate) struct Path {
     pub(crate) served: Vec<usize>,
     /// How many keys of the wanted order it provides.
     pub(crate) ordered: usize,
-    /// Whether it is correct only for the current parameter values, as in a custom plan.
-    pub(crate) is_custom: bool,
     /// Its cost is that of the rows that are wanted.
     pub(crate) estimate: Estimate,
     /// Whether a join predicate is among its bounds.
@@ -159,7 +157,6 @@ impl Path {
             scan: TableScan::all(scan.table.clone()),
             served: Vec::new(),
             ordered: 0,
-            is_custom: false,
             estimate: Estimate::default(),
             is_lookup: false,
             is_exact_lookup: false,

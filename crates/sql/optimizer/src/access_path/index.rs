@@ -1,13 +1,13 @@
 //! Access paths through a single index.
 
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::expr::{Expr, Kind, implies};
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, free_columns};
 use meridian_sql_ir::plan::{Estimate, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::Datum;
 
 use super::{Path, Planner};
-use crate::estimate::{IndexInfo, IndexKey, ScanInfo};
+use crate::estimate::{Estimator, IndexInfo, IndexKey, Question, ScanInfo};
 use crate::properties::{conjuncts_of, is_volatile};
 use crate::restriction::{Bound, Restriction, Test};
 use crate::{cost, ordering};
@@ -46,16 +46,16 @@ impl Planner<'_> {
     pub(super) fn paths(&self) -> Vec<Path> {
         let mut paths = Vec::new();
         for index in self.estimator.indexes(self.request.scan) {
-            let Some(is_custom) = self.has_wanted_rows(index) else {
+            if !self.has_wanted_rows(index) {
                 continue;
-            };
+            }
             for (prefix, range) in self.bounds(index) {
                 let path = self.path(index, &prefix, &range);
                 let wanted = self.request.wanted;
                 let is_ordered =
                     path.ordered > 0 && (wanted.accepts_prefix || path.ordered == wanted.order.len());
                 if path.scan.is_bounded() || index.predicate.is_some() || index.position > 0 && is_ordered {
-                    paths.push(Path { is_custom, ..path });
+                    paths.push(path);
                 }
             }
         }
@@ -63,33 +63,24 @@ impl Planner<'_> {
         paths
     }
 
-    /// Whether an index has all rows that pass the conditions. `Some(true)`: only thanks to the
-    /// values of the parameters.
-    pub(super) fn has_wanted_rows(&self, index: &IndexInfo) -> Option<bool> {
+    /// Whether an index has all rows that pass the conditions.
+    pub(super) fn has_wanted_rows(&self, index: &IndexInfo) -> bool {
         let Some(predicate) = &index.predicate else {
-            return Some(false);
+            return true;
         };
-        let env = self.estimator.env;
         let conditions = self
             .request
             .conditions
             .iter()
             .filter(|condition| !is_volatile(condition));
-        let mut given = Expr::all(conditions.copied().cloned().collect())?;
-        if implies(&given, predicate, &env.context) {
-            return Some(false);
-        }
-        given.replace(&mut |node| match node.kind {
-            Kind::Param(number) => Some(Expr::constant(env.params.get(number)?.clone(), node.ty)),
-            _ => None,
-        });
-        implies(&given, predicate, &env.context).then_some(true)
+        Expr::all(conditions.copied().cloned().collect())
+            .is_some_and(|given| self.estimator.implies(&given, predicate))
     }
 
     /// The restrictions for the prefix and for the range. A list makes many short ranges, which may
     /// cost more than one long range, so each adds another candidate.
     fn bounds(&self, index: &IndexInfo) -> Vec<(Vec<&Restriction>, Vec<&Restriction>)> {
-        let (mut candidates, mut prefix, mut combinations) = (Vec::new(), Vec::new(), None::<usize>);
+        let (mut candidates, mut prefix, mut lists) = (Vec::new(), Vec::new(), Vec::new());
         for key in index.searchable() {
             if let Some(single) = self.find(key, |test| matches!(test, Test::Equal(_) | Test::Null)) {
                 prefix.push(single);
@@ -99,12 +90,15 @@ impl Planner<'_> {
             let Some(list) = self.find(key, |test| matches!(test, Test::Any(_))) else {
                 return candidates;
             };
-            let length = list_length(&list.test).unwrap_or(MAX_COMBINATIONS).max(1);
-            let product = combinations.map(|earlier| earlier.saturating_mul(length));
-            if product.is_some_and(|product| product > MAX_COMBINATIONS) {
+            lists.push(&list.test);
+            let length = |test: &&Test| {
+                list_length(test, self.estimator)
+                    .unwrap_or(MAX_COMBINATIONS)
+                    .max(1)
+            };
+            if lists.len() > 1 && lists.iter().map(length).fold(1, usize::saturating_mul) > MAX_COMBINATIONS {
                 return candidates;
             }
-            combinations = product.or(Some(length));
             prefix.push(list);
         }
         if index.is_unique {
@@ -181,7 +175,7 @@ impl Planner<'_> {
     fn served(&self, index: &IndexInfo, used: &[&Restriction]) -> Vec<usize> {
         let conditions = self.request.conditions.iter().enumerate();
         let is_served = |(position, condition): &(usize, &&Expr)| {
-            let is_implied = |predicate| implies(predicate, condition, &self.estimator.env.context);
+            let is_implied = |predicate: &Expr| self.estimator.implies(predicate, condition);
             used.iter()
                 .any(|found| found.is_exact && found.condition == *position)
                 || index.predicate.iter().any(is_implied)
@@ -207,7 +201,7 @@ impl Planner<'_> {
         );
         let is_new = |found: &&Restriction| {
             let condition = self.request.conditions.get(found.condition);
-            !condition.is_some_and(|condition| implies(predicate, condition, &estimator.env.context))
+            !condition.is_some_and(|condition| estimator.implies(predicate, condition))
         };
         partial * estimator.restricted(&used.iter().copied().filter(is_new).collect::<Vec<_>>())
     }
@@ -238,15 +232,15 @@ fn key_match(test: &Test) -> Option<KeyMatch> {
     }
 }
 
-/// The length of a list, if it is the same in all executions.
-fn list_length(test: &Test) -> Option<usize> {
+/// The most values that a list has in any execution of the plan.
+fn list_length(test: &Test, estimator: &Estimator<'_>) -> Option<usize> {
     let Test::Any(array) = test else { return None };
     match &array.kind {
         Kind::Const(Datum::Array(array)) => Some(array.values.len()),
         Kind::Array(elements) if elements.iter().all(|element| element.ty.oid != array.ty.oid) => {
             Some(elements.len())
         }
-        _ => None,
+        _ => estimator.ask(Question::Length, array),
     }
 }
 

@@ -68,8 +68,10 @@ impl Planner<'_> {
         let used: Vec<&Expr> = conditions
             .filter_map(|(at, condition)| is_used(at).then_some(*condition))
             .collect();
+        if !self.has_wanted_rows(index) {
+            return None;
+        }
         let mut path = Path::whole(request.scan);
-        path.is_custom = self.has_wanted_rows(index)?;
         path.is_lookup = found.iter().any(|(position, _)| request.is_joining(*position));
         path.scan.entries = estimator.filtered_rows(request.scan, &used) * self.fraction(index, &[]);
         path.round_trips = 2.0;

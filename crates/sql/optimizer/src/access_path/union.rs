@@ -45,7 +45,6 @@ impl Planner<'_> {
                 .min_by(|a, b| a.work.total_cmp(&b.work))?;
             union.scan.entries += part.scan.entries;
             union.work += part.work + part.scan.entries * f64::from(part.round_trips < 2.0) * cost::GET;
-            union.is_custom |= part.is_custom;
             is_exact &= part.is_exact_lookup;
             match part.scan.is_inverted() {
                 true => union.scan.union.extend(part.scan.union),

@@ -11,12 +11,10 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::Lowering;
 use super::layout::{projection, undefined};
+use crate::estimate::{Estimator, MIN_HASHED_LIST};
 use crate::ordering::{Wanted, limit_scan};
 use crate::properties::{calls_volatile, hash_key, hash_keys, is_volatile};
 use crate::rewrite::conditions::is_repeatable;
-
-/// A list of IN with so many values is searched through a hash table.
-const MIN_HASHED_LIST: usize = 64;
 
 impl Lowering<'_> {
     /// Lowers an expression over a row with these columns.
@@ -116,7 +114,7 @@ fn equated(test: &Expr, columns: &[ColumnId]) -> Option<(Vec<Expr>, Vec<Expr>)> 
 }
 
 /// Turns each long list of IN or NOT IN in a lowered condition into a hashed subquery.
-pub(super) fn hash_long_lists(condition: &mut Expr) {
+pub(super) fn hash_long_lists(condition: &mut Expr, estimator: &Estimator<'_>) {
     condition.transform(&mut |node| {
         let Kind::Quantified {
             left,
@@ -141,6 +139,7 @@ pub(super) fn hash_long_lists(condition: &mut Expr) {
                 && !value
                     .any(&mut |node| matches!(node.kind, Kind::Column(_) | Kind::Outer(..) | Kind::Operand))
         };
+        estimator.fold_long_array(array);
         let values = match &mut array.kind {
             Kind::Const(Datum::Array(list)) if list.values.len() >= MIN_HASHED_LIST => list
                 .values

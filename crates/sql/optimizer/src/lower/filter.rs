@@ -53,7 +53,9 @@ impl Lowering<'_> {
             }
         };
         let one_time = self.conditions(&mut conditions, &input.columns)?;
-        conditions.iter_mut().for_each(hash_long_lists);
+        conditions
+            .iter_mut()
+            .for_each(|condition| hash_long_lists(condition, self.estimator));
         if may_hash {
             input.plan = hash_lookup(input.plan, &mut conditions);
         }
@@ -124,9 +126,6 @@ impl Lowering<'_> {
         mut conditions: Vec<Expr>,
         needed: &[ColumnId],
     ) -> SqlResult<(TableScan, Vec<Expr>)> {
-        if path.is_custom {
-            self.estimator.assume_parameters();
-        }
         let mut scan = path.scan;
         scan.estimate = path.estimate;
         self.exprs(scan.bounds_mut(), &[])?;

@@ -96,7 +96,9 @@ impl Lowering<'_> {
         };
         condition_order::sort(&mut after);
         self.exprs(&mut after, &columns)?;
-        after.iter_mut().for_each(hash_long_lists);
+        after
+            .iter_mut()
+            .for_each(|condition| hash_long_lists(condition, self.estimator));
         let plan = Plan::Join(Box::new(join));
         let plan = match Expr::all(after) {
             Some(condition) => Plan::Filter(Box::new(plan), condition),

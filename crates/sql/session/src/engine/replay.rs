@@ -218,9 +218,9 @@ impl Engine {
             }
             return Ok(checksum_of(&done.tag));
         };
-        let plan = match kept_plan(&step.prepared, &step.plan, &open.catalog) {
+        let plan = match kept_plan(&step.plan, &open.catalog) {
             Some(plan) => plan,
-            None => Box::pin(frame.plan_prepared(body)).await?,
+            None => Arc::new(Box::pin(frame.plan_prepared(body)).await?),
         };
         match frame.start(&plan).await? {
             Outcome::Done(tag) => Ok(checksum_of(&tag)),

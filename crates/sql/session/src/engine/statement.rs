@@ -14,7 +14,7 @@ use super::block::BlockState;
 use super::client::EngineSession;
 use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
-use super::frame::Frame;
+use super::frame::{Frame, parameter_values};
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
@@ -149,10 +149,8 @@ impl EngineSession {
         }
         open.workspace
             .set_deleting(syntax::is_delete(&prepared.statement));
-        let values = params.into_iter().zip(&prepared.parameters);
-        let params = values.map(|(value, ty)| open.catalog.parameter(value, *ty, &self.context));
         let env = Env {
-            params: params.collect::<SqlResult<_>>()?,
+            params: parameter_values(params, prepared, &open.catalog, &self.context)?,
             context: self.context.clone(),
             catalog: open.catalog.clone(),
             outer: Vec::new(),
@@ -359,7 +357,9 @@ impl EngineSession {
             Outcome::Rows(rows, command) => {
                 // Its position in the log is that of its beginning, however late its rows are read.
                 let step = self.record(step, 0, run);
+                let hashes_rows = step.is_some() && self.may_be_replayed(&plan.properties);
                 Ok(self.add_portal(OpenPortal {
+                    hashes_rows,
                     run: Some(run.clone()),
                     step,
                     ..OpenPortal::new(rows, command)

@@ -42,6 +42,7 @@ mod online;
 mod ordered_sequences;
 mod orphans;
 mod peers;
+mod plan_cache;
 mod plpgsql;
 mod privileges;
 mod progress;

@@ -231,3 +231,23 @@ async fn a_replay_has_the_literals_of_each_statement() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_string_is_read_for_each_column_that_it_is_compared_with() {
+    let (_server, client) = open().await;
+    let setup = "CREATE TABLE p (d date, ts timestamp, r real, f float8);
+        INSERT INTO p VALUES ('2020-01-01', '2020-01-01 06:00', 0, 0.1)";
+    rows(&client, setup).await;
+    // The first value is the same in both types.
+    for (test, first, second, expected) in [
+        ("BETWEEN d AND ts", "2020-01-01", "2020-01-01 12:00", "0"),
+        ("BETWEEN r AND f", "0", "0.1", "1"),
+        ("IN (r, f)", "0", "0.1", "1"),
+    ] {
+        let query = |value: &str| format!("SELECT count(*) FROM p WHERE '{value}' {test}");
+        for _ in 0..WARM {
+            assert_eq!(rows(&client, &query(first)).await, ["1"], "{test}");
+        }
+        assert_eq!(rows(&client, &query(second)).await, [expected], "{test}");
+    }
+}

@@ -169,6 +169,9 @@ impl<'t> Found<'t> {
             } if matches!(operator.name.as_str(), "=" | "<>" | "<" | "<=" | ">" | ">=") => {
                 self.compared([&**left, &**right]);
             }
+            // Each comparison reads such a string as a type of its own, but a parameter has one.
+            ExprKind::Between { operand, .. } | ExprKind::InList { operand, .. }
+                if matches!(operand.kind, ExprKind::Literal(Literal::String(_))) => {}
             ExprKind::Between {
                 operand,
                 low,

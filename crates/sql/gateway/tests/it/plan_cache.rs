@@ -251,3 +251,18 @@ async fn a_string_is_read_for_each_column_that_it_is_compared_with() {
         assert_eq!(rows(&client, &query(second)).await, [expected], "{test}");
     }
 }
+
+#[tokio::test]
+async fn a_literal_follows_a_type_that_the_earlier_ones_did_not_need() {
+    let servers = Server::two_over_fake();
+    let (here, there) = (servers[0].connect().await, servers[1].connect().await);
+    let setup = "CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE pair AS (m mood, n int);
+        CREATE TABLE t (p pair)";
+    rows(&here, setup).await;
+    for _ in 0..=WARM {
+        rows(&here, "INSERT INTO t VALUES ('(,1)')").await;
+    }
+    rows(&there, "ALTER TYPE mood RENAME VALUE 'ok' TO 'fine'").await;
+    let refused = code(&here, "INSERT INTO t VALUES ('(ok,1)')").await;
+    assert_eq!(refused, SqlState::INVALID_TEXT_REPRESENTATION);
+}

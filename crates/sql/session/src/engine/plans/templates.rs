@@ -59,7 +59,7 @@ impl Template {
         } else {
             &prepared.parameters
         };
-        let (bound, basis) = Basis::of_call(&env.catalog, || bind(&normalized.text, given, literals, env));
+        let (bound, basis) = Basis::of_call(&env.catalog, || bind(&normalized.text, given, env));
         let (mut bound, types) = bound?;
         let mut hoisted = Vec::new();
         if normalized.has_literals {
@@ -103,15 +103,15 @@ impl Template {
 }
 
 /// Binds a normalized text, and returns the types of its parameters too.
-fn bind(text: &str, given: &[Oid], literals: &[&Literal], env: &Env) -> SqlResult<(Bound, Vec<Oid>)> {
+fn bind(text: &str, given: &[Oid], env: &Env) -> SqlResult<(Bound, Vec<Oid>)> {
     let parsed = meridian_sql_parser::parse(text)?;
     let body = parsed.first().and_then(|parsed| Plannable::of(&parsed.statement));
     let body = body.ok_or_else(|| SqlError::internal("a normalized text has no statement"))?;
     let path = search_path_of(&env.context, &env.catalog);
     let mut binder = meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &path, "", given.to_vec());
     let bound = Bound::new(&mut binder, body, Destination::Client)?;
-    // The basis must have what reading a literal looks up, such as the labels of an enum.
-    read(literals, &binder.params, env)?;
+    // The basis must have all that reading any literal can look up, such as the enum of a field.
+    env.catalog.nested_types(binder.params.iter().copied());
     Ok((bound, std::mem::take(&mut binder.params)))
 }
 

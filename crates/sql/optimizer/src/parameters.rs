@@ -61,7 +61,7 @@ pub fn is_instance(mut instance: Plan, mut template: Plan, env: &Env) -> SqlResu
         fold::constants(&mut instance, env)?;
         fold::constants(&mut template, env)?;
         template.visit_exprs_mut(&mut |node| substitute(node, &env.params));
-        Ok(instance == template)
+        Ok(with_stack(|| instance == template))
     })
 }
 

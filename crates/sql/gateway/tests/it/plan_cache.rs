@@ -266,3 +266,18 @@ async fn a_literal_follows_a_type_that_the_earlier_ones_did_not_need() {
     let refused = code(&here, "INSERT INTO t VALUES ('(ok,1)')").await;
     assert_eq!(refused, SqlState::INVALID_TEXT_REPRESENTATION);
 }
+
+#[tokio::test]
+async fn deep_plans_and_large_values_are_not_shared() {
+    let (_server, client) = open().await;
+    let parts = Vec::from_iter((0..120).map(|n| format!("c{n} AS (SELECT 1)")));
+    let all = Vec::from_iter((0..120).map(|n| format!("TABLE c{n}")));
+    let deep = format!("WITH {} {}", parts.join(", "), all.join(" UNION ALL "));
+    rows(&client, "CREATE TABLE wide (a char(100000)[])").await;
+    for value in ["{}", "{}", "{}", "{a,b,c}"] {
+        assert_eq!(rows(&client, &deep).await.len(), 120);
+        rows(&client, &format!("INSERT INTO wide VALUES ('{value}')")).await;
+    }
+    assert_eq!(counts(&client, "WITH c0").await, "4|4");
+    assert_eq!(counts(&client, "INSERT INTO wide").await, "4|3");
+}

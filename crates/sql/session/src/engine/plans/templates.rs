@@ -13,7 +13,7 @@ use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::logical::Plan;
 use meridian_sql_optimizer::{hoist_parameters, is_instance};
 use meridian_sql_parser::ast::Literal;
-use meridian_sql_types::memory::Evictable;
+use meridian_sql_types::memory::{Evictable, size};
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -29,6 +29,10 @@ const MAX_TEMPLATES: usize = 256;
 const MAX_SEEN: usize = 512;
 /// A text that got no template, perhaps because of one value, tries again after so many lookups.
 const RETRY_LOOKUPS: u64 = 1_000;
+/// Plans are compared by a recursion that does not grow its stack. Views make short texts deep.
+const MAX_OPERATORS: usize = 200;
+/// No budget counts the values of a statement's literals, which padding can make huge.
+const MAX_VALUE_BYTES: usize = 256 << 10;
 
 /// A normalized statement that is bound.
 pub(super) struct Template {
@@ -54,6 +58,11 @@ impl Template {
         own: &Bound,
         env: &Env,
     ) -> SqlResult<Option<Self>> {
+        let mut operators = 0;
+        own.query.plan.visit(&mut |_| operators += 1);
+        if operators > MAX_OPERATORS {
+            return Ok(None);
+        }
         let given = if normalized.has_literals {
             &normalized.types
         } else {
@@ -98,7 +107,16 @@ impl Template {
             params: read(literals, &self.types, env)?,
             ..env.clone()
         };
-        self.hoisted.iter().map(|expr| expr.eval(&[], &env)).collect()
+        let (mut values, mut bytes) = (Vec::with_capacity(self.hoisted.len()), 0);
+        for expr in &self.hoisted {
+            let value = expr.eval(&[], &env)?;
+            bytes += size::heap(&value);
+            if bytes > MAX_VALUE_BYTES {
+                return Err(SqlError::internal("the literals are too large for a template"));
+            }
+            values.push(value);
+        }
+        Ok(values)
     }
 }
 

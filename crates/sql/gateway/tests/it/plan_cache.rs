@@ -281,3 +281,34 @@ async fn deep_plans_and_large_values_are_not_shared() {
     assert_eq!(counts(&client, "WITH c0").await, "4|4");
     assert_eq!(counts(&client, "INSERT INTO wide").await, "4|3");
 }
+
+#[tokio::test]
+async fn a_text_point_query_needs_one_read_and_no_transaction() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = false);
+        INSERT INTO t SELECT g, -g FROM generate_series(1, 1000) g";
+    rows(&client, setup).await;
+    for is_simple in [true, false] {
+        let mut requests = Vec::new();
+        for id in 1..=30_i32 {
+            let before = server.fake().counters();
+            let found = if is_simple {
+                rows(&client, &format!("SELECT n FROM t WHERE id = {id}"))
+                    .await
+                    .concat()
+            } else {
+                let found = client
+                    .query_typed("SELECT n FROM t WHERE id = $1", &[(&id, Type::INT4)])
+                    .await;
+                found.unwrap()[0].get::<_, i32>(0).to_string()
+            };
+            assert_eq!(found, format!("-{id}"));
+            // The fake cluster counts a read without a transaction as a commit.
+            let after = server.fake().counters();
+            requests.push((after.begun - before.begun, after.commits - before.commits));
+        }
+        // Background jobs add requests to some.
+        assert_eq!(requests.iter().min(), Some(&(0, 1)), "{requests:?}");
+    }
+}

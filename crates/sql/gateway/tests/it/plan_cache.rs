@@ -165,6 +165,7 @@ async fn literals_keep_their_meaning_and_their_errors() {
 #[tokio::test]
 async fn a_text_follows_the_role_and_the_search_path() {
     let (_server, client) = open().await;
+    rows(&client, "PREPARE p AS SELECT n::int FROM t WHERE id = 1").await;
     for (change, expected) in [
         ("CREATE ROLE ann; GRANT SELECT ON t TO ann; SET ROLE ann", "1"),
         ("RESET ROLE; ALTER TABLE t ENABLE ROW LEVEL SECURITY", "1"),
@@ -172,8 +173,12 @@ async fn a_text_follows_the_role_and_the_search_path() {
         ("RESET ROLE; SET search_path = s, public", "1"),
         ("CREATE SCHEMA s; CREATE TABLE s.t AS SELECT 1 id, 2 n", "2"),
         ("CREATE TEMP TABLE t AS SELECT 1 id, 3 n", "3"),
+        ("DISCARD TEMP", "2"),
+        ("BEGIN; ALTER SCHEMA s RENAME TO other", "1"),
+        ("ROLLBACK", "2"),
     ] {
         rows(&client, change).await;
+        assert_eq!(rows(&client, "EXECUTE p").await.concat(), expected, "{change}");
         for _ in 0..WARM {
             assert_eq!(
                 rows(&client, "SELECT n FROM t WHERE id = 1").await.concat(),

@@ -134,11 +134,6 @@ impl EngineSession {
         })
     }
 
-    /// The schemas in which unqualified names are looked up.
-    pub(super) fn search_path(&self, catalog: &Catalog) -> Arc<[Oid]> {
-        search_path_of(&self.context, catalog)
-    }
-
     /// Whether only other transactions can have changed its columns since it was described.
     pub(super) fn was_just_described(&self, prepared: &Arc<Prepared>) -> bool {
         std::ptr::eq(self.block.described.as_ptr(), Arc::as_ptr(prepared))

@@ -8,6 +8,7 @@ use meridian_sql_types::roles::Roles;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::settings::Generation;
 use meridian_sql_types::{Context, Oid, SqlResult};
+use parking_lot::Mutex;
 
 use super::presumed::Presumed;
 use super::templates::Templates;
@@ -151,6 +152,7 @@ pub(in crate::engine) struct PlanCache {
     pub(super) templates: Templates,
     /// Lasts from the description of a statement to the end of its first execution.
     pub(super) presumed: Option<Presumed>,
+    search_path: Mutex<Option<(Arc<[Oid]>, Validity)>>,
 }
 
 impl PlanCache {
@@ -219,6 +221,20 @@ pub(in crate::engine) fn kept_plan(
 }
 
 impl EngineSession {
+    /// The schemas in which unqualified names are looked up. They are cached, so code that records
+    /// a [`Basis`] must call [`search_path_of`].
+    pub(in crate::engine) fn search_path(&self, catalog: &Arc<Catalog>) -> Arc<[Oid]> {
+        let mut cached = self.plans.search_path.lock();
+        if let Some((path, validity)) = &*cached
+            && validity.holds(catalog, &self.context)
+        {
+            return path.clone();
+        }
+        let (path, basis) = Basis::of_call(catalog, || search_path_of(&self.context, catalog));
+        *cached = Some((path.clone(), Validity::new(basis, &self.context)));
+        path
+    }
+
     /// A plan of a statement that is valid for this catalog, and passes a test.
     pub(in crate::engine) fn cached_plan(
         &self,

@@ -39,7 +39,8 @@ async fn statements_are_logged_as_configured_and_without_passwords() {
         tokio::spawn(connection);
         client
     };
-    let first = connect().await;
+    let (first, outdated) = (connect().await, connect().await);
+    outdated.batch_execute("SET log_statement = 'all'").await.unwrap();
     for text in [
         "SET log_min_duration_statement = '1h'; SELECT 'fast'",
         "SET log_statement = ddl; SELECT 'no ddl'; CREATE ROLE ann PASSWORD 'secret'; RESET log_statement",
@@ -47,6 +48,8 @@ async fn statements_are_logged_as_configured_and_without_passwords() {
     ] {
         first.batch_execute(text).await.unwrap();
     }
+    // Its session has not seen the new role, so this statement begins twice.
+    outdated.batch_execute("SELECT 'once'").await.unwrap();
     let second = connect().await;
     assert!(second.batch_execute("SELECT 1 / 0").await.is_err());
     second.batch_execute("SELECT\n'last'").await.unwrap();
@@ -63,9 +66,10 @@ async fn statements_are_logged_as_configured_and_without_passwords() {
                 .map(|(_, event)| event.to_owned()),
         );
     }
-    let [ddl, slow] = logged.as_slice() else {
+    let [ddl, once, slow] = logged.as_slice() else {
         panic!("{logged:?}");
     };
+    assert!(once.ends_with(r#"statement="SELECT 'once'""#), "{once}");
     let who = r#"user="me" database="meridian" pid="#;
     assert!(ddl.starts_with(&format!("statement {who}")), "{ddl}");
     assert!(

@@ -25,7 +25,7 @@ pub mod options;
 mod recorder;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use meridian_sql_ir::expr::Env;
 use meridian_sql_monitor::statement_table::{Sample, StatementTable};
@@ -72,6 +72,8 @@ pub(super) struct Tracker {
     describing_micros: i64,
     /// The time at which the running statement began, until that is its `statement_timestamp()`.
     unused_time: Option<i64>,
+    /// A statement that was logged and taken back, until it begins again.
+    taken_back: Weak<Statement>,
 }
 
 impl Tracker {
@@ -85,6 +87,7 @@ impl Tracker {
             suspended: BTreeMap::new(),
             describing_micros: 0,
             unused_time: None,
+            taken_back: Weak::new(),
         }
     }
 
@@ -109,9 +112,24 @@ impl Tracker {
         self.unused_time.take()
     }
 
-    /// Forgets a description or an execution that does not count.
-    pub(super) fn forget_call(&mut self) {
-        (self.running, self.describing_micros) = (None, 0);
+    /// The next statement needs no description, so that of an earlier one is no part of its time.
+    pub(super) fn forget_description(&mut self) {
+        self.describing_micros = 0;
+    }
+
+    /// The running statement will be described and executed again, and counts only then.
+    pub(super) fn take_back(&mut self) {
+        if let Some(call) = self.running.take() {
+            self.taken_back = Arc::downgrade(&call.prepared.statement);
+        }
+    }
+
+    fn log_beginning(&mut self, context: &Context, statement: &Statement) {
+        self.follow(&context.settings);
+        let logged = std::mem::take(&mut self.taken_back);
+        if !std::ptr::eq(logged.as_ptr(), statement) {
+            log::beginning(&self.options, context, statement);
+        }
     }
 
     /// The running statement is an EXECUTE of this one.
@@ -143,8 +161,7 @@ impl EngineSession {
     pub(super) fn note_description(&mut self, statement: &Statement, began: i64, has_failed: bool) {
         self.tracker.describing_micros = ((self.engine.clock)() - began).max(0);
         if has_failed {
-            self.tracker.follow(&self.context.settings);
-            log::beginning(&self.tracker.options, &self.context, statement);
+            self.tracker.log_beginning(&self.context, statement);
         }
     }
 
@@ -155,8 +172,7 @@ impl EngineSession {
         } else {
             0
         };
-        self.tracker.follow(&self.context.settings);
-        log::beginning(&self.tracker.options, &self.context, &prepared.statement);
+        self.tracker.log_beginning(&self.context, &prepared.statement);
         self.tracker.unused_time = Some(now);
         self.tracker.running = Some(Call {
             prepared: prepared.clone(),

@@ -198,7 +198,7 @@ impl EngineSession {
         let env = Env::new(self.context.clone(), catalog);
         match self.plans.presume(statement, dml, given, &env) {
             Ok(presumed) => {
-                self.tracker.forget_call();
+                self.tracker.forget_description();
                 self.block.described = Arc::downgrade(&presumed.prepared);
                 Some(self.plans.presumed.insert(presumed).prepared.clone())
             }
@@ -226,7 +226,7 @@ impl EngineSession {
         if has_held && !is_misdescribed(error) {
             return false;
         }
-        self.tracker.forget_call();
+        self.tracker.take_back();
         self.context.objects.take_notices();
         if self.block.is_autocommit() {
             self.arrival = Arrival::Alone;

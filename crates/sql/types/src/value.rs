@@ -135,6 +135,11 @@ impl Record {
         }
     }
 
+    /// Its values, which are copied first if another record shares them.
+    pub fn values_mut(&mut self) -> &mut [Datum] {
+        Arc::make_mut(&mut self.values)
+    }
+
     /// Whether a field is known to have the type `character`.
     pub fn is_padded(&self, position: usize) -> bool {
         self.shape

@@ -6,7 +6,7 @@ use crate::collation::Collation;
 use crate::{Oid, Type};
 
 /// The names and types of the fields of a record, or of the columns of a result.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Fields {
     typed: Arc<[(String, Type)]>,
     /// By the positions of the fields that have one.
@@ -28,6 +28,14 @@ impl Fields {
     pub fn collation(&self, position: usize) -> Option<Collation> {
         let found = self.collations.iter().find(|(known, _)| *known == position);
         found.map(|(_, collation)| *collation)
+    }
+}
+
+/// Routines compare the fields of a record for each row, mostly with a clone.
+impl PartialEq for Fields {
+    fn eq(&self, other: &Self) -> bool {
+        (Arc::ptr_eq(&self.typed, &other.typed) || self.typed == other.typed)
+            && self.collations == other.collations
     }
 }
 

@@ -13,7 +13,7 @@ use meridian_sql_types::value::Record;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 use super::compare::quantified;
-use super::{Expr, Kind, Row, arrays, quick};
+use super::{Expr, Kind, Row, Subscript, arrays, quick};
 use crate::catalog::Catalog;
 use crate::function::Descriptor;
 
@@ -112,6 +112,13 @@ impl Expr {
         Ok(true)
     }
 
+    /// Whether the value for the row is TRUE.
+    #[inline]
+    pub fn is_true(&self, row: &[Datum], env: &Env) -> SqlResult<bool> {
+        let operand = &Datum::Null;
+        Ok(Evaluator { row, env, operand }.truth(self)? == Some(true))
+    }
+
     /// What must be true for a condition to hold. Unlike AND as a value, a filter stops at NULL.
     #[inline]
     pub fn tests(&self) -> &[Self] {
@@ -201,6 +208,10 @@ impl Evaluator<'_> {
             Kind::Outer(level, index) => self.env.outer.iter().rev().nth(*level)?.get(*index),
             Kind::Operand => Some(self.operand),
             Kind::Cast { input, .. } if keeps_value(input.ty, expr.ty) => input.at_hand(self.row, self.env),
+            Kind::Field(record, index) => match record.at_hand(self.row, self.env)? {
+                Datum::Record(fields) => fields.get(*index),
+                _ => None,
+            },
             _ => None,
         }
     }
@@ -344,7 +355,12 @@ impl Evaluator<'_> {
                 _ => expr.apply(vec![self.value(left)?, self.value(array)?], env),
             },
             Kind::IsDistinct(a, b) => expr.apply(vec![self.value(a)?, self.value(b)?], env),
-            Kind::Subscript { .. } => {
+            Kind::Subscript { array, indexes } => {
+                if let (Some(Datum::Array(array)), [Subscript::Index(index)]) =
+                    (self.borrowed(array), indexes.as_slice())
+                {
+                    return Ok(arrays::subscript(array, indexes, &[self.value(index)?]).unwrap_or_default());
+                }
                 let values = expr.children().into_iter().map(|child| self.value(child));
                 expr.apply(values.collect::<SqlResult<_>>()?, env)
             }

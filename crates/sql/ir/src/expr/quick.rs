@@ -64,13 +64,16 @@ fn binary(expr: &Expr) -> Option<(u8, &Expr, &Expr)> {
 }
 
 impl Evaluator<'_> {
-    /// The result of a comparison of [arithmetic](Self::number) with a value that is at hand.
+    /// The result of a comparison that has [arithmetic](Self::number) on either side.
     #[inline]
     pub(super) fn compare_computed(&self, condition: &Expr) -> Option<bool> {
         let (function, a, b) = condition.as_binary()?;
         function.comparison?;
-        let value = self.borrowed(b)?;
-        compare(function, &self.number(a)?, value)
+        let a = self.number(a)?;
+        match self.borrowed(b) {
+            Some(value) => compare(function, &a, value),
+            None => compare(function, &a, &self.number(b)?),
+        }
     }
 
     /// The value of arithmetic and casts on integers and small numerics.

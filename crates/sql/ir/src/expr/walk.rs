@@ -103,6 +103,9 @@ impl Expr {
     /// Whether `test` is true for some node.
     pub fn any(&self, test: &mut dyn FnMut(&Self) -> bool) -> bool {
         let mut found = test(self);
+        if found || matches!(self.kind, Kind::Const(_) | Kind::Column(_) | Kind::Param(_)) {
+            return found;
+        }
         self.for_each_child(&mut |child| found = found || with_stack(|| child.any(test)));
         found
     }
@@ -166,6 +169,11 @@ impl Expr {
             Kind::SubPlan(subplan) => subplan.is_volatile,
             _ => self.own_volatility() == Volatility::Volatile,
         }
+    }
+
+    /// Whether a lowered expression contains a subquery.
+    pub fn has_subplan(&self) -> bool {
+        self.any(&mut |node| matches!(node.kind, Kind::SubPlan(_)))
     }
 
     /// Whether it contains a subquery or a waiting function, which only the executor can evaluate.

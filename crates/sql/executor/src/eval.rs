@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::Implementation;
-use meridian_sql_types::memory::size;
+use meridian_sql_types::memory::{Scratch, size};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
 
@@ -80,8 +80,12 @@ impl<'a> Evaluator<'a> {
     }
 
     pub(crate) async fn values(self, exprs: &'a [Expr]) -> SqlResult<Row> {
+        self.counted(exprs, &mut self.env.context.memory.scratch()).await
+    }
+
+    /// Values whose memory stays counted while the caller uses them.
+    async fn counted(self, exprs: &'a [Expr], scratch: &mut Scratch<'a>) -> SqlResult<Row> {
         let mut values = Vec::with_capacity(exprs.len());
-        let mut scratch = self.env.context.memory.scratch();
         for expr in exprs {
             let value = match expr.at_hand(self.row, self.env) {
                 Some(value) => value.clone(),
@@ -132,6 +136,11 @@ impl<'a> Evaluator<'a> {
                 }
                 Ok(array.with_values(body.ty.oid, values))
             }),
+            Kind::Routine { callee, args } => Box::pin(async move {
+                let mut scratch = self.env.context.memory.scratch();
+                let args = self.counted(args, &mut scratch).await?;
+                self.run.call_routine(callee, args, self.env).await
+            }),
             _ => Box::pin(self.combined(expr)),
         }
     }
@@ -161,9 +170,6 @@ impl<'a> Evaluator<'a> {
             && let Implementation::Waiting(index) = function.implementation
         {
             return waiting::call(index, self.run, self.env, &values).await;
-        }
-        if let Kind::Routine { callee, .. } = &expr.kind {
-            return Box::pin(self.run.call_routine(callee, values, self.env)).await;
         }
         expr.apply(values, self.env)
     }

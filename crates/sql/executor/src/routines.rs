@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Callee, Env, Fold, Row};
@@ -28,6 +27,15 @@ pub trait Routines: Send + Sync {
         args: Vec<Datum>,
     ) -> SqlResult<Rows<'static>>;
 
+    /// The same for a routine that does not return a set.
+    fn call_scalar<'a>(
+        self: Arc<Self>,
+        run: &'a ExecutionContext,
+        env: &'a Env,
+        callee: &'a Arc<Callee>,
+        args: Vec<Datum>,
+    ) -> BoxFuture<'a, SqlResult<Datum>>;
+
     /// The result of a function, if it takes no statement to compute it.
     fn direct_result(&self, env: &Env, callee: &Arc<Callee>, args: &[Datum]) -> Option<SqlResult<Datum>>;
 
@@ -41,10 +49,10 @@ pub trait Routines: Send + Sync {
     /// the caller, and tells the moves of one statement.
     fn row_moved(&self, writer: &mut Option<usize>, old: bytes::Bytes, new: Option<Row>);
 
-    /// The row that the function of a trigger returns.
+    /// The row that the function of a trigger returns. `run` is that of its body.
     fn call_trigger<'a>(
         self: Arc<Self>,
-        run: &'a ExecutionContext,
+        run: ExecutionContext,
         env: &'a Env,
         routine: &'a Arc<Routine>,
         call: TriggerCall<'a>,
@@ -74,6 +82,16 @@ impl Targets {
 impl ExecutionContext {
     /// For the body of a routine that this statement calls. It keeps the view of this statement.
     pub fn for_routine(&self) -> SqlResult<Self> {
+        let mut inner = self.for_body(None)?;
+        self.freeze()?;
+        inner.frozen = self.frozen.clone();
+        // Only a trigger's own function sees its transition tables.
+        inner.trigger.transition = None;
+        Ok(inner)
+    }
+
+    /// For a body, without a view. `fired_by`: the table, if it is the function of a trigger.
+    pub(crate) fn for_body(&self, fired_by: Option<Oid>) -> SqlResult<Self> {
         if self.nesting.depth >= MAX_DEPTH {
             return Err(
                 SqlError::new(state::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded").hint(format!(
@@ -81,13 +99,10 @@ impl ExecutionContext {
                 )),
             );
         }
-        self.freeze()?;
         let mut inner = self.nested();
-        inner.frozen = self.frozen.clone();
         inner.nesting.depth += 1;
-        inner.trigger.enter_routine();
         let Targets(first, others) = &*self.targets.lock();
-        for table in first.iter().chain(others) {
+        for table in first.iter().chain(others).chain(&fired_by) {
             if !inner.nesting.busy_tables.contains(table) {
                 inner.nesting.busy_tables.push(*table);
             }
@@ -127,7 +142,7 @@ impl ExecutionContext {
     ) -> SqlResult<Datum> {
         if let Some(fold) = &callee.fold {
             self.transaction.locks.note_read(callee.routine.oid.0);
-            return self.fold(fold, args.first(), env).await;
+            return Box::pin(self.fold(fold, args.first(), env)).await;
         }
         if callee.is_skipped(&args) {
             return Ok(Datum::Null);
@@ -135,12 +150,11 @@ impl ExecutionContext {
         if let Some(result) = self.session.routines.direct_result(env, callee, &args) {
             return result;
         }
-        let mut rows = self.session.routines.clone().call(self, env, callee, args)?;
-        let mut result = None;
-        while let Some(batch) = rows.try_next().await? {
-            result = result.or_else(|| batch.into_iter().flatten().next());
-        }
-        Ok(result.unwrap_or_default())
+        self.session
+            .routines
+            .clone()
+            .call_scalar(self, env, callee, args)
+            .await
     }
 
     /// The result of an aggregate for a group.

@@ -48,18 +48,7 @@ pub struct TriggerCall<'a> {
 pub(crate) struct TriggerScope {
     /// How many triggers enclose them.
     depth: i32,
-    /// Whether the run only calls the trigger's function.
-    is_caller: bool,
     pub(crate) transition: Option<Arc<TransitionRows>>,
-}
-
-impl TriggerScope {
-    /// For the body of a routine. Only the trigger's own function sees its transition tables.
-    pub(crate) fn enter_routine(&mut self) {
-        if !std::mem::take(&mut self.is_caller) {
-            self.transition = None;
-        }
-    }
 }
 
 /// The triggers of one table that fire for a statement, or for a referential action.
@@ -263,22 +252,20 @@ impl ExecutionContext {
         let routine = env.catalog.routine(oid);
         let routine =
             routine.ok_or_else(|| SqlError::internal("the function of a trigger does not exist"))?;
-        let mut run = self.nested();
-        if routine.volatility != Volatility::Volatile
-            && let Some(snapshot) = env.snapshot.as_ref().or(self.frozen.get())
-        {
-            run.frozen = snapshot.clone().into();
+        let mut run = self.for_body(Some(call.relation.oid()))?;
+        // Each statement of a volatile function takes a view of its own.
+        if routine.volatility != Volatility::Volatile {
+            if let Some(snapshot) = env.snapshot.as_ref().or(self.frozen.get()) {
+                run.frozen = snapshot.clone().into();
+            }
+            run.freeze()?;
         }
         run.trigger = TriggerScope {
             depth: self.trigger.depth + 1,
-            is_caller: true,
             transition,
         };
-        let mut targets = self.targets.lock().clone();
-        targets.add(call.relation.oid());
-        run.targets = targets.into();
         let (relation, trigger, routines) = (call.relation, call.trigger, self.session.routines.clone());
-        let result = routines.call_trigger(&run, env, routine, call);
+        let result = routines.call_trigger(run, env, routine, call);
         self.measured_trigger((relation.name(), &trigger.name), result)
             .await
     }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use meridian_sql_functions::{Call, geometry, hstore, json, set_element, set_slice};
-use meridian_sql_ir::expr::{Row, check_dimensions};
+use meridian_sql_ir::expr::{Env, Row, check_dimensions};
 use meridian_sql_parser::plpgsql::{Slot, Sql, Step, Subscript, Target};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
-use super::locals::{Locals, Typed};
+use super::locals::{Locals, Typed, has_parts};
 use super::spi::{Frame, Spi};
 
 /// How a part of a value is replaced.
@@ -102,7 +102,7 @@ impl<S: Spi> Locals<'_, S> {
 
     /// The type of what a target names.
     pub(super) fn target_type(&self, target: &Target) -> SqlResult<Type> {
-        let shape = &self.local(target.slot)?.shape;
+        let shape = self.shape(target.slot)?;
         match &target.field {
             Some(field) => Ok(self.field(&self.declared(target.slot)?.name, shape, field)?.1),
             None => Ok(shape.ty),
@@ -112,8 +112,9 @@ impl<S: Spi> Locals<'_, S> {
     /// Goes down to the part, and then rebuilds the values around it from the inside.
     async fn assign_part(&mut self, target: &Target, path: &[Step], value: Typed) -> SqlResult<()> {
         let (slot, env) = (target.slot, self.spi.env()?);
-        let (mut name, local) = (self.declared(slot)?.name.as_str(), self.local(slot)?);
-        let (mut old, mut shape, mut around) = (local.value.clone(), local.shape.clone(), Vec::new());
+        let mut name = self.declared(slot)?.name.as_str();
+        let (mut old, mut shape, mut around) =
+            (self.value(slot)?.clone(), self.shape(slot)?.clone(), Vec::new());
         let first = target.field.clone().map(Step::Field);
         let steps: Vec<&Step> = first.iter().chain(path).collect();
         for step in steps {
@@ -133,33 +134,17 @@ impl<S: Spi> Locals<'_, S> {
             shape = inner_shape;
         }
         let mut new = self.converted(value, &shape).await?;
-        if let [(old, ty, Part::Element(_, subscripts))] = around.as_mut_slice()
-            && let ([Datum::Int4(index)], Datum::Array(array)) = (subscripts.as_slice(), &*old)
-            && let [(lower, length)] = *array.dimensions
-            && let Ok(offset) = usize::try_from(i64::from(*index) - i64::from(lower))
-            && offset <= length
-            && *index < i32::MAX
+        if let [(old, ty, Part::Element(element, subscripts))] = around.as_mut_slice()
+            && let [index] = subscripts.as_slice()
             && env.catalog.base_type(*ty) == *ty
         {
             // With one owner left, the array is not copied.
-            let freed = array
-                .values
-                .get(offset)
-                .map_or(0, |value| size_of::<Datum>() + size::heap(value));
             *old = Datum::Null;
-            return self.set_in_place(slot, offset, new, freed);
+            return self.set_element(slot, *element, index.clone(), new, &env);
         }
         for (old, ty, part) in around.into_iter().rev() {
             let replaced = match part {
-                Part::Field(index, fields) => {
-                    let mut values = match &old {
-                        Datum::Record(record) => record.to_vec(),
-                        _ => Vec::new(),
-                    };
-                    values.resize(fields.len(), Datum::Null);
-                    values.splice(index..=index, [new]);
-                    self.record(values, &fields)
-                }
+                Part::Field(index, fields) => self.with_field(&old, index, &fields, new),
                 Part::Element(element, subscripts) => set_element(
                     &env.context,
                     &[vec![old, new, Datum::Oid(element)], subscripts].concat(),
@@ -175,26 +160,91 @@ impl<S: Spi> Locals<'_, S> {
         self.set(slot, new)
     }
 
-    pub(super) async fn append(&mut self, slot: Slot, element: Slot, otherwise: Sql) -> SqlResult<()> {
-        let (local, new) = (self.local(slot)?, self.local(element)?);
-        if let Datum::Array(array) = &local.value
-            && let [(1, length)] = *array.dimensions
-            && local.shape.ty.oid.element() == Some(new.shape.ty.oid)
-            && local.shape.ty.modifier < 0
-            && self.env.catalog.routines_named("array_append").next().is_none()
+    /// A copy of a record, or of a row of NULLs, in which one field is replaced.
+    fn with_field(&self, old: &Datum, position: usize, fields: &Fields, new: Datum) -> Datum {
+        let mut values = match old {
+            Datum::Record(record) => record.to_vec(),
+            _ => Vec::new(),
+        };
+        values.resize(fields.len(), Datum::Null);
+        values.splice(position..=position, [new]);
+        self.record(values, fields)
+    }
+
+    /// Assigns to a field of a variable whose type is no domain.
+    pub(super) fn set_field(
+        &mut self,
+        slot: Slot,
+        position: usize,
+        fields: &Fields,
+        new: Datum,
+    ) -> SqlResult<()> {
+        let freed = match self.value(slot)? {
+            // Any other record must get the names of its fields, or have its depth checked.
+            Datum::Record(record)
+                if record.len() == fields.len()
+                    && record.field_type(position).is_some()
+                    && !has_parts(&new) =>
+            {
+                record.get(position).map_or(0, size::heap)
+            }
+            old => {
+                let replaced = self.with_field(old, position, fields, new);
+                return self.set(slot, replaced);
+            }
+        };
+        let added = size::heap(&new);
+        if let Datum::Record(record) = self.count(slot, |bytes| (bytes + added).saturating_sub(freed))?
+            && let Some(field) = record.values_mut().get_mut(position)
         {
-            let new = new.value.clone();
-            return self.set_in_place(slot, length, new, 0);
+            *field = new;
         }
-        let value = self.evaluate(otherwise).await?;
-        self.assign(slot, value).await
+        Ok(())
+    }
+
+    /// Assigns to an element of a variable whose type is no domain.
+    pub(super) fn set_element(
+        &mut self,
+        slot: Slot,
+        element: Oid,
+        index: Datum,
+        new: Datum,
+        env: &Env,
+    ) -> SqlResult<()> {
+        let old = self.value(slot)?;
+        if let (Datum::Int4(index), Datum::Array(array)) = (&index, old)
+            && let [(lower, length)] = *array.dimensions
+            && let Ok(offset) = usize::try_from(i64::from(*index) - i64::from(lower))
+            && offset <= length
+            && *index < i32::MAX
+        {
+            let replaced = array.values.get(offset);
+            let freed = replaced.map_or(0, |value| size_of::<Datum>() + size::heap(value));
+            return self.set_in_place(slot, offset, new, freed);
+        }
+        let replaced = set_element(&env.context, &[old.clone(), new, Datum::Oid(element), index])?;
+        self.set(slot, replaced)
+    }
+
+    /// Appends the value of one variable to the array in another. Returns whether it could.
+    pub(super) fn append(&mut self, slot: Slot, element: Slot) -> SqlResult<bool> {
+        let ty = self.shape(slot)?.ty;
+        if let Datum::Array(array) = self.value(slot)?
+            && let [(1, length)] = *array.dimensions
+            && ty.oid.element() == Some(self.shape(element)?.ty.oid)
+            && ty.modifier < 0
+        {
+            let new = self.value(element)?.clone();
+            return self.set_in_place(slot, length, new, 0).map(|()| true);
+        }
+        Ok(false)
     }
 
     /// Replaces an element of an array with one dimension, or appends one.
     fn set_in_place(&mut self, slot: Slot, offset: usize, new: Datum, freed: usize) -> SqlResult<()> {
         let added = size_of::<Datum>() + size::heap(&new);
-        let local = self.count(slot, |bytes| (bytes + added).saturating_sub(freed))?;
-        if let Datum::Array(array) = &mut local.value {
+        let value = self.count(slot, |bytes| (bytes + added).saturating_sub(freed))?;
+        if let Datum::Array(array) = value {
             let array = Arc::make_mut(array);
             match array.values.get_mut(offset) {
                 Some(element) => *element = new,

@@ -5,16 +5,19 @@ use std::sync::Arc;
 use meridian_sql_binder::{Binder, Found, is_polymorphic};
 use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Basis, Catalog, Routine};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::plpgsql::{self, Program, Returns, Signature, Sql, Types};
 use meridian_sql_parser::{Options, ast};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
-use meridian_sql_types::variables::Shape;
+use meridian_sql_types::value::Record;
+use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use super::conversions::shape_of;
+use super::direct::Forms;
 use super::spi::{Frame, Spi, Statement};
 
 /// The variables that the caller fills, each with its names.
@@ -28,6 +31,9 @@ pub(super) struct Body<S: Spi> {
     statements: Vec<S::Statement>,
     /// What the types of its variables were looked up in.
     basis: Basis,
+    pub(super) forms: Mutex<Option<Arc<Forms>>>,
+    /// Records with the fields that were needed last, whose names the next ones can share.
+    pub(super) templates: Mutex<Vec<(Fields, Record)>>,
 }
 
 /// The last compilation of a routine.
@@ -43,12 +49,13 @@ impl<S: Spi> Body<S> {
     /// The body that the session caches. `key`: all that the parameters depend on.
     pub(super) fn of(
         spi: &S,
+        env: &Env,
         routine: &Arc<Routine>,
         key: &[Oid],
         parameters: impl FnOnce(&Catalog) -> Parameters,
     ) -> SqlResult<Arc<Self>> {
         let kept = spi.cached_body(routine, key)?;
-        let (mut kept, env) = (kept.0.lock(), spi.env()?);
+        let mut kept = kept.0.lock();
         if let Some(body) = kept.as_ref().filter(|body| body.basis.holds(&env.catalog)) {
             return Ok(body.clone());
         }
@@ -74,6 +81,8 @@ impl<S: Spi> Body<S> {
             title,
             basis,
             program,
+            forms: Mutex::default(),
+            templates: Mutex::default(),
         };
         Ok(kept.insert(Arc::new(body)).clone())
     }

@@ -12,6 +12,8 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use super::locals::{Locals, Typed};
 use super::spi::{Frame, Spi};
 
+const MAX_TEMPLATES: usize = 8;
+
 /// A type, with its fields if it is composite.
 pub(super) fn shape_of(catalog: &Catalog, ty: Type) -> Shape {
     let attributes = || catalog.attributes(catalog.base_type(ty).oid);
@@ -64,15 +66,17 @@ impl<S: Spi> Locals<'_, S> {
 
     /// A record of values that have the types of these fields.
     pub(super) fn record(&self, values: Row, fields: &Fields) -> Datum {
-        let mut template = self.template.lock();
-        template.take_if(|(known, _)| known != fields);
-        let (_, template) = template.get_or_insert_with(|| {
-            let names = fields.iter().map(|(name, _)| name.clone()).collect();
-            let empty = Record::of_type(names, fields.iter().map(|(_, ty)| ty.oid).collect());
-            let stored = fields.iter().map(|(_, ty)| self.env.catalog.base_type(*ty).oid);
-            (fields.clone(), empty.with_types(stored))
-        });
-        Datum::Record(template.with_values(values))
+        let mut templates = self.body.templates.lock();
+        if let Some((_, template)) = templates.iter().find(|(known, _)| known == fields) {
+            return Datum::Record(template.with_values(values));
+        }
+        let names = fields.iter().map(|(name, _)| name.clone()).collect();
+        let empty = Record::of_type(names, fields.iter().map(|(_, ty)| ty.oid).collect());
+        let template = empty.with_types(fields.iter().map(|(_, ty)| self.env.catalog.base_type(*ty).oid));
+        let record = template.with_values(values);
+        templates.truncate(MAX_TEMPLATES - 1);
+        templates.insert(0, (fields.clone(), template));
+        Datum::Record(record)
     }
 
     /// Coerces a value as an assignment does. A `record` accepts any row.

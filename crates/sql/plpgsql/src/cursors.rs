@@ -11,7 +11,7 @@ use super::trace::in_statement;
 impl<S: Spi> Locals<'_, S> {
     /// The name in a variable of type `refcursor`, unless it is NULL.
     fn named_cursor(&self, slot: Slot) -> SqlResult<Option<String>> {
-        Ok(self.local(slot)?.value.as_text().map(str::to_owned))
+        Ok(self.value(slot)?.as_text().map(str::to_owned))
     }
 
     pub(super) fn cursor_name(&self, slot: Slot) -> SqlResult<String> {

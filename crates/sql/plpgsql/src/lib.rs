@@ -1,11 +1,12 @@
 //! The interpreter of PL/pgSQL. It runs what [`meridian_sql_parser::plpgsql`] has compiled, and
-//! leaves all SQL, also expressions, to the [`Spi`].
+//! leaves all SQL, and the planning of expressions, to the [`Spi`].
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `spi` | what the interpreter needs of the session |
 //! | `body` | compiles a routine for the types of one call, and caches it |
 //! | `machine` | the loop over instructions; blocks and their handlers |
+//! | `direct` | runs the instructions whose expressions are simple |
 //! | `locals`, `conversions`, `assignments` | the variables of a call, and how they get values |
 //! | `loops` | FOR and FOREACH |
 //! | `statements`, `cursors` | SQL, EXECUTE and CALL; OPEN, FETCH and CLOSE |
@@ -22,6 +23,7 @@ mod assignments;
 mod body;
 mod conversions;
 mod cursors;
+mod direct;
 mod extra_checks;
 mod inspection;
 mod locals;
@@ -46,21 +48,28 @@ use self::locals::Locals;
 use self::machine::Machine;
 pub use self::machine::catches;
 use self::results::Results;
-pub use self::spi::{Collected, Fetched, Frame, Spi, Statement};
+pub use self::spi::{Collected, Expression, Fetched, Frame, Simple, Spi, Statement};
 pub use self::trace::CallStack;
 pub use self::triggers::call_trigger;
 
-/// Runs a function or a procedure. Each result is a row of one value. `args`: those of its inputs.
-pub async fn call(spi: &impl Spi, callee: &Callee, args: Vec<Datum>, out: &mut Output) -> SqlResult<()> {
+/// Runs a function or a procedure. `args`: those of its inputs. Each result goes to `out` as a row
+/// of one value. Without that, the only one is returned.
+pub async fn call(
+    spi: &impl Spi,
+    callee: &Callee,
+    args: Vec<Datum>,
+    out: Option<&mut Output>,
+) -> SqlResult<Datum> {
     let routine = &callee.routine;
     if routine.result == Oid::TRIGGER {
         let what = "trigger functions can only be called as triggers";
         return Err(SqlError::no_feature(what));
     }
-    let body = Body::of(spi, routine, &callee.parameters, |catalog| {
+    let (generation, env) = spi.generation()?;
+    let body = Body::of(spi, &env, routine, &callee.parameters, |catalog| {
         body::parameters(routine, &callee.parameters, callee.result, catalog)
     })?;
-    let (mut locals, mut args) = (Locals::new(spi, &body)?, args.into_iter());
+    let (mut locals, mut args) = (Locals::new(spi, &body, env)?, args.into_iter());
     locals.inherit_collation(callee.collation);
     let mut outputs = Vec::new();
     for (slot, parameter) in routine.parameters.iter().enumerate() {
@@ -75,8 +84,7 @@ pub async fn call(spi: &impl Spi, callee: &Callee, args: Vec<Datum>, out: &mut O
         Some(columns) if callee.result == Oid::RECORD => Shape::record(columns.clone()),
         _ => conversions::shape_of(&locals.env.catalog, callee.result.into()),
     };
-    let mut results = Results::new(routine, shape, outputs, Some(out));
-    let value = Machine::new(locals).run(&mut results).await?;
-    results.finish(value).await;
-    Ok(())
+    let mut results = Results::new(routine, shape, outputs, out);
+    let value = Machine::new(locals, generation).run(&mut results).await?;
+    Ok(results.finish(value).await)
 }

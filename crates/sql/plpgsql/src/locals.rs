@@ -8,10 +8,8 @@ use meridian_sql_parser::plpgsql::{Scope, Slot, Sql, Variable};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::types::record::check_depth;
-use meridian_sql_types::value::Record;
-use meridian_sql_types::variables::{Conflict, Fields, Shape};
+use meridian_sql_types::variables::{Conflict, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use parking_lot::Mutex;
 
 use super::body::Body;
 use super::spi::{Spi, Statement};
@@ -24,17 +22,17 @@ pub(super) struct Locals<'a, S: Spi> {
     pub(super) body: &'a Arc<Body<S>>,
     /// The catalog and the settings with which the call began.
     pub(super) env: Arc<Env>,
+    /// That of the arguments.
+    pub(super) collation: Option<Collation>,
+    /// The row that simple expressions read.
+    values: Vec<Datum>,
     slots: Vec<Local>,
     held: Held,
-    conflict: Conflict,
-    /// A record with the fields that were needed last, whose names the next one can share.
-    pub(super) template: Mutex<Option<(Fields, Record)>>,
 }
 
-pub(super) struct Local {
-    pub(super) value: Datum,
+struct Local {
     /// The declared type; for a `record`, that of its value.
-    pub(super) shape: Shape,
+    shape: Shape,
     /// What is counted for the value.
     bytes: usize,
 }
@@ -43,23 +41,18 @@ pub(super) struct Local {
 pub(super) struct Visible<'a, S: Spi>(pub(super) &'a Locals<'a, S>, pub(super) Scope);
 
 impl<'a, S: Spi> Locals<'a, S> {
-    pub(super) fn new(spi: &'a S, body: &'a Arc<Body<S>>) -> SqlResult<Self> {
-        let env = spi.env()?;
+    pub(super) fn new(spi: &'a S, body: &'a Arc<Body<S>>, env: Arc<Env>) -> SqlResult<Self> {
         let local = |variable: &Variable| Local {
-            value: Datum::Null,
             shape: variable.ty.clone(),
             bytes: 0,
         };
-        let setting = env.context.settings.text("plpgsql.variable_conflict");
-        let default = Conflict::NAMES.iter().find(|(name, _)| *name == setting);
-        let conflict = body.program.conflict.or(default.map(|(_, conflict)| *conflict));
         let mut locals = Self {
             spi,
             body,
             slots: body.program.variables.iter().map(local).collect(),
             held: spi.hold(),
-            conflict: conflict.unwrap_or(Conflict::Error),
-            template: Mutex::default(),
+            values: vec![Datum::Null; body.program.variables.len()],
+            collation: None,
             env,
         };
         locals.set_found(false)?;
@@ -68,6 +61,7 @@ impl<'a, S: Spi> Locals<'a, S> {
 
     /// Gives the collation of the call's arguments to the variables that are declared without one.
     pub(super) fn inherit_collation(&mut self, collation: Option<Collation>) {
+        self.collation = collation;
         for local in &mut self.slots {
             local.shape.collation = local.shape.collation.or(collation);
         }
@@ -77,8 +71,31 @@ impl<'a, S: Spi> Locals<'a, S> {
         self.body.program.variables.get(slot).ok_or_else(missing)
     }
 
-    pub(super) fn local(&self, slot: Slot) -> SqlResult<&Local> {
-        self.slots.get(slot).ok_or_else(missing)
+    pub(super) fn values(&self) -> &[Datum] {
+        &self.values
+    }
+
+    pub(super) fn value(&self, slot: Slot) -> SqlResult<&Datum> {
+        self.values.get(slot).ok_or_else(missing)
+    }
+
+    pub(super) fn shape(&self, slot: Slot) -> SqlResult<&Shape> {
+        Ok(&self.slots.get(slot).ok_or_else(missing)?.shape)
+    }
+
+    pub(super) fn has_shapes(&self, shapes: &[(Slot, Shape)]) -> bool {
+        shapes
+            .iter()
+            .all(|(slot, shape)| self.slots.get(*slot).is_some_and(|local| local.shape == *shape))
+    }
+
+    /// Makes a variable NULL. A `record` loses its fields.
+    pub(super) fn clear(&mut self, slot: Slot) -> SqlResult<()> {
+        let declared = &self.declared(slot)?.ty;
+        match declared.is_dynamic() {
+            true => self.set_typed(slot, (Datum::Null, declared.clone())),
+            false => self.set(slot, Datum::Null),
+        }
     }
 
     /// Stores a value that has the type of its variable.
@@ -91,14 +108,16 @@ impl<'a, S: Spi> Locals<'a, S> {
             );
             return Err(SqlError::null_value(what));
         }
-        check_depth(&value)?;
+        if has_parts(&value) {
+            check_depth(&value)?;
+        }
         let bytes = size::heap(&value);
-        self.count(slot, |_| bytes)?.value = value;
+        *self.count(slot, |_| bytes)? = value;
         Ok(())
     }
 
     /// Accounts for another size of a variable, which the caller then changes.
-    pub(super) fn count(&mut self, slot: Slot, resize: impl FnOnce(usize) -> usize) -> SqlResult<&mut Local> {
+    pub(super) fn count(&mut self, slot: Slot, resize: impl FnOnce(usize) -> usize) -> SqlResult<&mut Datum> {
         let local = self.slots.get_mut(slot).ok_or_else(missing)?;
         let bytes = resize(local.bytes);
         if bytes != local.bytes {
@@ -106,7 +125,7 @@ impl<'a, S: Spi> Locals<'a, S> {
                 .set((self.held.bytes() + bytes).saturating_sub(local.bytes))?;
             local.bytes = bytes;
         }
-        Ok(local)
+        self.values.get_mut(slot).ok_or_else(missing)
     }
 
     /// Gives a `record` a value, and with it another type.
@@ -128,13 +147,30 @@ impl<'a, S: Spi> Locals<'a, S> {
         }
     }
 
+    /// Fills the first variables of a new call, with one request for their memory.
+    pub(super) fn receive_first(&mut self, values: impl IntoIterator<Item = Datum>) -> SqlResult<()> {
+        let mut bytes = 0_usize;
+        for ((place, local), value) in self.values.iter_mut().zip(&mut self.slots).zip(values) {
+            if has_parts(&value) {
+                check_depth(&value)?;
+            }
+            local.bytes = size::heap(&value);
+            bytes = bytes.saturating_add(local.bytes);
+            *place = value;
+        }
+        self.held.add(bytes)
+    }
+
     pub(super) fn set_found(&mut self, is_found: bool) -> SqlResult<()> {
         self.set(self.body.program.found, Datum::Bool(is_found))
     }
 
     pub(super) async fn evaluate(&self, sql: Sql) -> SqlResult<Typed> {
         let statement = self.body.statement(sql)?;
-        let value = self.spi.value(statement, &Visible(self, sql.scope)).await;
+        let value = self
+            .spi
+            .value(statement, &Visible(self, sql.scope), &self.values)
+            .await;
         value.map_err(|error| error.in_query(statement.text()))
     }
 
@@ -180,16 +216,21 @@ impl<S: Spi> Variables for Visible<'_, S> {
     }
 
     fn value(&self, slot: usize) -> Datum {
-        self.0
-            .slots
-            .get(slot)
-            .map(|local| local.value.clone())
-            .unwrap_or_default()
+        self.0.values.get(slot).cloned().unwrap_or_default()
     }
 
     fn conflict(&self) -> Conflict {
-        self.0.conflict
+        let setting = self.0.env.context.settings.text("plpgsql.variable_conflict");
+        let default = Conflict::NAMES.iter().find(|(name, _)| *name == setting);
+        let own = self.0.body.program.conflict;
+        own.or(default.map(|(_, conflict)| *conflict))
+            .unwrap_or(Conflict::Error)
     }
+}
+
+#[inline]
+pub(super) fn has_parts(value: &Datum) -> bool {
+    matches!(value, Datum::Record(_) | Datum::Array(_))
 }
 
 fn missing() -> SqlError {

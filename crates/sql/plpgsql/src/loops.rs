@@ -8,11 +8,18 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_parser::plpgsql::{Iteration, Slot, Sql, Target};
 use meridian_sql_types::value::Array;
-use meridian_sql_types::variables::Fields;
-use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
+use meridian_sql_types::variables::{Fields, Shape};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::Locals;
 use super::spi::Spi;
+
+/// The errors for a first value, a last one and a step that are NULL.
+pub(super) const NULL_BOUNDS: [&str; 3] = [
+    "lower bound of FOR loop cannot be null",
+    "upper bound of FOR loop cannot be null",
+    "BY value of FOR loop cannot be null",
+];
 
 /// A loop that is running.
 pub(super) struct Loop {
@@ -58,26 +65,13 @@ impl Loop {
                 step,
                 is_reverse,
             } => {
-                let next = locals
-                    .integer(*first, "lower bound of FOR loop cannot be null")
-                    .await?;
-                let last = locals
-                    .integer(*last, "upper bound of FOR loop cannot be null")
-                    .await?;
+                let next = locals.integer(*first, NULL_BOUNDS[0]).await?;
+                let last = locals.integer(*last, NULL_BOUNDS[1]).await?;
                 let step = match step {
-                    Some(step) => {
-                        locals
-                            .integer(*step, "BY value of FOR loop cannot be null")
-                            .await?
-                    }
+                    Some(step) => locals.integer(*step, NULL_BOUNDS[2]).await?,
                     None => 1,
                 };
-                if step <= 0 {
-                    let what = "BY value of FOR loop must be greater than zero";
-                    return Err(SqlError::invalid_value(what));
-                }
-                let step = if *is_reverse { -step } else { step };
-                Items::Integers { next, last, step }
+                return Self::counting([next, last, step], *is_reverse);
             }
             Iteration::Rows(source) => {
                 let (columns, rest) = locals.open(source).await?;
@@ -86,7 +80,7 @@ impl Loop {
             }
             Iteration::Cursor { cursor, query } => Items::Cursor {
                 variable: *cursor,
-                is_unnamed: locals.local(*cursor)?.value.is_null(),
+                is_unnamed: locals.value(*cursor)?.is_null(),
                 name: locals.open_cursor(*cursor, query, None).await?,
             },
             Iteration::Elements { array, slice, target } => elements(locals, *array, *slice, target).await?,
@@ -97,12 +91,25 @@ impl Loop {
         })
     }
 
-    /// Assigns the next item, and returns whether there is one.
-    pub(super) async fn advance(
+    /// A loop over integers.
+    pub(super) fn counting([next, last, step]: [i64; 3], is_reverse: bool) -> SqlResult<Self> {
+        if step <= 0 {
+            let what = "BY value of FOR loop must be greater than zero";
+            return Err(SqlError::invalid_value(what));
+        }
+        let step = if is_reverse { -step } else { step };
+        Ok(Self {
+            items: Items::Integers { next, last, step },
+            is_found: false,
+        })
+    }
+
+    /// Like [`Self::advance`]. `None`: the next item must be waited for, or converted.
+    pub(super) fn advance_directly(
         &mut self,
         locals: &mut Locals<'_, impl Spi>,
         targets: &[Target],
-    ) -> SqlResult<bool> {
+    ) -> SqlResult<Option<bool>> {
         let has_item = match (&mut self.items, targets) {
             (Items::Integers { next, last, step }, [target]) => {
                 let value = i32::try_from(*next).ok();
@@ -113,13 +120,59 @@ impl Loop {
                     .transpose()?
                     .is_some()
             }
-            _ => Box::pin(self.advance_slowly(locals, targets)).await?,
+            (Items::Rows { batch, columns, .. }, [Target { slot, field: None }])
+                if is_record(&locals.declared(*slot)?.ty) =>
+            {
+                let Some(mut row) = batch.next() else {
+                    return Ok(None);
+                };
+                row.resize(columns.len(), Datum::Null);
+                let record = locals.record(row, columns);
+                locals.set_typed(*slot, (record, Shape::record(columns.clone())))?;
+                true
+            }
+            (Items::Rows { batch, columns, .. }, _) if take_as_they_are(locals, targets, columns) => {
+                let Some(row) = batch.next() else {
+                    return Ok(None);
+                };
+                for (target, value) in targets.iter().zip(row) {
+                    locals.set(target.slot, value)?;
+                }
+                true
+            }
+            (
+                Items::Elements {
+                    array,
+                    next,
+                    slice,
+                    ty,
+                },
+                [target],
+            ) if takes_as_it_is(locals, target, *ty) => {
+                let found = item(array, next, *slice);
+                found
+                    .map(|value| locals.set(target.slot, value))
+                    .transpose()?
+                    .is_some()
+            }
+            _ => return Ok(None),
         };
+        self.is_found |= has_item;
+        Ok(Some(has_item))
+    }
+
+    /// Assigns the next item, and returns whether there is one.
+    pub(super) async fn advance(
+        &mut self,
+        locals: &mut Locals<'_, impl Spi>,
+        targets: &[Target],
+    ) -> SqlResult<bool> {
+        let has_item = self.assign_next(locals, targets).await?;
         self.is_found |= has_item;
         Ok(has_item)
     }
 
-    async fn advance_slowly(
+    async fn assign_next(
         &mut self,
         locals: &mut Locals<'_, impl Spi>,
         targets: &[Target],
@@ -185,6 +238,21 @@ impl Loop {
         }
         locals.set_found(self.is_found)
     }
+}
+
+fn is_record(declared: &Shape) -> bool {
+    declared.ty.oid == Oid::RECORD && declared.is_dynamic()
+}
+
+/// Whether a target is a scalar variable of this type.
+fn takes_as_it_is(locals: &Locals<'_, impl Spi>, target: &Target, ty: Type) -> bool {
+    let declared = locals.declared(target.slot);
+    target.field.is_none() && declared.is_ok_and(|declared| declared.ty.ty == ty && !declared.ty.is_row())
+}
+
+fn take_as_they_are(locals: &Locals<'_, impl Spi>, targets: &[Target], columns: &Fields) -> bool {
+    let mut pairs = targets.iter().zip(columns.iter());
+    targets.len() == columns.len() && pairs.all(|(target, (_, ty))| takes_as_it_is(locals, target, *ty))
 }
 
 async fn elements(

@@ -3,12 +3,13 @@
 //! It does not recurse: loops, blocks and handlers keep their state on a stack, which a jump
 //! unwinds. A restart of the statement needs no error, so no handler can hide one.
 
-use meridian_sql_ir::store::pace;
-use meridian_sql_parser::plpgsql::{Handlers, Op};
+use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
+use meridian_sql_parser::plpgsql::{Handlers, Op, Sql};
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
+use super::direct::{Direct, Rest};
 use super::locals::{Locals, Typed};
 use super::loops::Loop;
 use super::messages::is_raised;
@@ -35,12 +36,23 @@ pub(super) struct Machine<'a, S: Spi> {
     pub(super) row_count: u64,
     /// The address of the next instruction.
     next: usize,
+    direct: Direct,
+}
+
+/// How far an instruction has come without waiting.
+enum Progress {
+    /// It has ended, after as much work as so many rows.
+    Done(usize),
+    /// It takes the general way, perhaps with the value that it returns.
+    Pending(Option<Typed>),
 }
 
 impl<'a, S: Spi> Machine<'a, S> {
-    pub(super) fn new(locals: Locals<'a, S>) -> Self {
+    /// `generation`: that of the environment with which the call began.
+    pub(super) fn new(locals: Locals<'a, S>, generation: u64) -> Self {
         Self {
             activation: Activation::begin(locals.spi.call_stack(), locals.body),
+            direct: Direct::new(&locals, generation),
             locals,
             controls: Vec::new(),
             row_count: 0,
@@ -53,33 +65,44 @@ impl<'a, S: Spi> Machine<'a, S> {
         let body = self.locals.body;
         while let Some(instruction) = body.program.code.get(self.next) {
             self.activation.reach(self.next);
-            self.next += 1;
-            let error = match &instruction.op {
-                Op::Return(value) => {
-                    let value = match value {
-                        Some(value) => Box::pin(self.locals.evaluate(*value)).await.map(Some),
-                        None => Ok(None),
-                    };
-                    match value {
-                        Ok(value) => return Box::pin(self.finish(results, value)).await,
-                        Err(error) => self.activation.located(error),
-                    }
+            let op = &instruction.op;
+            let error = match self.direct_step(op) {
+                Ok(Progress::Done(rows)) => {
+                    pace(rows).await;
+                    continue;
                 }
-                Op::Reraise => match self.handled() {
-                    Some(error) => error.clone(),
-                    None => self.activation.located(SqlError::new(
-                        state::STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
-                        "RAISE without parameters cannot be used outside an exception handler",
-                    )),
+                Ok(Progress::Pending(known)) => match op {
+                    Op::Return(sql) => match self.result(known, *sql).await {
+                        Ok(value) => return self.finish(results, value).await,
+                        Err(error) => self.activation.located(error),
+                    },
+                    Op::Reraise => match self.handled() {
+                        Some(error) => error.clone(),
+                        None => self.activation.located(SqlError::new(
+                            state::STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+                            "RAISE without parameters cannot be used outside an exception handler",
+                        )),
+                    },
+                    _ => match Box::pin(self.step(op, known, results)).await {
+                        Ok(()) => continue,
+                        Err(error) => self.activation.located(error),
+                    },
                 },
-                op => match self.step(op, results).await {
-                    Ok(()) => continue,
-                    Err(error) => self.activation.located(error),
-                },
+                Err(error) => self.activation.located(error),
             };
+            self.direct.outdate();
             Box::pin(self.handle(error)).await?;
         }
-        Box::pin(self.finish(results, None)).await
+        self.finish(results, None).await
+    }
+
+    /// The value of RETURN or RETURN NEXT, if it has one.
+    async fn result(&mut self, known: Option<Typed>, sql: Option<Sql>) -> SqlResult<Option<Typed>> {
+        if let (None, Some(sql)) = (&known, sql) {
+            return Box::pin(self.locals.evaluate(sql)).await.map(Some);
+        }
+        pace(STATEMENT_ROWS).await;
+        Ok(known)
     }
 
     async fn finish(&mut self, results: &mut Results<'_>, value: Option<Typed>) -> SqlResult<Datum> {
@@ -87,48 +110,69 @@ impl<'a, S: Spi> Machine<'a, S> {
         results.last(&self.locals, value).await
     }
 
-    /// The instructions of tight loops, which allocate no future.
-    async fn step(&mut self, op: &'a Op, results: &mut Results<'_>) -> SqlResult<()> {
+    /// Moves past the next instruction, and runs it unless it may have to wait.
+    fn direct_step(&mut self, op: &'a Op) -> SqlResult<Progress> {
+        let address = self.next;
+        self.next += 1;
         match op {
-            Op::Assign { target, path, value } => {
-                let value = self.locals.evaluate(*value).await?;
-                self.locals.assign_target(target, path, value).await?;
-            }
             Op::Jump { to, controls } => {
                 self.unwind(*controls)?;
-                if std::mem::replace(&mut self.next, *to) > *to {
-                    pace(1).await;
-                }
-            }
-            Op::JumpUnless { condition, to } => {
-                if !self.locals.holds(*condition).await? {
-                    self.next = *to;
-                }
+                self.next = *to;
+                return Ok(Progress::Done(1));
             }
             Op::Next { targets, to } => {
-                let Some(Control::Loop(running)) = self.controls.last_mut() else {
-                    return Err(SqlError::internal("a loop has no state"));
-                };
-                if !running.advance(&mut self.locals, targets).await? {
-                    self.unwind(self.controls.len() - 1)?;
-                    self.next = *to;
+                match innermost(&mut self.controls)?.advance_directly(&mut self.locals, targets)? {
+                    Some(true) => {}
+                    Some(false) => self.leave_loop(*to)?,
+                    None => return Ok(Progress::Pending(None)),
                 }
             }
             Op::Block(None) => self.controls.push(Control::Block),
-            _ => Box::pin(self.larger_step(op, results)).await?,
+            _ => {
+                match self.direct.run(&mut self.locals, address, op)? {
+                    Rest::Nothing => {}
+                    Rest::Jump(to) => self.next = to,
+                    Rest::Begin(begun) => self.controls.push(Control::Loop(begun)),
+                    Rest::Result(value) => return Ok(Progress::Pending(Some(value))),
+                    Rest::Everything => return Ok(Progress::Pending(None)),
+                }
+                return Ok(Progress::Done(STATEMENT_ROWS));
+            }
         }
+        Ok(Progress::Done(0))
+    }
+
+    fn leave_loop(&mut self, to: usize) -> SqlResult<()> {
+        self.unwind(self.controls.len() - 1)?;
+        self.next = to;
         Ok(())
     }
 
-    async fn larger_step(&mut self, op: &'a Op, results: &mut Results<'_>) -> SqlResult<()> {
+    /// The general way of an instruction. `known`: the value that it returns, if that is computed.
+    async fn step(&mut self, op: &'a Op, known: Option<Typed>, results: &mut Results<'_>) -> SqlResult<()> {
+        self.direct.outdate();
         let locals = &mut self.locals;
         let (count, sets_found) = match op {
             Op::Initialize { slot, default } => return locals.initialize(*slot, *default).await,
-            Op::Append {
-                slot,
-                element,
-                otherwise,
-            } => return locals.append(*slot, *element, *otherwise).await,
+            Op::Assign { target, path, value } => {
+                let value = locals.evaluate(*value).await?;
+                return locals.assign_target(target, path, value).await;
+            }
+            Op::Append { slot, otherwise, .. } => {
+                let value = locals.evaluate(*otherwise).await?;
+                return locals.assign(*slot, value).await;
+            }
+            Op::JumpUnless { condition, to } => {
+                if !locals.holds(*condition).await? {
+                    self.next = *to;
+                }
+                return Ok(());
+            }
+            Op::Next { targets, to } => {
+                let running = innermost(&mut self.controls)?;
+                let has_item = Box::pin(running.advance(locals, targets)).await?;
+                return if has_item { Ok(()) } else { self.leave_loop(*to) };
+            }
             Op::Block(Some(handlers)) => {
                 let begun = Box::new(locals.spi.begin_subtransaction().await?);
                 self.controls.push(Control::Guarded(begun, handlers));
@@ -143,7 +187,10 @@ impl<'a, S: Spi> Machine<'a, S> {
                 return Err(SqlError::new(state::CASE_NOT_FOUND, "case not found")
                     .hint("Add an ELSE part to the CASE statement."));
             }
-            Op::ReturnNext(value) => return Box::pin(results.next(locals, *value)).await,
+            Op::ReturnNext(sql) => {
+                let value = self.result(known, *sql).await?;
+                return results.next(&self.locals, value).await;
+            }
             Op::ReturnQuery(source) => (Box::pin(results.query(locals, source)).await?, true),
             Op::Perform(query) => (Box::pin(locals.perform(*query)).await?, true),
             Op::Execute { source, into } => Box::pin(locals.execute(source, into.as_ref())).await?,
@@ -175,13 +222,9 @@ impl<'a, S: Spi> Machine<'a, S> {
             Op::EndTransaction { is_commit, chain } => {
                 return locals.spi.end_transaction(*is_commit, *chain).await;
             }
-            Op::Assign { .. }
-            | Op::Jump { .. }
-            | Op::JumpUnless { .. }
-            | Op::Next { .. }
-            | Op::Block(None)
-            | Op::Return(_)
-            | Op::Reraise => return Err(SqlError::internal("an instruction was passed over")),
+            Op::Jump { .. } | Op::Block(None) | Op::Return(_) | Op::Reraise => {
+                return Err(SqlError::internal("an instruction was passed over"));
+            }
         };
         self.row_count = count;
         match sets_found {
@@ -236,6 +279,14 @@ impl<'a, S: Spi> Machine<'a, S> {
             return Ok(());
         }
         Err(error)
+    }
+}
+
+/// The loop whose body ends or begins.
+fn innermost<'c, S: Spi>(controls: &'c mut [Control<'_, S>]) -> SqlResult<&'c mut Loop> {
+    match controls.last_mut() {
+        Some(Control::Loop(running)) => Ok(running),
+        _ => Err(SqlError::internal("a loop has no state")),
     }
 }
 

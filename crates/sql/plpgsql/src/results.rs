@@ -4,7 +4,7 @@ use futures::TryStreamExt;
 use meridian_sql_executor::{BATCH, BATCH_BYTES, Output};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::Row;
-use meridian_sql_parser::plpgsql::{Slot, Source, Sql};
+use meridian_sql_parser::plpgsql::{Slot, Source};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::variables::{Fields, Shape};
@@ -57,12 +57,15 @@ impl<'a> Results<'a> {
         }
     }
 
-    /// Sends what is left. `value`: that of RETURN.
-    pub(super) async fn finish(mut self, value: Datum) {
-        if !self.routine.returns_set {
+    /// Sends what is left. The value of RETURN is returned if it has nowhere to go.
+    pub(super) async fn finish(mut self, value: Datum) -> Datum {
+        if !self.routine.returns_set && self.out.is_some() {
             self.batch.push(vec![value]);
+            self.send().await;
+            return Datum::Null;
         }
         self.send().await;
+        value
     }
 
     /// The result of a body that has ended, with the value of RETURN or without one.
@@ -105,9 +108,13 @@ impl<'a> Results<'a> {
     }
 
     /// RETURN NEXT
-    pub(super) async fn next(&mut self, locals: &Locals<'_, impl Spi>, value: Option<Sql>) -> SqlResult<()> {
+    pub(super) async fn next(
+        &mut self,
+        locals: &Locals<'_, impl Spi>,
+        value: Option<Typed>,
+    ) -> SqlResult<()> {
         let value = match value {
-            Some(value) => self.converted(locals, locals.evaluate(value).await?).await?,
+            Some(value) => self.converted(locals, value).await?,
             None => self.of_outputs(locals)?,
         };
         locals.spi.check_result(&self.shape)?;
@@ -155,10 +162,7 @@ impl<'a> Results<'a> {
     }
 
     fn of_outputs(&self, locals: &Locals<'_, impl Spi>) -> SqlResult<Datum> {
-        let values = self
-            .outputs
-            .iter()
-            .map(|slot| Ok(locals.local(*slot)?.value.clone()));
+        let values = self.outputs.iter().map(|slot| Ok(locals.value(*slot)?.clone()));
         let mut values = values.collect::<SqlResult<Row>>()?;
         Ok(
             match self
@@ -173,11 +177,18 @@ impl<'a> Results<'a> {
         )
     }
 
-    /// Unlike an assignment, RETURN needs a row to fit.
     async fn converted(&mut self, locals: &Locals<'_, impl Spi>, (value, shape): Typed) -> SqlResult<Datum> {
+        let has_type = shape.ty == self.shape.ty && shape.ty.oid != Oid::RECORD;
+        match has_type || value.is_null() && self.routine.result == Oid::TRIGGER {
+            true => Ok(value),
+            false => Box::pin(self.coerced(locals, (value, shape))).await,
+        }
+    }
+
+    /// Unlike an assignment, RETURN needs a row to fit.
+    async fn coerced(&mut self, locals: &Locals<'_, impl Spi>, (value, shape): Typed) -> SqlResult<Datum> {
         let is_trigger = self.routine.result == Oid::TRIGGER;
         match (&value, &self.shape.fields) {
-            (Datum::Null, _) if is_trigger => return Ok(value),
             (Datum::Record(_), Some(fields)) if shape.ty != self.shape.ty || shape.ty.oid == Oid::RECORD => {
                 let what = match is_trigger {
                     true => "returned row structure does not match the structure of the triggering table",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_sql_binder::{Binder, Shape, Variables};
 use meridian_sql_executor::Rows;
 use meridian_sql_ir::catalog::Routine;
-use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_ir::expr::{Env, Expr, Fields, Kind, Row};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
@@ -26,6 +26,16 @@ pub trait Spi: Sized + Sync + 'static {
 
     /// The catalog and the settings as the statements of the call have left them.
     fn env(&self) -> SqlResult<Arc<Env>>;
+
+    /// The same with the number of its generation. While that stays, so do the transaction,
+    /// the catalog, the user and the settings, also from one call to the next.
+    fn generation(&self) -> SqlResult<(u64, Arc<Env>)>;
+
+    /// How the value of a query is computed in this generation, for variables of these types.
+    fn expression(&self, statement: &Self::Statement, variables: &dyn Variables) -> SqlResult<Expression>;
+
+    /// What [`Self::cast`] computes in this generation from a row of one value, if anything.
+    fn conversion(&self, from: Type, to: Type) -> SqlResult<Option<Arc<Simple>>>;
 
     /// A frame for binding names.
     fn frame(&self) -> SqlResult<Self::Frame>;
@@ -48,11 +58,12 @@ pub trait Spi: Sized + Sync + 'static {
     /// Converts a value by an assignment cast, or else through its text.
     fn cast(&self, value: Datum, from: Type, to: Type) -> impl Future<Output = SqlResult<Datum>> + Send;
 
-    /// The value of a query with one column and at most one row.
+    /// The value of a query with one column and at most one row. `values`: the variables, by slot.
     fn value(
         &self,
         statement: &Self::Statement,
         variables: &dyn Variables,
+        values: &[Datum],
     ) -> impl Future<Output = SqlResult<(Datum, Shape)>> + Send;
 
     /// Runs a statement. A query stops after `limit` rows.
@@ -136,6 +147,45 @@ pub trait Statement: Sized + Send + Sync {
 pub trait Frame {
     /// A binder for a statement with this text.
     fn binder<'a>(&'a self, text: &'a str) -> Binder<'a>;
+}
+
+/// How an expression of a body is computed.
+pub enum Expression {
+    /// It has no valid plan.
+    Unplanned,
+    /// By the operators of a plan.
+    Query,
+    /// Without them.
+    Simple(Arc<Simple>),
+}
+
+/// An expression without tables and subqueries. Its row is that of all variables, by slot.
+pub struct Simple {
+    /// The lowered expression.
+    pub expr: Expr,
+    /// The type of its value.
+    pub shape: Shape,
+    /// Whether only the executor can evaluate it.
+    pub can_wait: bool,
+    pub(super) is_volatile: bool,
+    pub(super) variables: Vec<usize>,
+}
+
+impl Simple {
+    /// `variables`: the slot for each parameter of the expression.
+    pub fn new(mut expr: Expr, shape: Shape, variables: Vec<usize>) -> Self {
+        expr.replace(&mut |node| match node.kind {
+            Kind::Param(index) => Some(Expr::column(*variables.get(index)?, node.ty)),
+            _ => None,
+        });
+        Self {
+            can_wait: expr.can_wait(),
+            is_volatile: expr.any(&mut Expr::is_volatile_node),
+            expr,
+            shape,
+            variables,
+        }
+    }
 }
 
 /// The result of a statement that has ended.

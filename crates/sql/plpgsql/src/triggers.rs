@@ -29,11 +29,12 @@ pub async fn call_trigger(
         old,
         new,
     } = call;
+    let (generation, env) = spi.generation()?;
     // Plans depend on the trigger, because it names the transition tables.
-    let body = Body::of(spi, routine, &[trigger.oid], |catalog| {
+    let body = Body::of(spi, &env, routine, &[trigger.oid], |catalog| {
         trigger_parameters(shape_of(catalog, relation.oid().row_type().into()))
     })?;
-    let mut locals = Locals::new(spi, &body)?;
+    let mut locals = Locals::new(spi, &body, env)?;
     let shape = locals.declared(0)?.ty.clone();
     let fields = shape.fields.clone().unwrap_or_default();
     let record = |row: Option<Row>| row.map(|row| locals.record(row, &fields)).unwrap_or_default();
@@ -64,11 +65,9 @@ pub async fn call_trigger(
             .map(|array| Datum::Array(array.into()))
             .unwrap_or_default(),
     ];
-    for (slot, value) in values.into_iter().enumerate() {
-        locals.set(slot, value)?;
-    }
+    locals.receive_first(values)?;
     let mut results = Results::new(routine, shape, Vec::new(), None);
-    Ok(match Machine::new(locals).run(&mut results).await? {
+    Ok(match Machine::new(locals, generation).run(&mut results).await? {
         Datum::Record(row) => Some(row.to_vec()),
         _ => None,
     })

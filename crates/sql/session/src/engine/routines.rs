@@ -9,6 +9,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | `spi` | the user, the settings and the catalog of one call |
+//! | `generation` | what calls share while those stay the same |
+//! | `expressions` | simple expressions and casts |
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
@@ -22,6 +24,8 @@
 
 mod detached;
 mod embedded;
+mod expressions;
+mod generation;
 pub(crate) mod inspection;
 mod interpreter;
 mod simple_functions;
@@ -35,6 +39,7 @@ mod unplanned;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_sql_ddl::Numbers;
 use meridian_sql_executor::{ConstraintModes, ExecutionContext, Routines, Rows, TriggerCall, produce};
@@ -72,6 +77,7 @@ pub(crate) struct RoutineRuntime {
     pub(super) pending: Mutex<Pending>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
+    generations: generation::Generations,
     simple_functions: Mutex<Vec<simple_functions::SimpleFunction>>,
     /// How many statements are changing the catalog. Each has its own copy meanwhile.
     changing: AtomicUsize,
@@ -134,6 +140,7 @@ impl RoutineRuntime {
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
             cursors,
             calls: OnceLock::new(),
+            generations: generation::Generations::default(),
             simple_functions: Mutex::default(),
             changing: AtomicUsize::new(0),
         }
@@ -169,13 +176,13 @@ impl Routines for RoutineRuntime {
     /// EXECUTE was checked when the trigger was created.
     fn call_trigger<'a>(
         self: Arc<Self>,
-        run: &'a ExecutionContext,
+        run: ExecutionContext,
         env: &'a Env,
         routine: &'a Arc<Routine>,
         call: TriggerCall<'a>,
     ) -> BoxFuture<'a, SqlResult<Option<Row>>> {
         Box::pin(guarded(async move {
-            let spi = Spi::enter(self, run, env, routine)?;
+            let spi = Spi::with_run(self, run, env, routine)?;
             let row = plpgsql::call_trigger(&spi, routine, call).await;
             let row = row.map_err(without_position)?;
             spi.leave().await.map(|()| row)
@@ -189,20 +196,44 @@ impl Routines for RoutineRuntime {
         callee: &Arc<Callee>,
         args: Vec<Datum>,
     ) -> SqlResult<Rows<'static>> {
-        // Everyone may call it unless its ACL says otherwise. Within a view, too, the rights of the
-        // current user count.
-        if !callee.routine.acl.is_empty()
-            && let Some(object) = env.catalog.object(callee.routine.oid)
-        {
-            let user = run.opened_by.get().unwrap_or(&env.context.user);
-            require(&env.context, user, object, Privilege::Execute)?;
-        }
-        Ok(results(
-            Spi::enter(self, run, env, &callee.routine)?,
-            callee.clone(),
-            args,
-        ))
+        require_execute(run, env, &callee.routine)?;
+        let spi = Spi::enter(self, run, env, &callee.routine)?;
+        Ok(results(spi, callee.clone(), args))
     }
+
+    fn call_scalar<'a>(
+        self: Arc<Self>,
+        run: &'a ExecutionContext,
+        env: &'a Env,
+        callee: &'a Arc<Callee>,
+        args: Vec<Datum>,
+    ) -> BoxFuture<'a, SqlResult<Datum>> {
+        if callee.routine.language == Language::Sql {
+            return Box::pin(async move {
+                let rows: Vec<Row> = Routines::call(self, run, env, callee, args)?.try_concat().await?;
+                Ok(rows.into_iter().flatten().next().unwrap_or_default())
+            });
+        }
+        Box::pin(guarded(async move {
+            require_execute(run, env, &callee.routine)?;
+            let spi = Spi::enter(self, run, env, &callee.routine)?;
+            let value = plpgsql::call(&spi, callee, args, None).await;
+            let value = value.map_err(without_position)?;
+            spi.leave().await.map(|()| value)
+        }))
+    }
+}
+
+/// Everyone may call a routine unless its ACL says otherwise. Within a view, too, the rights of the
+/// current user count.
+fn require_execute(run: &ExecutionContext, env: &Env, routine: &Routine) -> SqlResult<()> {
+    if !routine.acl.is_empty()
+        && let Some(object) = env.catalog.object(routine.oid)
+    {
+        let user = run.opened_by.get().unwrap_or(&env.context.user);
+        require(&env.context, user, object, Privilege::Execute)?;
+    }
+    Ok(())
 }
 
 fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
@@ -210,7 +241,7 @@ fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
         guarded(async move {
             let result = match callee.routine.language {
                 Language::Sql => sql::call(&spi, &callee, args, &mut out).await,
-                Language::PlPgSql => plpgsql::call(&spi, &callee, args, &mut out).await,
+                Language::PlPgSql => plpgsql::call(&spi, &callee, args, Some(&mut out)).await.map(drop),
             };
             result.map_err(without_position)?;
             spi.leave().await

@@ -1,8 +1,8 @@
 //! A statement in the body of a routine, with its plan.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use meridian_sql_binder::{Checks, Conflict, Shape, Variables};
 use meridian_sql_ir::catalog::{Basis, Catalog};
@@ -41,7 +41,9 @@ pub(super) struct Planned {
     pub(super) statement: StatementPlan,
     /// `None`: it returns no rows.
     pub(super) columns: Option<Fields>,
+    /// Whether it only computes one expression, without a subquery.
     is_simple: bool,
+    expression: OnceLock<Arc<plpgsql::Simple>>,
 }
 
 /// What binding a statement with variables has shown.
@@ -136,8 +138,8 @@ impl Embedded {
             settings: context.settings.clone(),
             columns: (is_query || !statement.columns.is_empty()).then(|| fields_of(&statement.columns)),
             is_simple: matches!(statement.properties.shown, Shown::Nothing)
-                && statement.properties.implied_reads.is_empty()
-                && only_value(&statement.plan).is_some_and(|value| !value.can_wait()),
+                && only_value(&statement.plan).is_some_and(|value| !value.has_subplan()),
+            expression: OnceLock::new(),
             bound,
             statement,
         });
@@ -149,7 +151,20 @@ impl Embedded {
 impl Planned {
     /// The expression that is all that it computes, if that needs no executor.
     pub(super) fn simple(&self) -> Option<&Expr> {
-        only_value(&self.statement.plan).filter(|_| self.is_simple)
+        let needs_run = self.expression()?.can_wait || !self.statement.properties.implied_reads.is_empty();
+        only_value(&self.statement.plan).filter(|_| !needs_run)
+    }
+
+    /// The expression that is all that it computes, over the row of all variables.
+    pub(super) fn expression(&self) -> Option<&Arc<plpgsql::Simple>> {
+        let value = only_value(&self.statement.plan).filter(|_| self.is_simple)?;
+        let [shape] = self.bound.shapes.as_slice() else {
+            return None;
+        };
+        Some(self.expression.get_or_init(|| {
+            let slots = self.bound.variables.iter().map(|(slot, _)| *slot).collect();
+            Arc::new(plpgsql::Simple::new(value.clone(), shape.clone(), slots))
+        }))
     }
 }
 

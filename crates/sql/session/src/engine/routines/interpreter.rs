@@ -8,7 +8,9 @@ use meridian_sql_executor::{ExecutionContext, Rows};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_parser::ast::Direction;
-use meridian_sql_plpgsql::{self as plpgsql, CachedBody, CallStack, Collected, Fetched, Statement as _};
+use meridian_sql_plpgsql::{
+    self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, Simple, Statement as _,
+};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -25,7 +27,19 @@ impl plpgsql::Spi for Spi {
     type Subtransaction = Subtransaction;
 
     fn env(&self) -> SqlResult<Arc<Env>> {
-        Ok(self.present()?.env)
+        self.with_state(|state| state.env.clone())
+    }
+
+    fn generation(&self) -> SqlResult<(u64, Arc<Env>)> {
+        self.with_state(|state| (state.generation.number, state.env.clone()))
+    }
+
+    fn expression(&self, statement: &Embedded, variables: &dyn Variables) -> SqlResult<Expression> {
+        Ok(self.expression_in(&self.present()?, statement, variables))
+    }
+
+    fn conversion(&self, from: Type, to: Type) -> SqlResult<Option<Arc<Simple>>> {
+        self.cast_between(from, to)
     }
 
     fn frame(&self) -> SqlResult<Frame> {
@@ -59,6 +73,9 @@ impl plpgsql::Spi for Spi {
     }
 
     fn check_result(&self, shape: &Shape) -> SqlResult<()> {
+        if shape.fields.is_none() && shape.ty.oid.built_in().is_some() {
+            return Ok(());
+        }
         let now = self.level().host.pending.lock().catalog.clone();
         match Arc::ptr_eq(&now, &self.first_catalog) || self.level().host.is_changing() {
             true => Ok(()),
@@ -78,8 +95,9 @@ impl plpgsql::Spi for Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
+        values: &[Datum],
     ) -> impl Future<Output = SqlResult<(Datum, Shape)>> {
-        self.value(statement, variables)
+        self.value(statement, variables, values)
     }
 
     async fn run(

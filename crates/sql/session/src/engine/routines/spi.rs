@@ -4,7 +4,7 @@
 //! SET in a body is a request, like a call of `set_config()`. Each statement runs with the requests
 //! so far, and the session applies them at the end.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -13,21 +13,19 @@ use std::task::Poll;
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::routine::Language;
-use meridian_sql_ir::catalog::{Catalog, PG_CATALOG, Routine};
-use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::catalog::{Catalog, Routine};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Volatility;
-use meridian_sql_optimizer::optimize_expr;
 use meridian_sql_plpgsql::{CachedBody, CallStack};
 use meridian_sql_types::settings::SettingRequest;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use super::detached::Sandbox;
+use super::generation::Generation;
 use super::transactions::Control;
 use super::{Embedded, RoutineRuntime};
-use crate::engine::client::search_path_of;
 use crate::engine::cursor::DefinerCall;
 use crate::engine::frame::Frame;
 use crate::engine::tracking::Recorder;
@@ -39,7 +37,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// The environment of the body of a routine.
 pub(crate) struct Spi {
-    level: Mutex<Arc<Level>>,
+    state: Mutex<State>,
     pub(super) calls: Arc<CallStack<Self>>,
     /// If it may end transactions.
     pub(super) control: Option<Arc<Control>>,
@@ -56,8 +54,6 @@ pub(crate) struct Spi {
     /// If it has a user or settings of its own: the caller's context, and the names of those.
     caller: Option<(Arc<Context>, Vec<String>)>,
     definer: Option<DefinerCall>,
-    present: Mutex<Present>,
-    casts: Mutex<Vec<(Type, Type, Arc<Expr>)>>,
 }
 
 /// What a call has of its present transaction.
@@ -73,12 +69,19 @@ pub(in crate::engine) struct Level {
 pub(super) struct Present {
     pub(super) env: Arc<Env>,
     pub(super) search_path: Arc<[Oid]>,
+}
+
+/// What the statements of a call can change.
+pub(super) struct State {
+    level: Arc<Level>,
+    pub(super) env: Arc<Env>,
+    pub(super) generation: Arc<Generation>,
     /// Those that the context reflects.
     requests: Vec<SettingRequest>,
 }
 
-/// A routine, and the types of its parameters in a call.
-type BodyKey = (Oid, Vec<Oid>);
+/// The bodies of a routine, by the types of its parameters in a call.
+type Bodies = BTreeMap<Vec<Oid>, Arc<Compiled>>;
 
 /// The body of a routine, which its first call compiles.
 #[derive(Default)]
@@ -93,7 +96,7 @@ pub(super) struct Compiled {
 pub(in crate::engine) struct Kept {
     /// Counts their statements.
     pub(in crate::engine) recorder: OnceLock<Mutex<Recorder>>,
-    bodies: Mutex<HashMap<BodyKey, Arc<Compiled>>>,
+    bodies: Mutex<BTreeMap<Oid, Bodies>>,
     /// The length of the texts that were compiled since `bodies` was empty.
     body_bytes: AtomicUsize,
     pub(super) sandboxes: Mutex<Vec<Sandbox>>,
@@ -139,9 +142,19 @@ impl Spi {
             .control
             .get()
             .filter(|_| is_plain && routine.language == Language::PlPgSql);
-        let control = control.and_then(|control| control.clone().downcast().ok());
+        let mut spi = Self::with_run(host, run.for_routine()?, env, routine)?;
+        spi.control = control.and_then(|control| control.clone().downcast().ok());
+        Ok(spi)
+    }
+
+    /// Begins a call whose body has this run. It cannot end transactions.
+    pub(super) fn with_run(
+        host: Arc<RoutineRuntime>,
+        run: ExecutionContext,
+        env: &Env,
+        routine: &Routine,
+    ) -> SqlResult<Self> {
         run.transaction.locks.note_read(routine.oid.0);
-        let run = run.for_routine()?;
         let (mut base, mut caller) = (env.context.clone(), None);
         if routine.is_security_definer || !routine.settings.is_empty() {
             let mut context = with_requests(&base, &base.requests.lock())?;
@@ -158,36 +171,32 @@ impl Spi {
             .then(|| DefinerCall::begin(&host.cursors, &routine.owner, &env.context.user));
         let env = Env::new(base.clone(), env.catalog.clone());
         let has_standard_body = routine.standard_body.is_some();
+        let (calls, context) = (host.calls.get_or_init(Arc::default).clone(), base.clone());
+        let level = Arc::new(Level { host, run, context });
         Ok(Self {
-            calls: host.calls.get_or_init(Arc::default).clone(),
+            calls,
             definer,
-            level: Mutex::new(Arc::new(Level {
-                host,
-                run,
-                context: base.clone(),
-            })),
-            control,
+            control: None,
             subtransactions: AtomicUsize::new(0),
             is_volatile: routine.volatility == Volatility::Volatile,
             has_standard_body,
             first_catalog: env.catalog.clone(),
             base,
             caller,
-            present: Mutex::new(Present::new(env, Vec::new(), has_standard_body)),
-            casts: Mutex::default(),
+            state: Mutex::new(State::new(level, env, Vec::new(), has_standard_body)),
         })
     }
 
     pub(in crate::engine) fn level(&self) -> Arc<Level> {
-        self.level.lock().clone()
+        self.state.lock().level.clone()
     }
 
     /// Goes on in the transaction of this frame.
     pub(super) fn move_to(&self, host: Arc<RoutineRuntime>, frame: &Frame) {
         host.calls.get_or_init(|| self.calls.clone());
         let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
-        *self.level.lock() = Arc::new(Level { host, run, context });
-        *self.present.lock() = Present::new((*frame.env).clone(), Vec::new(), self.has_standard_body);
+        let level = Arc::new(Level { host, run, context });
+        *self.state.lock() = State::new(level, (*frame.env).clone(), Vec::new(), self.has_standard_body);
     }
 
     /// Ends a call that has succeeded. What it has set stays, except that SET LOCAL ends with the
@@ -208,77 +217,50 @@ impl Spi {
     }
 
     pub(super) fn present(&self) -> SqlResult<Present> {
-        let level = self.level();
-        let (mut present, pending) = (self.present.lock(), level.host.pending.lock());
-        let requests = self.base.requests.lock();
-        let catalog = match level.host.is_changing() {
-            true => &present.env.catalog,
-            false => &pending.catalog,
-        };
-        if !Arc::ptr_eq(catalog, &present.env.catalog) || *requests != present.requests {
-            let mut context = with_requests(&level.context, &requests)?;
-            let mut created = pending.temporary.iter();
-            let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
-            let known = present.env.context.temporary_schema;
-            context.temporary_schema = schema.or(known);
-            if let Some(roles) = &pending.roles {
-                context.roles = roles.clone();
-            }
-            let env = Env {
-                context: Arc::new(context),
-                catalog: catalog.clone(),
-                ..(*present.env).clone()
-            };
-            *present = Present::new(env, requests.clone(), self.has_standard_body);
-        }
-        Ok(Present {
-            env: present.env.clone(),
-            search_path: present.search_path.clone(),
-            requests: Vec::new(),
+        self.with_state(|state| Present {
+            env: state.env.clone(),
+            search_path: state.generation.search_path.clone(),
         })
     }
 
-    /// Converts a value by an assignment cast, or else through its text.
-    pub(crate) async fn cast(&self, value: Datum, from: Type, to: Type) -> SqlResult<Datum> {
-        let is_same = from == to || from.oid == to.oid && to.modifier < 0;
-        if is_same || value.is_null() && to.oid.built_in().is_some() {
-            return Ok(value);
+    /// Reads the state with which the next statement runs.
+    pub(super) fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> SqlResult<T> {
+        let mut state = self.state.lock();
+        if let Some(changed) = self.changed(&state)? {
+            *state = changed;
         }
-        let Present {
-            env,
-            search_path,
-            requests: _,
-        } = self.present()?;
-        let known = self
-            .casts
-            .lock()
-            .iter()
-            .find(|known| (known.0, known.1) == (from, to))
-            .cloned();
-        let cast = match known {
-            Some((_, _, cast)) => cast,
-            None => {
-                let mut binder =
-                    meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &search_path, "", Vec::new());
-                let given = Expr::new(Kind::Param(0), env.catalog.base_type(from));
-                let bound = binder
-                    .coerce(given.clone(), to, CastContext::Assignment)
-                    .or_else(|_| {
-                        let text = binder.coerce(given, Oid::TEXT.into(), CastContext::Explicit)?;
-                        // An explicit cast with a typmod would truncate a value that is too long.
-                        let read = binder.coerce(text, to.oid.into(), CastContext::Explicit)?;
-                        binder.coerce(read, to, CastContext::Assignment)
-                    })?;
-                let cast = Arc::new(optimize_expr(bound, &env.context, &env.catalog)?);
-                self.casts.lock().push((from, to, cast.clone()));
-                cast
-            }
+        Ok(read(&state))
+    }
+
+    /// The successor of a state, if there is another catalog or there are other requests.
+    fn changed(&self, state: &State) -> SqlResult<Option<State>> {
+        let level = &state.level;
+        let (pending, requests) = (level.host.pending.lock(), self.base.requests.lock());
+        let catalog = match level.host.is_changing() {
+            true => &state.env.catalog,
+            false => &pending.catalog,
         };
-        let env = Arc::new(Env {
-            params: Arc::new([value]),
-            ..(*env).clone()
-        });
-        self.level().run.eval(&cast, &[], &env).await
+        if Arc::ptr_eq(catalog, &state.env.catalog) && *requests == state.requests {
+            return Ok(None);
+        }
+        let mut context = with_requests(&level.context, &requests)?;
+        let mut created = pending.temporary.iter();
+        let schema = created.find_map(|(oid, _)| Some(catalog.object(*oid)?.schema()));
+        context.temporary_schema = schema.or(state.env.context.temporary_schema);
+        if let Some(roles) = &pending.roles {
+            context.roles = roles.clone();
+        }
+        let env = Env {
+            context: Arc::new(context),
+            catalog: catalog.clone(),
+            ..(*state.env).clone()
+        };
+        Ok(Some(State::new(
+            level.clone(),
+            env,
+            requests.clone(),
+            self.has_standard_body,
+        )))
     }
 
     /// The compiled body of a routine, which the session caches. `key`: what else it depends on.
@@ -286,9 +268,8 @@ impl Spi {
         let Kept {
             bodies, body_bytes, ..
         } = Kept::of(&self.base)?;
-        let key = (routine.oid, key.to_vec());
         let mut bodies = bodies.lock();
-        if let Some(known) = bodies.get(&key)
+        if let Some(known) = bodies.get(&routine.oid).and_then(|all| all.get(key))
             && std::ptr::eq(known.routine.as_ptr(), Arc::as_ptr(routine))
         {
             return Ok(known.clone());
@@ -298,22 +279,37 @@ impl Spi {
             ..Compiled::default()
         });
         let earlier_bytes = body_bytes.fetch_add(routine.body.len(), Ordering::Relaxed);
-        if bodies.len() >= MAX_BODIES || earlier_bytes > MAX_BODY_BYTES {
+        if bodies.values().map(Bodies::len).sum::<usize>() >= MAX_BODIES || earlier_bytes > MAX_BODY_BYTES {
             body_bytes.store(routine.body.len(), Ordering::Relaxed);
             bodies.clear();
         }
-        bodies.insert(key, body.clone());
+        bodies
+            .entry(routine.oid)
+            .or_default()
+            .insert(key.to_vec(), body.clone());
         Ok(body)
     }
 }
 
-impl Present {
-    fn new(env: Env, requests: Vec<SettingRequest>, has_standard_body: bool) -> Self {
+impl Level {
+    /// The run for a statement of a body.
+    pub(super) fn statement_run(&self, is_volatile: bool) -> ExecutionContext {
+        let mut run = self.run.for_statement(is_volatile);
+        let pending = self.host.pending.lock();
+        if pending.has_changed {
+            run.committed = Some(pending.committed.clone());
+            run.locking.has_new_parents |= pending.has_new_parents;
+        }
+        run
+    }
+}
+
+impl State {
+    fn new(level: Arc<Level>, env: Env, requests: Vec<SettingRequest>, has_standard_body: bool) -> Self {
+        let Level { host, run, .. } = &*level;
         Self {
-            search_path: match has_standard_body {
-                true => Arc::new([PG_CATALOG]),
-                false => search_path_of(&env.context, &env.catalog),
-            },
+            generation: host.generations.of(&env, &run.transaction, has_standard_body),
+            level,
             env: Arc::new(env),
             requests,
         }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::Rows;
-use meridian_sql_ir::expr::{Env, Fields, Row};
+use meridian_sql_executor::{ExecutionContext, Rows};
+use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
 use meridian_sql_plpgsql::{Collected, Spi as _, Statement as _};
@@ -109,14 +109,8 @@ impl Opened {
 impl Spi {
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
         let level = self.level();
-        let mut run = level.run.for_statement(self.is_volatile);
-        let pending = level.host.pending.lock();
-        if pending.has_changed {
-            run.committed = Some(pending.committed.clone());
-            run.locking.has_new_parents |= pending.has_new_parents;
-        }
         Frame {
-            run: Arc::new(run),
+            run: Arc::new(level.statement_run(self.is_volatile)),
             env: present.env,
             search_path: present.search_path,
             statistics: level.host.statistics.clone(),
@@ -161,26 +155,11 @@ impl Spi {
     }
 
     /// The value of a query with one column and at most one row.
-    pub(crate) async fn value(
+    pub(super) async fn computed_value(
         &self,
         query: &Embedded,
         variables: &dyn Variables,
     ) -> SqlResult<(Datum, Shape)> {
-        let present = self.present()?;
-        if let Some(planned) = query.planned(&present, variables)
-            && let (Some(expr), [shape]) = (planned.simple(), planned.bound.shapes.as_slice())
-        {
-            pace(STATEMENT_ROWS).await;
-            let env = Env {
-                params: planned.bound.values(variables),
-                ..(*present.env).clone()
-            };
-            return Ok((expr.eval(&[], &env)?, shape.clone()));
-        }
-        Box::pin(self.computed_value(query, variables)).await
-    }
-
-    async fn computed_value(&self, query: &Embedded, variables: &dyn Variables) -> SqlResult<(Datum, Shape)> {
         let (mut opened, planned) = self.begin(query, variables, Reading::AsValue).await?;
         let shapes = planned.as_ref().map_or(&[][..], |planned| &planned.bound.shapes);
         let [shape] = shapes else {
@@ -226,14 +205,19 @@ impl Spi {
         }
         self.share_control(&frame);
         // Only the first evaluation of a simple expression comes here, and PostgreSQL counts none.
-        let call = match reading == Reading::AsValue && planned.simple().is_some() {
+        let call = match reading == Reading::AsValue && planned.expression().is_some() {
             true => None,
             false => NestedCall::begin(&frame, &statement.prepared.statement),
         };
         let is_kept = reading == Reading::Streaming;
         let mut rows = frame.open(&planned.statement).await?;
-        // The rows of a loop outlast a transaction that its body ends.
-        if is_change || !is_query || is_kept && self.control.is_some() {
+        if is_change && planned.columns.is_none() {
+            let done = ExecutionContext::drain(rows).await;
+            self.follow_transaction();
+            done?;
+            rows = stream::empty().boxed();
+        } else if is_change || !is_query || is_kept && self.control.is_some() {
+            // The rows of a loop outlast a transaction that its body ends.
             let all = frame.run.buffered(rows, &frame.env).await;
             self.follow_transaction();
             rows = all?;

@@ -18,6 +18,7 @@
 //! | confirms promised locks instead of renewing them, and never asks for one again | a renewal or request would hide that another session has had the lock |
 //! | relies on a promised lock for 2 s from its last request, and gives it up after 6 s | a new owner waits only so long for its holder |
 //! | sends RELEASE in the session of its last request | there it interrupts that request, and cannot overtake it |
+//! | repeats a release that was not awaited, and releases such locks after its commit | the query processor sends them only once |
 //! | names the locker in its commit | its locks then let the commit pass; those in `unlocked` have ended |
 //!
 //! A commit that meets another session's lock is retried until its deadline. After a second,
@@ -44,6 +45,7 @@ use meridian_types::{Key, Lock, LockEntry, LockOutcome, LockRequest, LockerId};
 use crate::client::{Client, Inner};
 use crate::error::Result;
 
+use acquire::Assurance;
 pub(crate) use calls::CallRetries;
 use held::Holder;
 
@@ -108,7 +110,7 @@ impl Locker {
     /// If the user may not write a key, or no owner answers within the client's deadline. Firm
     /// locks, watched keys and the keys of SQL tables need an administrator.
     pub async fn lock(&self, request: LockRequest) -> Result<LockOutcome> {
-        acquire::acquire(self.holder(), &request, false, None, &|_, _| {}).await
+        acquire::acquire(self.holder(), &request, Assurance::Granted, None, &|_, _| {}).await
     }
 
     /// Like [`Self::lock`], and tells `waited` for how long the request has waited for which key. A
@@ -120,7 +122,7 @@ impl Locker {
         first_report: Option<Duration>,
         waited: &(dyn Fn(Key, Duration) + Sync),
     ) -> Result<LockOutcome> {
-        acquire::acquire(self.holder(), &request, false, first_report, waited).await
+        acquire::acquire(self.holder(), &request, Assurance::Granted, first_report, waited).await
     }
 
     /// Like [`Self::lock_reporting`], but the locks are firm, and are not silently taken again
@@ -133,7 +135,19 @@ impl Locker {
         waited: &(dyn Fn(Key, Duration) + Sync),
     ) -> Result<LockOutcome> {
         request.is_firm = true;
-        acquire::acquire(self.holder(), &request, true, first_report, waited).await
+        acquire::acquire(self.holder(), &request, Assurance::Promised, first_report, waited).await
+    }
+
+    /// Like [`Self::lock_reporting`], but does not await owners in other regions. If there are any,
+    /// the grant's `taken` is not empty and the grant says nothing else: the locker gets only the
+    /// free locks, and learns which by asking again. It must not rely on any of these locks yet.
+    pub async fn lock_unawaited(
+        &self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &(dyn Fn(Key, Duration) + Sync),
+    ) -> Result<LockOutcome> {
+        acquire::acquire(self.holder(), &request, Assurance::Sent, first_report, waited).await
     }
 
     /// Whether its promised locks were confirmed so recently that no other session can have been
@@ -154,6 +168,12 @@ impl Locker {
     pub async fn unlock(&self, locks: &[Lock]) {
         self.holder().abandon_held(locks);
         self.holder().release().await;
+    }
+
+    /// Like [`Self::unlock`], but does not await owners in other regions. Later requests through
+    /// the same query processor arrive after the release. `None` stands for all locks.
+    pub async fn unlock_unawaited(&self, locks: Option<&[Lock]>) {
+        self.holder().release_unawaited(locks).await;
     }
 
     /// Releases all locks, like [`Self::unlock`]. The locker can be used again.

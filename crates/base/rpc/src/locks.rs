@@ -15,6 +15,12 @@ use crate::v1::addition::Encoding;
 /// The value of `wanted` that makes a renewal a confirmation (R23a). Nodes that do not know it
 /// renew the locks, and name none as lost.
 pub const CONFIRMING: u32 = u32::MAX;
+/// The value of `wanted` with which a wait says that its locker relies on none of the locks yet.
+/// All ranges may then be tried at once, and locks be released again (R23b).
+pub const CONCURRENT: u32 = u32::MAX - 1;
+/// The same, also for a release, but owners in other regions are not awaited. The answer names
+/// their locks. Nodes that do not know these two values await each owner.
+pub const UNAWAITED: u32 = u32::MAX - 2;
 
 impl From<KeyRange> for v1::KeySpan {
     fn from(range: KeyRange) -> Self {

@@ -1,8 +1,10 @@
 //! Repeats a request for locks until it is done. The server answers about once per second.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_rpc::locks::{CONCURRENT, UNAWAITED};
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -16,11 +18,23 @@ use crate::txn::check_key;
 /// How often a waiter triggers deadlock detection: after each full poll.
 const SEARCH_EVERY: Duration = Duration::from_millis(950);
 
+/// What the caller of a request needs to know of its locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Assurance {
+    /// The request is on its way to owners in other regions (R23b).
+    Sent,
+    Granted,
+    /// They are granted, and their loss is reported (R23a).
+    Promised,
+}
+
 /// A request in progress. Dropping it releases what it may have got and does not keep.
 struct Acquisition<'a> {
     holder: &'a Arc<Holder>,
     request: &'a LockRequest,
-    is_promised: bool,
+    assurance: Assurance,
+    /// The next message probably finds its first lock free.
+    is_advancing: bool,
     /// When the last message was sent.
     asked_at: Instant,
     /// The locks to release at the end.
@@ -48,7 +62,7 @@ impl Drop for Acquisition<'_> {
 pub(super) async fn acquire(
     holder: &Arc<Holder>,
     request: &LockRequest,
-    is_promised: bool,
+    assurance: Assurance,
     first_report: Option<Duration>,
     waited: &(dyn Fn(Key, Duration) + Sync),
 ) -> Result<LockOutcome> {
@@ -56,7 +70,8 @@ pub(super) async fn acquire(
     let mut acquisition = Acquisition {
         holder,
         request,
-        is_promised,
+        assurance,
+        is_advancing: true,
         asked_at: Instant::now(),
         new: holder.prepare_request(&request.locks).await,
         rest: (0..request.locks.len()).collect(),
@@ -134,6 +149,11 @@ impl Acquisition<'_> {
         )
     }
 
+    /// Whether the locker has held none of the locks before, and names each only once.
+    fn relies_on_none(&self) -> bool {
+        BTreeSet::from_iter(&self.new).len() == self.request.locks.len()
+    }
+
     /// The message for the first `count` of the remaining locks.
     fn message(&self, count: usize, seeks_deadlock: bool) -> v1::LockRequest {
         let (action, unchanged_since) = match self.request.wait {
@@ -143,10 +163,15 @@ impl Acquisition<'_> {
             LockWait::Never { unchanged_since, .. } => (Action::Try, unchanged_since),
         };
         let locks = self.locks(&self.rest).take(count);
-        let wanted = self.wanted().unwrap_or_default().min(count);
+        let wanted = match self.wanted() {
+            Some(wanted) => u32::try_from(wanted.min(count)).unwrap_or(u32::MAX),
+            None if self.assurance == Assurance::Sent && self.sent == 1 => UNAWAITED,
+            None if self.is_advancing && self.relies_on_none() => CONCURRENT,
+            None => 0,
+        };
         v1::LockRequest {
             watched: self.request.watched.iter().cloned().map(Into::into).collect(),
-            wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
+            wanted,
             // 0 means "not used" on the wire.
             unchanged_since: unchanged_since.map_or(0, |since| since.0.max(1)),
             seeks_deadlock,
@@ -193,7 +218,7 @@ impl Acquisition<'_> {
         self.holder.hold(
             self.locks(positions),
             self.request.is_firm,
-            self.is_promised.then_some(since),
+            (self.assurance == Assurance::Promised).then_some(since),
         );
         self.grant.newest = self.grant.newest.max(Timestamp(answer.newest));
     }
@@ -210,6 +235,10 @@ impl Acquisition<'_> {
             self.grant.newest_skipped = self.grant.newest_skipped.max(Timestamp(answer.newest_skipped));
         } else {
             self.hold(&asked, answer);
+            if self.assurance == Assurance::Sent && !named.is_empty() {
+                self.holder.note_unawaited();
+                self.grant.taken.extend(named);
+            }
         }
         self.rest.is_empty() || self.wanted() == Some(0)
     }
@@ -218,6 +247,7 @@ impl Acquisition<'_> {
         if self.wanted().is_none() {
             let mut named = self.named(answer);
             self.hold(&named, answer);
+            self.is_advancing = !named.is_empty() && self.request.wait != LockWait::Together;
             named.sort_unstable();
             self.rest
                 .retain(|position| named.binary_search(position).is_err());

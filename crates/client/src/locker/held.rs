@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_rpc::locks::CONFIRMING;
+use meridian_rpc::locks::{CONFIRMING, UNAWAITED};
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{KeyRange, Lock, LockerId};
@@ -30,6 +30,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Leaves time for a further attempt within the lease.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Each release repeats the unconfirmed ones, so it is awaited if these have more locks.
+const MAX_UNCONFIRMED: usize = 256;
 
 /// The state of a locker, shared with its background tasks.
 pub(crate) struct Holder {
@@ -54,7 +56,7 @@ struct State {
     renewer: Option<AbortHandle>,
     /// How many renewals were sent.
     renewals: u64,
-    /// The last one may still reach an owner.
+    /// The last one, or an unawaited request, may still reach an owner.
     is_renewing: bool,
 }
 
@@ -126,6 +128,12 @@ impl Holder {
     /// To be taken before a commit is sent. `None` while a renewal is under way.
     pub(crate) fn mark(&self) -> Option<RenewalMark> {
         self.lock().mark()
+    }
+
+    /// A commit that takes another route may overtake an unawaited request, so a release must
+    /// follow it.
+    pub(super) fn note_unawaited(&self) {
+        self.lock().is_renewing = true;
     }
 
     /// Forgets the locks that a commit has ended, unless a renewal may have taken them again.
@@ -204,15 +212,39 @@ impl Holder {
     /// Releases the abandoned locks. Those that fail stay for the next release, because the owner
     /// keeps them as long as the locker renews others.
     pub(super) async fn release(&self) {
+        self.send_release(0).await;
+    }
+
+    /// Releases these locks, or all. Those of other regions stay abandoned, so an awaited release
+    /// follows in the background: after the next renewal, or when the locker is dropped.
+    pub(super) async fn release_unawaited(&self, locks: Option<&[Lock]>) {
+        let (unconfirmed, held) = {
+            let state = self.lock();
+            (state.abandoned.len(), state.held.len())
+        };
+        match locks {
+            Some(locks) => self.abandon_held(locks),
+            None => self.abandon_all(),
+        }
+        if unconfirmed + held > 0 {
+            let is_awaited = locks.is_some() && unconfirmed > MAX_UNCONFIRMED;
+            self.send_release(if is_awaited { 0 } else { UNAWAITED }).await;
+        }
+    }
+
+    async fn send_release(&self, wanted: u32) {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let Ok(_order) = timeout_at(deadline, self.order.lock()).await else {
             return;
         };
         let locks: Vec<Lock> = self.lock().abandoned.iter().cloned().collect();
         for part in parts(&locks) {
-            let request = self.request(Action::Release, part.iter(), false);
+            let request = v1::LockRequest {
+                wanted,
+                ..self.request(Action::Release, part.iter(), false)
+            };
             let is_settled = match self.call(request, deadline).await {
-                Ok(_) => true,
+                Ok(answer) => answer.taken.is_empty(),
                 Err(failure) => !error_of(failure).1,
             };
             if is_settled {

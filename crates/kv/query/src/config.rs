@@ -52,6 +52,8 @@ pub struct Config {
     pub hedge_percent: u8,
     /// How long one adjudicator may take to answer a question about an outcome, in milliseconds.
     pub outcome_attempt_ms: u64,
+    /// Whether SQL awaits owners in other regions for every lock and release. Costs round trips.
+    pub await_far_owners: bool,
     /// Initial backoff before a retry, in milliseconds. It doubles with each retry and has jitter.
     pub retry_min_ms: u64,
     /// Maximum backoff before a retry, in milliseconds.
@@ -67,6 +69,10 @@ pub struct Config {
     /// configuration.
     #[serde(skip)]
     pub far_storage: Vec<NodeName>,
+    /// The adjudicators of the other regions, until the range map lists the members. Follows from
+    /// the cluster's configuration.
+    #[serde(skip)]
+    pub far_adjudicators: Vec<NodeName>,
     /// The journal nodes that the cluster was created with, the nearest first. Follows from the
     /// cluster's configuration.
     #[serde(skip)]
@@ -98,12 +104,14 @@ impl Default for Config {
             read_attempt_ms: 2_000,
             hedge_percent: 3,
             outcome_attempt_ms: 2_000,
+            await_far_owners: false,
             retry_min_ms: 5,
             retry_max_ms: 500,
             page_bytes: limits::SCAN_PAGE_BYTES,
             drain_ms: 3_000,
             retention: limits::DEFAULT_RETENTION,
             far_storage: Vec::new(),
+            far_adjudicators: Vec::new(),
             journals: Vec::new(),
             restored_at: Timestamp::ZERO,
         }

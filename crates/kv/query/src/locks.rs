@@ -12,10 +12,12 @@
 //! | module | purpose |
 //! |---|---|
 //! | `request` | checks a request, and splits it by range |
+//! | `concurrent` | tries all ranges at once, or does not await those of other regions |
 //! | `owner` | one call to the owner of a range |
 //! | `listing` | the locks of all ranges, and the search for deadlocks in them |
 //! | `deadlock` | decides which member of a cycle gives up |
 
+mod concurrent;
 mod deadlock;
 mod listing;
 mod owner;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_rpc::error::KvResult;
+use meridian_rpc::locks::UNAWAITED;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{LockRequest, LockResponse};
@@ -120,7 +123,7 @@ impl Processor {
             let map = self.owners.map();
             let answer = match request.action() {
                 Action::Renew | Action::Release => self.tell_all(&map, request, limits).await,
-                _ => self.take_in_order(&map, request, limits).await,
+                _ => self.take_locks(&map, request, limits).await,
             };
             match answer {
                 Ok(_) if is_repeated_try => return Ok(response(Status::Waiting)),
@@ -139,10 +142,10 @@ impl Processor {
         request: &LockRequest,
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
-        let mut steps = request::steps(map, request)?;
-        let mirrors_of = |step: &Step| request::mirrors(map, request, &step.positions);
-        let mirrors: Vec<Step> = steps.iter().flat_map(mirrors_of).collect();
-        steps.extend(mirrors);
+        let steps = request::with_mirrors(map, request)?;
+        if request.action() == Action::Release && request.wanted == UNAWAITED {
+            return self.tell_unawaited(request, steps, limits).await;
+        }
         self.tell(request, &steps, limits).await
     }
 
@@ -195,10 +198,10 @@ impl Processor {
         &self,
         map: &RangeMap,
         request: &LockRequest,
+        mut steps: Vec<Step>,
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
         let is_try = request.action() == Action::Try;
-        let mut steps = request::steps(map, request)?;
         let watches = request::watch(map, request, &mut steps);
         let mut whole = response(Status::Done);
         let mut rest = steps.iter();
@@ -226,6 +229,18 @@ impl Processor {
                 return Ok(unfinished(whole, response(Status::Waiting), is_try));
             }
         }
+        self.add_watches(request, whole, &watches, limits).await
+    }
+
+    /// Completes the answer to a request whose locks are granted.
+    async fn add_watches(
+        &self,
+        request: &LockRequest,
+        mut whole: LockResponse,
+        watches: &[Step],
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let is_try = request.action() == Action::Try;
         let calls = watches.iter().map(|step| self.ask_step(request, step, 0, limits));
         for answer in join_all(calls).await {
             let answer = answer?;

@@ -3,12 +3,14 @@
 //! Each waiter decides only for itself, and gives up if it is the last member of a cycle that began
 //! to wait. The others come to the same order from their own listings, and go on waiting.
 //!
-//! Caveat: unlike within one range, it gives up even if another order of a queue would have helped.
+//! A cycle is no deadlock if it needs a *soft edge*: a wait for a session that is only ahead in the
+//! queue. That session goes to the end of the queue instead.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use meridian_rpc::v1::LockEntry;
+use meridian_rpc::v1::{Lock, LockEntry};
+use meridian_types::LockMode;
 
 /// Waits whose durations differ by less began at the same time, as far as a listing can tell.
 const TIE_MS: u64 = 50;
@@ -50,8 +52,79 @@ fn graph(waits: &[LockEntry]) -> BTreeMap<u64, Waiter> {
     waiters
 }
 
+/// What a member of a cycle does about it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// It is the victim of this deadlock.
+    GiveUp(Vec<u64>),
+    /// It lets those behind it pass.
+    Requeue,
+}
+
+/// `None`: the session goes on waiting. `all`: the locks that are held or waited for on the
+/// [contested keys](contested_keys). Without them, no edge is soft.
+pub(super) fn remedy(session: u64, waits: &[LockEntry], all: &[LockEntry]) -> Option<Remedy> {
+    let mut by_session: BTreeMap<u64, Vec<&LockEntry>> = BTreeMap::new();
+    for entry in all {
+        by_session
+            .entry(entry.locker.unwrap_or_default().session)
+            .or_default()
+            .push(entry);
+    }
+    let is_soft = |wait: &LockEntry, other: u64| {
+        let entries = by_session.get(&other).into_iter().flatten();
+        let mut obstacles = entries.filter(|entry| conflict(wait, entry)).peekable();
+        obstacles.peek().is_some() && obstacles.all(|entry| entry.is_waiting)
+    };
+    let hard = with_edges(waits, |wait, other| !is_soft(wait, other));
+    if is_in_cycle(session, &hard) {
+        return cycle_ended_by(session, &hard).map(Remedy::GiveUp);
+    }
+    let behind = with_edges(waits, |wait, other| other != session || is_soft(wait, other));
+    is_in_cycle(session, &behind).then_some(Remedy::Requeue)
+}
+
+fn with_edges(waits: &[LockEntry], is_kept: impl Fn(&LockEntry, u64) -> bool) -> Vec<LockEntry> {
+    let mut kept = waits.to_vec();
+    for (copy, wait) in kept.iter_mut().zip(waits) {
+        copy.waits_for.retain(|other| is_kept(wait, *other));
+    }
+    kept
+}
+
+fn conflict(one: &LockEntry, other: &LockEntry) -> bool {
+    let (Some(one), Some(other)) = (&one.lock, &other.lock) else {
+        return false;
+    };
+    let modes = LockMode::from_wire(one.mode).zip(LockMode::from_wire(other.mode));
+    one.key == other.key && modes.is_some_and(|(one, other)| one.conflicts_with(other))
+}
+
+/// The keys with several waiters. Only their edges can be soft.
+pub(super) fn contested_keys(waits: &[LockEntry]) -> BTreeSet<&[u8]> {
+    let mut seen = BTreeSet::new();
+    let locks = waits.iter().filter_map(|wait| wait.lock.as_ref());
+    locks
+        .map(|Lock { key, .. }| &key[..])
+        .filter(|key| !seen.insert(*key))
+        .collect()
+}
+
+pub(super) fn is_in_cycle(session: u64, waits: &[LockEntry]) -> bool {
+    shortest_cycle(session, waits, |_, _| true).is_some()
+}
+
 /// A shortest cycle in which `session` began to wait last, beginning with `session`.
-pub(super) fn cycle_ended_by(session: u64, waits: &[LockEntry]) -> Option<Vec<u64>> {
+fn cycle_ended_by(session: u64, waits: &[LockEntry]) -> Option<Vec<u64>> {
+    shortest_cycle(session, waits, Waiter::began_before)
+}
+
+/// `may_join`: whether a waiter can be a member, given the one of `session`.
+fn shortest_cycle(
+    session: u64,
+    waits: &[LockEntry],
+    may_join: fn(&Waiter, &Waiter) -> bool,
+) -> Option<Vec<u64>> {
     let waiters = graph(waits);
     let own = waiters.get(&session)?;
     let mut reached_from = BTreeMap::new();
@@ -64,7 +137,7 @@ pub(super) fn cycle_ended_by(session: u64, waits: &[LockEntry]) -> Option<Vec<u6
             return Some(cycle);
         }
         let next = waiter.waits_for.iter().filter_map(|next| waiters.get(next));
-        for next in next.filter(|next| next.began_before(own)) {
+        for next in next.filter(|next| next.session != session && may_join(next, own)) {
             if let Entry::Vacant(entry) = reached_from.entry(next.session) {
                 entry.insert(waiter.session);
                 queue.push_back(next);
@@ -116,6 +189,29 @@ mod tests {
         (1..=5)
             .filter_map(|session| cycle_ended_by(session, waits))
             .collect()
+    }
+
+    #[test]
+    fn a_cycle_through_the_order_of_a_queue_has_no_victim() {
+        let on = |key: &'static str, mode: LockMode, entry: LockEntry| LockEntry {
+            lock: Some(Lock {
+                key: key.into(),
+                mode: mode.to_wire(),
+            }),
+            is_waiting: !entry.waits_for.is_empty(),
+            ..entry
+        };
+        let waits = [
+            on("table", LockMode::AccessExclusive, wait(1, 3_000, &[3])),
+            on("table", LockMode::RowExclusive, wait(2, 2_000, &[1])),
+            on("row", LockMode::ForUpdate, wait(3, 1_000, &[2])),
+        ];
+        let remedies = |all: &[LockEntry]| [1, 2, 3].map(|session| remedy(session, &waits, all));
+        let mut all = waits.to_vec();
+        all.push(on("table", LockMode::RowShare, wait(3, 0, &[])));
+        assert_eq!(remedies(&all), [Some(Remedy::Requeue), None, None]);
+        all.push(on("table", LockMode::Share, wait(1, 0, &[])));
+        assert_eq!(remedies(&all), [None, None, Some(Remedy::GiveUp(vec![3, 2, 1]))]);
     }
 
     #[test]

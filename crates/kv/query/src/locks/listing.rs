@@ -1,5 +1,6 @@
 //! Lists the locks of all ranges, and searches the waits among them for deadlocks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,13 +9,14 @@ use meridian_protocol::events;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{ListLocksRequest, ListLocksResponse, LockEntry, LockRequest};
-use meridian_types::limits;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
+use meridian_types::{Key, StreamId, limits};
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::{Limits, deadlock};
+use super::Limits;
+use super::deadlock::{self, Remedy};
 use crate::processor::Processor;
 
 /// A search leaves out ranges that take longer. A cycle in the others is still one.
@@ -23,6 +25,9 @@ const LISTING_TIMEOUT: Duration = Duration::from_millis(500);
 const LISTING_REUSE: Duration = Duration::from_millis(250);
 /// A listing shares its message with other replies.
 const MAX_LISTING_BYTES: usize = limits::MAX_MESSAGE_BYTES - (2 << 20);
+/// An owner cuts its listing off at 4 MiB without saying so. It counts an entry as up to three
+/// times its encoded length.
+const WHOLE_LISTING_BYTES: usize = 1 << 20;
 
 /// The last listing of all waits, and when it ended. Without it, each of many waiters would list
 /// all the others.
@@ -58,16 +63,19 @@ impl Processor {
         Ok(response)
     }
 
-    /// If the request is the victim of a deadlock, leaves its queues and returns the cycle.
+    /// If the request is the victim of a deadlock, leaves its queues and returns the cycle. It also
+    /// leaves them if that resolves a cycle without a victim.
     pub(super) async fn leave_deadlock(&self, request: &LockRequest, deadline: Instant) -> Option<Vec<u64>> {
         let locker = request.locker?;
         let first = self.recent_waits().await;
-        let (cycle, waits) = if is_broken(Rule::DeadlockCycle) {
-            (vec![locker.session], first.to_vec())
-        } else {
-            deadlock::cycle_ended_by(locker.session, &first)?;
+        let (remedy, waits) = if is_broken(Rule::DeadlockCycle) {
+            (Remedy::GiveUp(vec![locker.session]), first.to_vec())
+        } else if deadlock::is_in_cycle(locker.session, &first) {
+            let contested = self.contested_locks(&first).await;
             let waits = deadlock::lasting(&first, self.waits().await);
-            (deadlock::cycle_ended_by(locker.session, &waits)?, waits)
+            (deadlock::remedy(locker.session, &waits, &contested)?, waits)
+        } else {
+            return None;
         };
         let own = waits.into_iter().filter(|wait| wait.locker == Some(locker));
         let release = LockRequest {
@@ -79,8 +87,14 @@ impl Processor {
         if release.locks.is_empty() {
             return None;
         }
-        tracing::trace!(target: events::TARGET, event = "deadlock", session = locker.session, cycle = ?cycle);
-        tracing::trace!(target: PATHS, path = "deadlock-across");
+        let cycle = match remedy {
+            Remedy::GiveUp(cycle) => {
+                tracing::trace!(target: events::TARGET, event = "deadlock", session = locker.session, cycle = ?cycle);
+                tracing::trace!(target: PATHS, path = "deadlock-across");
+                Some(cycle)
+            }
+            Remedy::Requeue => None,
+        };
         let now = Instant::now();
         let limits = Limits {
             wait: now,
@@ -90,7 +104,38 @@ impl Processor {
         if let Err(error) = self.lock_within(&release, limits).await {
             tracing::debug!(%error, "a deadlocked locker keeps its place until its lease ends");
         }
-        Some(cycle)
+        cycle
+    }
+
+    /// The holders and waiters of the keys with several waiters, where all of them are known.
+    async fn contested_locks(&self, waits: &[LockEntry]) -> Vec<LockEntry> {
+        let (keys, map) = (deadlock::contested_keys(waits), self.owners.map());
+        let streams: BTreeSet<StreamId> = keys
+            .iter()
+            .filter_map(|key| Some(map.lookup(&Key::from(*key))?.stream))
+            .collect();
+        let (request, deadline) = (ListLocksRequest::default(), Instant::now() + LISTING_TIMEOUT);
+        let calls = streams
+            .into_iter()
+            .map(|stream| self.ask_to_list(stream, request, deadline));
+        let mut all = Vec::new();
+        for listed in join_all(calls).await {
+            match listed {
+                Ok(entries)
+                    if entries.iter().map(Message::encoded_len).sum::<usize>() < WHOLE_LISTING_BYTES =>
+                {
+                    all.extend(entries)
+                }
+                _ => tracing::debug!("a search for deadlocks lacks the holders of a range"),
+            }
+        }
+        all.retain(|entry: &LockEntry| {
+            entry
+                .lock
+                .as_ref()
+                .is_some_and(|lock| keys.contains(&lock.key[..]))
+        });
+        all
     }
 
     async fn recent_waits(&self) -> Arc<[LockEntry]> {

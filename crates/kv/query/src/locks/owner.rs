@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{RangeLockRequest, decision};
+use meridian_rpc::owner::Owner;
 use meridian_rpc::v1::{ListLocksRequest, LockEntry, LockRequest, LockResponse};
 use meridian_types::StreamId;
 use tokio::time::{Instant, timeout_at};
@@ -60,6 +62,52 @@ impl Processor {
             decision::Result::Locked(response) => Ok(response),
             _ => Err(unexpected()),
         }
+    }
+
+    /// The owner of a range, if it is known and need not be awaited.
+    pub(super) fn far_owner(&self, stream: StreamId) -> Option<Owner> {
+        let owner = self
+            .owners
+            .known(stream)
+            .filter(|_| !self.config.await_far_owners)?;
+        let is_far = match self.owners.map().members.nodes.get(&owner.node) {
+            Some(member) => member.region != self.env.region,
+            None => self.config.far_adjudicators.contains(&owner.node),
+        };
+        is_far.then_some(owner)
+    }
+
+    /// Sends a request to a [far owner](Self::far_owner), and does not await the answer. Returns
+    /// whether it has done so. The request is in the stream to the owner by then, and is never
+    /// repeated, so it cannot arrive after later requests and commits of this node (R23b).
+    pub(super) fn post(&self, stream: StreamId, request: impl FnOnce() -> LockRequest) -> bool {
+        let Some(owner) = self.far_owner(stream) else {
+            return false;
+        };
+        let Some(permit) = self.admit_wait() else {
+            return false;
+        };
+        let request = RangeLockRequest {
+            id: 0,
+            stream: stream.0,
+            wait_ms: 0,
+            request: Some(Request::Lock(request())),
+        };
+        let until = Instant::now() + Duration::from_millis(self.config.outcome_attempt_ms);
+        let (adjudicators, owners) = (self.adjudicators.clone(), self.owners.clone());
+        let mut call = Box::pin(async move {
+            let answer = adjudicators.lock(&owner.node, request, until).await;
+            if !matches!(answer, Ok(Some(decision::Result::Locked(_)))) {
+                tracing::debug!(%stream, ?answer, "an unawaited request about locks has failed");
+                owners.forget(stream, owner.epoch);
+            }
+            drop(permit);
+        });
+        let is_under_way = call.as_mut().now_or_never().is_none();
+        if is_under_way {
+            tokio::spawn(call);
+        }
+        is_under_way
     }
 
     /// The locks of one range.

@@ -6,7 +6,7 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{KeySpan, Lock, LockRequest};
-use meridian_types::{Key, KeyRange, LockMode, RangeMap, StreamId, is_table_key, limits};
+use meridian_types::{Key, KeyRange, LockMode, Mirror, RangeMap, StreamId, TableKey, is_table_key, limits};
 
 use crate::buffer::{check_bound, check_key};
 
@@ -124,6 +124,30 @@ pub(super) fn steps(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>
     Ok(steps)
 }
 
+/// Joins the steps of each range into one.
+pub(super) fn by_range(mut steps: Vec<Step>) -> Vec<Step> {
+    steps.sort_by_key(|step| step.stream);
+    steps.dedup_by(|later, first| {
+        let is_same = later.stream == first.stream;
+        if is_same {
+            first.positions.append(&mut later.positions);
+        }
+        is_same
+    });
+    steps
+}
+
+/// The steps of a renewal or release, which concern the mirrors too.
+pub(super) fn with_mirrors(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>> {
+    let mut all = steps(map, request)?;
+    let copies: Vec<Step> = all
+        .iter()
+        .flat_map(|step| mirrors(map, request, &step.positions))
+        .collect();
+    all.extend(copies);
+    Ok(all)
+}
+
 /// R36: the ranges that mirror those of these locks that hold up checks, each with its locks.
 pub(super) fn mirrors(map: &RangeMap, request: &LockRequest, positions: &[u32]) -> Vec<Step> {
     let is_strong = |lock: &&Lock| LockMode::from_wire(lock.mode).is_some_and(LockMode::excludes_checks);
@@ -175,6 +199,38 @@ pub(super) fn watch(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -
         }
     }
     later
+}
+
+/// The same for concurrent steps, none of which is the last. They get only the watched keys of SQL
+/// that concern their own locks: a span around a lock, and the fence and markers of their rows.
+pub(super) fn watch_concurrently(map: &RangeMap, request: &LockRequest, steps: &mut [Step]) -> Vec<Step> {
+    let mut later = LockRequest::default();
+    for span in &request.watched {
+        let range = KeyRange::from(span.clone());
+        let control = TableKey::parse(&span.start).filter(|key| key.is_control() && !key.rest.is_empty());
+        let (mut is_watched, mut has_gap) = (false, false);
+        for step in steps.iter_mut().filter(|_| is_table_key(&span.start)) {
+            let Some(known) = map.known_keys(step.stream) else {
+                continue;
+            };
+            let mut locks = step
+                .positions
+                .iter()
+                .filter_map(|at| request.locks.get(*at as usize));
+            if !known.includes(&range) {
+                let concerns_rows =
+                    |mirror: Mirror<'_>| !mirror.parts_of(std::slice::from_ref(&range)).is_empty();
+                has_gap |= Mirror::of(known.own).is_some_and(concerns_rows);
+            } else if control.is_some() || locks.any(|lock| range.contains(&lock.key)) {
+                step.watched.push(span.clone());
+                is_watched = true;
+            }
+        }
+        if has_gap || !is_watched {
+            later.watched.push(span.clone());
+        }
+    }
+    watch(map, &later, &mut [])
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use meridian_query::Config;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::refused::Reason;
+use meridian_rpc::locks::{CONCURRENT, UNAWAITED};
 use meridian_rpc::v1::lock::Mode;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
@@ -80,6 +81,69 @@ async fn locks_go_to_their_owners_in_order_and_watched_keys_afterwards() {
     let waiting = ask(&mut session, request(1, Action::WaitPatiently, &["h", "a", "x"])).await;
     assert_eq!((waiting.status(), waiting.taken), (Status::Waiting, vec![0]));
     assert_eq!(received(&cluster), [(2, "h".into()), (1, "a".into())]);
+}
+
+#[tokio::test]
+async fn all_ranges_are_tried_at_once_and_no_wait_holds_a_later_lock() {
+    let cluster = Cluster::with_ranges(&["g", "p"]).await.with_locks();
+    let mut session = Session::open(cluster.client()).await;
+    let mut scattered = request(1, Action::WaitPatiently, &["h", "a", "x", "i", "b"]);
+    (scattered.wanted, scattered.answer_within_ms) = (CONCURRENT, 1);
+    let granted = ask(&mut session, scattered.clone()).await;
+    assert_eq!(
+        (granted.status(), granted.newest, granted.taken),
+        (Status::Done, 3, vec![])
+    );
+    let mut calls = received(&cluster);
+    calls.sort();
+    assert_eq!(calls, [(1, "ab".into()), (2, "hi".into()), (3, "x".into())]);
+
+    cluster.world.core().locked.insert("x".into());
+    let waiting = ask(&mut session, scattered).await;
+    assert_eq!((waiting.status(), waiting.taken), (Status::Waiting, vec![0, 1]));
+    let actions: Vec<Action> = cluster
+        .world
+        .core()
+        .locks
+        .iter()
+        .map(|(_, sent)| sent.action())
+        .collect();
+    assert_eq!(
+        actions[3..],
+        [Action::Release, Action::Release, Action::WaitPatiently]
+    );
+    let mut calls = received(&cluster).split_off(3);
+    calls.sort();
+    assert_eq!(calls, [(1, "b".into()), (2, "i".into()), (3, "x".into())]);
+}
+
+#[tokio::test]
+async fn only_a_far_owner_is_not_awaited() {
+    for await_far_owners in [false, true] {
+        let config = Config {
+            far_adjudicators: vec!["adj".into()],
+            await_far_owners,
+            ..test_config()
+        };
+        let cluster = Cluster::with(config).await.with_locks();
+        let mut session = Session::open(cluster.client()).await;
+        // The first request finds the owner.
+        ask(&mut session, request(1, Action::WaitPatiently, &["a"])).await;
+        for (action, key) in [(Action::WaitPatiently, "b"), (Action::Release, "a")] {
+            let unawaited = LockRequest {
+                wanted: UNAWAITED,
+                ..request(1, action, &[key])
+            };
+            let answer = ask(&mut session, unawaited).await;
+            assert_eq!(
+                (answer.status(), answer.taken.is_empty()),
+                (Status::Done, await_far_owners)
+            );
+        }
+        ask(&mut session, request(2, Action::WaitPatiently, &["c"])).await;
+        let order: String = received(&cluster).into_iter().map(|(_, keys)| keys).collect();
+        assert_eq!(order, "abac");
+    }
 }
 
 #[tokio::test]

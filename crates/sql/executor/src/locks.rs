@@ -6,6 +6,7 @@
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
+//! | `unawaited` | those of them that a statement need not await |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
@@ -13,6 +14,7 @@ mod enforced;
 pub(crate) mod exports;
 mod held;
 mod rows;
+mod unawaited;
 pub(crate) mod view;
 mod writes;
 
@@ -30,6 +32,7 @@ use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 pub use self::enforced::{LockedRow, LockedTable, Locks};
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
+pub use self::unawaited::{Premises, Reference};
 pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;
 
@@ -56,10 +59,26 @@ pub fn table_lock(storage: u32, mode: LockMode) -> Lock {
     lock_on(keys::table_version(storage), mode)
 }
 
-/// A key that is locked along with a requested SHARE or SHARE ROW EXCLUSIVE. A writer with ROW
+/// A key that is locked along with the modes SHARE and SHARE ROW EXCLUSIVE. A writer with ROW
 /// SHARE passes the locks on the table's own key (R24), so its commit checks this one.
 pub fn share_gate(storage: u32) -> Bytes {
     keys::lock_marker(storage, u64::MAX)
+}
+
+/// The locks on these tables, followed by their [gates](share_gate), and the keys to watch. Only
+/// one mode is used on a gate, so it is always free.
+fn table_locks(tables: &[(u32, LockMode)]) -> (Vec<Lock>, Vec<KeyRange>) {
+    let locks = tables.iter().map(|&(storage, mode)| table_lock(storage, mode));
+    let shared = tables
+        .iter()
+        .filter(|(_, mode)| matches!(mode, LockMode::Share | LockMode::ShareRowExclusive));
+    let gates = shared.map(|(storage, _)| lock_on(share_gate(*storage), LockMode::Share));
+    let watched = tables.iter().filter_map(|&(storage, mode)| match mode {
+        _ if mode.excludes_checks() => Some(span(keys::table_contents(storage))),
+        LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(storage, 0)))),
+        _ => None,
+    });
+    (locks.chain(gates).collect(), watched.collect())
 }
 
 pub(crate) fn span((start, end): (Bytes, Bytes)) -> KeyRange {
@@ -74,8 +93,9 @@ pub fn has_firm_locks(context: &Context) -> bool {
 /// What a session shows while it waits for these locks: the finest kind among them.
 pub fn wait_event(locks: &[Lock]) -> WaitEvent {
     let has = |is_kind: fn(&[u8]) -> bool| locks.iter().any(|lock| is_kind(&lock.key.0));
+    let is_row = |key: &[u8]| keys::index_of(key).is_some_and(|index| index > 0) || keys::is_guard(key);
     match () {
-        () if has(|key| keys::index_of(key).is_some()) => WaitEvent::Tuple,
+        () if has(is_row) => WaitEvent::Tuple,
         () if has(|key| keys::storage(key).is_some()) => WaitEvent::Relation,
         () if has(|key| keys::advisory_lock(key).is_some()) => WaitEvent::Advisory,
         () => WaitEvent::Object,
@@ -113,14 +133,20 @@ impl ExecutionContext {
 
     async fn wait_as(
         &self,
-        locks: Vec<Lock>,
-        watched: Vec<KeyRange>,
+        mut locks: Vec<Lock>,
+        mut watched: Vec<KeyRange>,
         waiting: Waiting,
         env: &Env,
     ) -> SqlResult<()> {
+        self.transaction.held.retain_uncovered(&mut locks, waiting.tenure);
+        if locks.is_empty() {
+            return Ok(());
+        }
         let _shown = env.context.backend.show_wait(wait_event(&locks));
-        let taken = self.take(locks, watched, waiting).await;
-        taken.map(drop)
+        if waiting.tenure == Tenure::Promised {
+            self.prepend_write_locks(&mut locks, &mut watched, env);
+        }
+        self.take(locks, watched, waiting, true).await.map(drop)
     }
 
     /// Takes up to `wanted` free locks, and returns their positions. A replay finds only those
@@ -154,7 +180,7 @@ impl ExecutionContext {
             },
             ..waiting
         };
-        Ok(self.take(locks, watched, waiting).await?.unwrap_or(known))
+        Ok(self.take(locks, watched, waiting, true).await?.unwrap_or(known))
     }
 
     async fn take(
@@ -162,6 +188,7 @@ impl ExecutionContext {
         locks: Vec<Lock>,
         mut watched: Vec<KeyRange>,
         waiting: Waiting,
+        is_awaited: bool,
     ) -> SqlResult<Option<Grant>> {
         let Some(snapshot) = self.locking.snapshot else {
             return Ok(None);
@@ -175,7 +202,10 @@ impl ExecutionContext {
                 .map(|storage| KeyRange::point(Key(keys::fence(storage)))),
         );
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
-        let grant = held.take(locks, watched, waiting).await?;
+        let grant = match is_awaited {
+            true => held.take(locks, watched, waiting).await?,
+            false => held.take_unawaited(locks, watched, waiting).await?,
+        };
         if let Some(grant) = grant.as_ref().filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
             if let Some((observer, key)) = held.observer.as_ref().zip(key) {
@@ -185,20 +215,18 @@ impl ExecutionContext {
         Ok(grant)
     }
 
-    /// Locks the [gates](share_gate) of tables. Only one mode is used on them, so it never queues.
-    pub async fn lock_share_gates(&self, tables: &[(u32, &str)], env: &Env) -> SqlResult<()> {
-        let gates = tables
-            .iter()
-            .map(|(storage, _)| lock_on(share_gate(*storage), LockMode::Share))
-            .collect();
-        let watched = tables
-            .iter()
-            .map(|(storage, _)| span(keys::table_contents(*storage)))
-            .collect();
-        self.wait_for(gates, watched, env).await
+    /// Waits for locks on tables, in one request. `tables`: their storage ids and modes.
+    pub async fn wait_for_tables(
+        &self,
+        tables: &[(u32, LockMode)],
+        waiting: Waiting,
+        env: &Env,
+    ) -> SqlResult<()> {
+        let (locks, watched) = table_locks(tables);
+        self.wait_as(locks, watched, waiting, env).await
     }
 
-    /// Locks tables, for LOCK TABLE or a schema change. `tables`: their storage ids and names.
+    /// Locks tables in one mode. `tables`: their storage ids and names.
     pub async fn lock_tables(
         &self,
         tables: &[(u32, &str)],
@@ -207,21 +235,13 @@ impl ExecutionContext {
         waiting: Waiting,
         env: &Env,
     ) -> SqlResult<()> {
-        let locks: Vec<Lock> = tables
-            .iter()
-            .map(|(storage, _)| table_lock(*storage, mode))
-            .collect();
-        let watched = tables.iter().filter_map(|(storage, _)| match mode {
-            _ if mode.excludes_checks() => Some(span(keys::table_contents(*storage))),
-            LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(*storage, 0)))),
-            _ => None,
-        });
+        let wanted: Vec<(u32, LockMode)> = tables.iter().map(|(storage, _)| (*storage, mode)).collect();
         if !is_nowait {
-            return self.wait_as(locks, watched.collect(), waiting, env).await;
+            return self.wait_for_tables(&wanted, waiting, env).await;
         }
-        let Grant { taken, .. } = self
-            .try_for(locks, watched.collect(), (tables.len(), false), waiting)
-            .await?;
+        let (locks, watched) = table_locks(&wanted);
+        let all = locks.len();
+        let Grant { taken, .. } = self.try_for(locks, watched, (all, false), waiting).await?;
         let mut missing = tables.iter().enumerate().filter(|(at, _)| !taken.contains(at));
         missing.next().map_or(Ok(()), |(_, (storage, name))| {
             Err(self.not_available("relation", name, &keys::table_version(*storage)))

@@ -1,18 +1,17 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
+mod take;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{CommitOptions, LockWatch, Locker, Observer, Store, Transaction, likeliest_key};
-use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_ir::store::{CommitOptions, Locker, Observer, Store, Transaction};
+use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
-use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, LockerId};
+use meridian_types::{Lock, LockMode, LockWait, LockerId};
 use parking_lot::Mutex;
 
 /// How securely a lock is held.
@@ -98,6 +97,9 @@ struct State {
     /// The numbers of the locks that earlier attempts of the running statement have taken. Those
     /// that the present one asks for get a new number.
     spare: Range<usize>,
+    /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
+    /// older than they are.
+    unconfirmed: Vec<Lock>,
 }
 
 #[derive(Clone, Copy)]
@@ -114,7 +116,28 @@ impl Hold {
     }
 }
 
+/// Whether a mode excludes all that another excludes.
+fn covers(stronger: LockMode, weaker: LockMode) -> bool {
+    LockMode::ALL
+        .into_iter()
+        .all(|other| stronger.conflicts_with(other) || !weaker.conflicts_with(other))
+}
+
 impl State {
+    /// Whether it holds a lock or a stronger one, and not as a spare one. That is older than the
+    /// request, so no rollback to a savepoint releases it sooner.
+    fn is_covered(&self, wanted: &Lock, tenure: Tenure) -> bool {
+        // `pg_locks` shows each mode in which the client has asked for a table or advisory lock.
+        let is_shown = tenure == Tenure::Promised && keys::index_of(&wanted.key.0).is_none();
+        let of_key = self
+            .held
+            .range(wanted..)
+            .take_while(|(held, _)| held.key == wanted.key);
+        of_key
+            .filter(|(_, hold)| !self.spare.contains(&hold.number) && hold.tenure >= tenure)
+            .any(|(held, _)| held.mode == wanted.mode || !is_shown && covers(held.mode, wanted.mode))
+    }
+
     /// Whether it holds a lock that is requested.
     fn claim(&mut self, wanted: &Lock, tenure: Tenure) -> bool {
         let Some(hold) = self.held.get_mut(wanted) else {
@@ -158,6 +181,17 @@ impl HeldLocks {
             .is_some_and(|hold| hold.serves(tenure))
     }
 
+    /// Leaves the locks that a statement still has to ask for.
+    pub(crate) fn retain_uncovered(&self, locks: &mut Vec<Lock>, tenure: Tenure) {
+        let state = self.state.lock();
+        locks.retain(|wanted| !state.is_covered(wanted, tenure));
+    }
+
+    /// The locks that it has sent without learning whether they were granted.
+    pub fn unconfirmed(&self) -> Vec<Lock> {
+        self.state.lock().unconfirmed.clone()
+    }
+
     /// Whether it holds a lock that the client has asked for.
     pub fn has_promised(&self) -> bool {
         let state = self.state.lock();
@@ -197,9 +231,10 @@ impl HeldLocks {
         }
     }
 
-    /// How many locks it holds.
+    /// How many locks it may hold.
     pub fn count(&self) -> usize {
-        self.state.lock().held.len()
+        let state = self.state.lock();
+        state.held.len() + state.unconfirmed.len()
     }
 
     /// Whether it holds a lock that a statement uses.
@@ -207,7 +242,8 @@ impl HeldLocks {
         self.state.lock().claim(wanted, tenure)
     }
 
-    /// A statement runs again. It keeps the locks since this mark, which it may no longer need.
+    /// A statement runs again. It keeps the locks since this mark, which it may no longer need,
+    /// unless it has to wait for another one.
     pub fn restart_statement(&self, mark: usize) {
         let state = &mut *self.state.lock();
         state.spare = mark..state.next;
@@ -220,86 +256,6 @@ impl HeldLocks {
         if !spare.is_empty() {
             self.release_if(|_, hold| spare.contains(&hold.number)).await;
         }
-    }
-
-    /// Takes locks. Sends nothing if it holds all of them. `None`: the cluster has no locks.
-    pub async fn take(
-        &self,
-        mut locks: Vec<Lock>,
-        watched: Vec<KeyRange>,
-        waiting: Waiting,
-    ) -> SqlResult<Option<Grant>> {
-        let may_skip = matches!(waiting.wait, LockWait::Never { .. });
-        let tenure = waiting.tenure;
-        let is_promised = tenure == Tenure::Promised;
-        if is_promised {
-            self.release_yielding(&locks).await;
-        }
-        let locker = {
-            let mut state = self.state.lock();
-            if !may_skip {
-                let mut seen = BTreeSet::new();
-                locks.retain(|wanted| !state.claim(wanted, tenure) && seen.insert(wanted.clone()));
-            }
-            if locks.is_empty() {
-                return Ok(Some(Grant::default()));
-            }
-            if state.locker.is_none() {
-                state.locker = self.store.locker(self.id);
-            }
-            state.locker.clone()
-        };
-        let Some(locker) = locker else { return Ok(None) };
-        let request = LockRequest {
-            locks: locks.clone(),
-            watched,
-            wait: waiting.wait,
-            is_firm: tenure >= Tenure::Firm,
-        };
-        let timeout = async {
-            match waiting.timeout_ms {
-                millis @ 1.. if !may_skip => self.store.sleep(millis).await,
-                _ => std::future::pending().await,
-            }
-        };
-        let watch = LockWatch::new(self.observer.as_deref());
-        let outcome = match select(
-            watch.lock(&*locker, request, is_promised, waiting.timeout_ms),
-            pin!(timeout),
-        )
-        .await
-        {
-            Either::Left((outcome, _)) => outcome?,
-            Either::Right(_) => {
-                watch.blame(likeliest_key(&locks));
-                return Err(lock_timeout());
-            }
-        };
-        drop(watch);
-        let grant = match outcome {
-            LockOutcome::Granted(grant) => grant,
-            LockOutcome::Deadlock { cycle } => return Err(deadlock(&cycle)),
-            // The transaction has seen a cluster version with locks.
-            LockOutcome::Unsupported if is_promised => return Err(Refusal::UnknownVersion.error()),
-            LockOutcome::Unsupported => return Ok(None),
-        };
-        if may_skip {
-            locks = grant
-                .taken
-                .iter()
-                .filter_map(|at| locks.get(*at))
-                .cloned()
-                .collect();
-        }
-        let state = &mut *self.state.lock();
-        for taken in locks {
-            if !state.claim(&taken, tenure) {
-                let number = state.next;
-                state.held.entry(taken).or_insert(Hold { number, tenure }).tenure = tenure;
-            }
-        }
-        state.next += 1;
-        Ok(Some(grant))
     }
 
     /// A statement has locked something that was written at this timestamp, after its snapshot.
@@ -369,22 +325,25 @@ impl HeldLocks {
         }
     }
 
-    /// Releases all locks. Others can take them when this returns.
+    /// Releases all locks. Later requests of this node find them free. It keeps its locker, whose
+    /// repeated release would end the locks of a new one with the same name.
     pub async fn release_all(&self) {
-        if let Some(locker) = self.take_locker() {
+        if let Some(locker) = self.forget_all() {
             locker.unlock_all().await;
         }
     }
 
     /// Releases all locks in the background.
     pub fn abandon(&self) {
-        self.take_locker();
+        self.forget_all();
+        self.state.lock().locker = None;
     }
 
-    fn take_locker(&self) -> Option<Arc<dyn Locker>> {
+    fn forget_all(&self) -> Option<Arc<dyn Locker>> {
         let mut state = self.state.lock();
         state.held.clear();
-        state.locker.take()
+        state.unconfirmed.clear();
+        state.locker.clone()
     }
 
     /// The options with which a commit passes these locks.
@@ -409,17 +368,4 @@ pub(crate) fn lock_timeout() -> SqlError {
         state::LOCK_NOT_AVAILABLE,
         "canceling statement due to lock timeout",
     )
-}
-
-fn deadlock(cycle: &[u64]) -> SqlError {
-    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
-    let lines: Vec<String> = edges
-        .map(|(waiter, holder)| {
-            let (waiter, holder) = (backend_pid(*waiter), backend_pid(*holder));
-            format!("Process {waiter} waits for a lock; blocked by process {holder}.")
-        })
-        .collect();
-    SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
-        .detail(lines.join("\n"))
-        .hint("Run the transaction again. Transactions that lock rows in the same order do not deadlock.")
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
-use meridian_sql_ir::expr::{Env, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
-use meridian_types::{Lock, LockMode};
+use meridian_types::limits::MAX_BATCH_KEYS;
+use meridian_types::{KeyRange, Lock, LockMode};
 
 use super::{Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
@@ -17,6 +18,15 @@ use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// How many candidates SKIP LOCKED offers the owner beyond those that it wants.
 const SPARE_CANDIDATES: usize = 32;
+
+/// The locks of rows that have yet to be asked for.
+#[derive(Default)]
+struct Wanted {
+    locks: Vec<Lock>,
+    watched: Vec<KeyRange>,
+    /// The tables that are locked instead of further rows.
+    escalated: BTreeSet<u32>,
+}
 
 /// One locking clause for one table.
 struct Clause<'a> {
@@ -76,18 +86,35 @@ impl<'a> Clause<'a> {
 }
 
 impl ExecutionContext {
+    /// The whole result of this plan is read before anyone sees a row. If nothing acts on the rows
+    /// above its locking clause, one request after the last row serves all of them.
+    pub fn defer_row_locks(&self, mut plan: &Plan) {
+        while let Plan::Project(input, exprs) = plan
+            && !exprs.iter().any(Expr::can_wait)
+        {
+            plan = input;
+        }
+        self.statement.write_locks.lock().defers_rows = matches!(plan, Plan::Lock(..));
+    }
+
     pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
+        let is_deferred = std::mem::take(&mut self.statement.write_locks.lock().defers_rows);
         if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
             return produce(move |mut out| async move {
                 let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
+                let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
                 let mut input = self.rows(input, env.clone());
+                let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
                 while let Some(batch) = input.try_next().await? {
-                    for clause in &clauses {
-                        self.lock_all(clause, &batch, &env).await?;
+                    self.note_rows(&clauses, &batch, &mut waited, &mut tried, &env)
+                        .await?;
+                    if !is_deferred || waited.locks.len() + tried.locks.len() >= MAX_BATCH_KEYS {
+                        self.lock_all(std::mem::take(&mut waited), std::mem::take(&mut tried), &env)
+                            .await?;
                     }
                     out.send(batch).await;
                 }
-                Ok(())
+                self.lock_all(waited, tried, &env).await
             });
         }
         match input {
@@ -99,36 +126,66 @@ impl ExecutionContext {
         }
     }
 
-    /// Locks the rows of a batch, or fails.
-    async fn lock_all(&self, clause: &Clause<'_>, rows: &[Row], env: &Env) -> SqlResult<()> {
-        let RowLock {
-            table, mode, wait, ..
-        } = clause.lock;
-        self.keep_definition(table).await?;
-        let (mut locks, mut watched) = (vec![clause.intention()], Vec::new());
-        let mut is_escalated = false;
-        for row in rows {
-            let Some(key) = clause.key(row, env)? else {
-                continue;
+    /// Adds the locks of a batch, row by row as in PostgreSQL. `tried` gets those with NOWAIT.
+    async fn note_rows(
+        &self,
+        clauses: &[&Clause<'_>],
+        rows: &[Row],
+        waited: &mut Wanted,
+        tried: &mut Wanted,
+        env: &Env,
+    ) -> SqlResult<()> {
+        for clause in clauses {
+            self.keep_definition(&clause.lock.table).await?;
+            let wanted = if clause.lock.wait == LockWait::Wait {
+                &mut *waited
+            } else {
+                &mut *tried
             };
-            if self.transaction.locks.lock_row(key.clone(), *mode, self.since()) {
-                locks.extend(clause.locks(&key));
-                watched.extend(
-                    self.transaction
-                        .locks
-                        .exclude_sharers(&key, *mode, self.since())
-                        .map(span),
-                );
-            } else if !std::mem::replace(&mut is_escalated, true) {
-                locks.push(clause.escalated());
-                watched.push(span(keys::table_contents(table.storage)));
+            wanted
+                .locks
+                .extend((!clause.is_private).then(|| clause.intention()));
+        }
+        let enforced = &self.transaction.locks;
+        for row in rows {
+            for clause in clauses {
+                let RowLock {
+                    table, mode, wait, ..
+                } = clause.lock;
+                let Some(key) = clause.key(row, env)? else {
+                    continue;
+                };
+                let wanted = if *wait == LockWait::Wait {
+                    &mut *waited
+                } else {
+                    &mut *tried
+                };
+                if enforced.lock_row(key.clone(), *mode, self.since()) {
+                    let markers = enforced.exclude_sharers(&key, *mode, self.since());
+                    if !clause.is_private {
+                        wanted.locks.extend(clause.locks(&key));
+                        wanted.watched.extend(markers.map(span));
+                    }
+                } else if !clause.is_private && wanted.escalated.insert(table.storage) {
+                    wanted.locks.push(clause.escalated());
+                    wanted.watched.push(span(keys::table_contents(table.storage)));
+                }
             }
         }
-        if clause.is_private {
+        Ok(())
+    }
+
+    /// Takes the locks, or fails.
+    async fn lock_all(&self, waited: Wanted, tried: Wanted, env: &Env) -> SqlResult<()> {
+        self.wait_for(waited.locks, waited.watched, env).await?;
+        let Wanted {
+            mut locks, watched, ..
+        } = tried;
+        self.transaction
+            .held
+            .retain_uncovered(&mut locks, Tenure::Promised);
+        if locks.is_empty() {
             return Ok(());
-        }
-        if *wait == LockWait::Wait {
-            return self.wait_for(locks, watched, env).await;
         }
         // As in PostgreSQL, NOWAIT and SKIP LOCKED do wait for the lock on the table.
         let waiting = Waiting::requested(&env.context);
@@ -137,8 +194,13 @@ impl ExecutionContext {
             .try_for(locks.clone(), watched, (all, false), waiting)
             .await?
             .taken;
-        if taken.first() != Some(&0) {
-            self.wait_for(vec![clause.intention()], Vec::new(), env).await?;
+        let mut intentions = locks.clone();
+        intentions.retain(|lock| {
+            let is_intention = lock.mode == LockMode::RowShare && keys::index_of(&lock.key.0).is_none();
+            is_intention && !self.transaction.held.has_for(lock, Tenure::Promised)
+        });
+        if taken.len() < all && !intentions.is_empty() {
+            self.wait_for(intentions, Vec::new(), env).await?;
             taken = self
                 .try_for(locks.clone(), Vec::new(), (all, false), waiting)
                 .await?
@@ -154,7 +216,12 @@ impl ExecutionContext {
             .take_while(|(at, taken)| at == *taken)
             .count();
         let key = locks.get(free).map(|lock| lock.key.0.clone()).unwrap_or_default();
-        Err(self.not_available("row in relation", &table.name, &key))
+        let table = keys::storage(&key).and_then(|storage| env.catalog.table_stored_at(storage));
+        Err(self.not_available(
+            "row in relation",
+            table.map_or("", |table| table.name.as_str()),
+            &key,
+        ))
     }
 
     /// The rows that can be locked without waiting. `wanted`: how many of them will be read, if
@@ -172,8 +239,10 @@ impl ExecutionContext {
                 .iter()
                 .partition(|clause| clause.lock.wait == LockWait::Skip);
             let shared = skipping.iter().filter(|clause| !clause.is_private);
-            let intentions = shared.map(|clause| clause.intention()).collect();
-            self.wait_for(intentions, Vec::new(), &env).await?;
+            let mut intentions: Vec<Lock> = shared.map(|clause| clause.intention()).collect();
+            self.transaction
+                .held
+                .retain_uncovered(&mut intentions, Tenure::Promised);
             let mut input = self.rows(input, env.clone());
             let (mut candidates, mut sent, mut newest_skipped) = (VecDeque::new(), 0, 0);
             loop {
@@ -187,18 +256,26 @@ impl ExecutionContext {
                     usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(sent)
                 });
                 let (free, newest) = self
-                    .take_free(&skipping, &mut candidates, left.clamp(1, BATCH), &env)
+                    .take_free(
+                        &skipping,
+                        std::mem::take(&mut intentions),
+                        &mut candidates,
+                        left.clamp(1, BATCH),
+                        &env,
+                    )
                     .await?;
                 newest_skipped = newest_skipped.max(newest);
                 if free.is_empty() {
                     continue;
                 }
-                for clause in &others {
-                    self.lock_all(clause, &free, &env).await?;
-                }
+                let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
+                self.note_rows(&others, &free, &mut waited, &mut tried, &env)
+                    .await?;
+                self.lock_all(waited, tried, &env).await?;
                 sent += free.len();
                 out.send(free).await;
             }
+            self.wait_for(intentions, Vec::new(), &env).await?;
             // A row that has changed since the snapshot may be free and still wanted.
             if newest_skipped > 0 && self.attempt < 2 {
                 self.transaction.held.note_outdated(newest_skipped);
@@ -208,10 +285,12 @@ impl ExecutionContext {
     }
 
     /// Locks up to `wanted` of the first candidates, and removes those that it has tried. Also
-    /// returns the newest write among those that were skipped as outdated.
+    /// returns the newest write among those that were skipped as outdated. The locks on the tables,
+    /// `intentions`, go with the same request.
     async fn take_free(
         &self,
         clauses: &[&Clause<'_>],
+        intentions: Vec<Lock>,
         candidates: &mut VecDeque<Row>,
         wanted: usize,
         env: &Env,
@@ -250,9 +329,27 @@ impl ExecutionContext {
             }
         }
         let (mut chosen, mut newest) = (vec![0], 0);
-        if !firsts.is_empty() {
-            let grant = self.try_for(firsts, watched, (wanted, true), waiting).await?;
-            (chosen, newest) = (grant.taken, grant.newest_skipped.0);
+        if firsts.is_empty() {
+            self.wait_for(intentions, Vec::new(), env).await?;
+        } else {
+            let (mut tables, all) = (
+                intentions.len(),
+                [intentions.as_slice(), firsts.as_slice()].concat(),
+            );
+            let mut grant = self
+                .try_for(all, watched.clone(), (tables + wanted, true), waiting)
+                .await?;
+            if grant.taken.partition_point(|at| *at < tables) < tables {
+                held.release(&firsts, mark).await;
+                self.wait_for(intentions, Vec::new(), env).await?;
+                (tables, grant) = (0, self.try_for(firsts, watched, (wanted, true), waiting).await?);
+            }
+            chosen = grant
+                .taken
+                .iter()
+                .filter_map(|at| at.checked_sub(tables))
+                .collect();
+            newest = grant.newest_skipped.0;
         }
         let tried = match chosen.last() {
             Some(last) if chosen.len() >= wanted => last + 1,

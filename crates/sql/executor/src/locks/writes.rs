@@ -16,11 +16,12 @@
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::{Waiting, lock_on, span, table_lock};
+use super::{Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 
 /// A statement locks so many changed rows one by one.
@@ -38,7 +39,14 @@ const WATCHED_ATTEMPTS: usize = 4;
 /// The locks that a statement has yet to ask for.
 #[derive(Default)]
 pub(crate) struct WriteLocks {
+    /// In the order in which PostgreSQL would take them.
     locks: Vec<Lock>,
+    /// So many of them have gone with earlier requests of the statement.
+    asked: usize,
+    /// Those on tables. COPY and cascades want them again and again.
+    of_tables: Vec<Lock>,
+    /// The next locking clause to start may ask for its locks after its last row.
+    pub(super) defers_rows: bool,
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
@@ -64,20 +72,42 @@ impl ExecutionContext {
         if !self.locking.locks_writes {
             return;
         }
-        let (locks, new) = (
-            &mut self.statement.write_locks.lock().locks,
-            lock_on(key.clone(), mode),
-        );
+        let WriteLocks { locks, of_tables, .. } = &mut *self.statement.write_locks.lock();
+        let new = lock_on(key.clone(), mode);
         if keys::index_of(key).is_some() {
             if self.has_room(locks.len(), MAX_LOCKS, &new) {
                 locks.push(new);
             }
             return;
         }
-        // The locks on tables come first. COPY and cascades ask for them again and again.
-        let of_tables = locks.partition_point(|known| keys::index_of(&known.key.0).is_none());
-        if !locks.iter().take(of_tables).any(|known| *known == new) {
-            locks.insert(of_tables, new);
+        if !of_tables.contains(&new) {
+            of_tables.push(new.clone());
+            locks.push(new);
+        }
+    }
+
+    /// Puts the locks for the writes so far before a request that a routine or a locking clause
+    /// makes. At the end of the statement, they would be out of the application's order.
+    pub(super) fn prepend_write_locks(&self, locks: &mut Vec<Lock>, watched: &mut Vec<KeyRange>, env: &Env) {
+        let noted = &mut *self.statement.write_locks.lock();
+        let catalog = self.committed.as_ref().unwrap_or(&env.catalog);
+        let is_shared = |lock: &&Lock| {
+            let table = keys::storage(&lock.key.0).and_then(|storage| catalog.table_stored_at(storage));
+            table.is_some_and(|table| !catalog.is_temporary_schema(table.schema))
+        };
+        let asked = std::mem::replace(&mut noted.asked, noted.locks.len());
+        let mut earlier: Vec<Lock> = noted
+            .locks
+            .iter()
+            .skip(asked)
+            .filter(is_shared)
+            .cloned()
+            .collect();
+        self.transaction.held.retain_uncovered(&mut earlier, Tenure::Firm);
+        if !earlier.is_empty() {
+            earlier.append(locks);
+            *locks = earlier;
+            watched.extend_from_slice(&noted.watched);
         }
     }
 
@@ -161,12 +191,19 @@ impl ExecutionContext {
     }
 
     /// Waits for the locks that were noted. `is_shared`: whether other sessions can write the table
-    /// with this storage id.
-    pub async fn lock_writes(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
+    /// with this storage id. `plan`: that of the statement, if the commit can make up for a lock
+    /// that was refused.
+    pub async fn lock_writes(
+        &self,
+        env: &Env,
+        plan: Option<&Plan>,
+        is_shared: impl Fn(u32) -> bool,
+    ) -> SqlResult<()> {
         let WriteLocks {
             mut locks,
             mut watched,
             tables,
+            ..
         } = std::mem::take(&mut *self.statement.write_locks.lock());
         let mut last = None;
         locks.retain(|lock| {
@@ -177,6 +214,7 @@ impl ExecutionContext {
         });
         let waiting = Waiting::of(&env.context);
         let may_wait = self.transaction.held.count() == 0;
+        let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
         for Changed {
             storage,
             has_overflowed,
@@ -192,6 +230,18 @@ impl ExecutionContext {
                 watched.extend(may_wait.then(|| span(keys::table_contents(storage))));
             }
         }
-        self.wait_as(locks, watched, waiting, env).await
+        let held = &self.transaction.held;
+        held.retain_uncovered(&mut locks, waiting.tenure);
+        let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched));
+        let _shown = env.context.backend.show_wait(wait_event(&locks));
+        let grant = self.take(locks, watched, waiting, is_awaited).await?;
+        if grant.is_some_and(|grant| !grant.taken.is_empty()) {
+            let mut premises = self.transaction.premises.lock();
+            premises
+                .keys
+                .extend(held.unconfirmed().into_iter().map(|lock| lock.key.0));
+            premises.catalog.get_or_insert_with(|| env.catalog.clone());
+        }
+        Ok(())
     }
 }

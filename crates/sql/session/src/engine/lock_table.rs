@@ -1,6 +1,7 @@
 //! LOCK TABLE, and the table locks of schema changes.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_binder::TableLocks;
@@ -10,7 +11,7 @@ use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{Lock, Statement};
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::{Oid, SqlResult};
-use meridian_types::LockWait;
+use meridian_types::{Grant, LockWait};
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -56,21 +57,14 @@ impl TransactionState {
     /// READ COMMITTED: waits for the locks of the schema changes of a statement, which had this
     /// catalog before it.
     pub(super) async fn lock_changed_tables(&self, frame: &Frame, before: &Catalog) -> SqlResult<()> {
-        let mut by_mode = BTreeMap::<LockMode, Vec<_>>::new();
+        let mut tables = Vec::new();
         for (relation, mode) in self.scope.locks.take_schema_locks() {
-            by_mode
-                .entry(mode)
-                .or_default()
-                .extend(lock_target(&self.before, relation));
+            tables.extend(lock_target(&self.before, relation).map(|(storage, _)| (storage, mode)));
         }
-        let waiting = Waiting::of(&frame.env.context);
         // The strongest come first, because an upgrade could deadlock.
-        for (mode, tables) in by_mode.into_iter().rev() {
-            frame
-                .run
-                .lock_tables(&tables, mode, false, waiting, &frame.env)
-                .await?;
-        }
+        tables.sort_by_key(|&(_, mode): &(u32, LockMode)| Reverse(mode));
+        let waiting = Waiting::of(&frame.env.context);
+        frame.run.wait_for_tables(&tables, waiting, &frame.env).await?;
         let since = self.workspace.snapshot().unwrap_or_default();
         for table in changed_tables(before, &self.catalog).chain(new_parents(before, &self.catalog)) {
             self.scope.locks.note_changed(table.storage, since);
@@ -105,9 +99,6 @@ pub(super) async fn lock_requested(
         .collect();
     run.lock_tables(&shared, mode, is_nowait, Waiting::requested(&env.context), env)
         .await?;
-    if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
-        run.lock_share_gates(&shared, env).await?;
-    }
     if let Some(since) = since {
         for table in relations.iter().filter_map(|oid| env.catalog.table(*oid)) {
             run.transaction.locks.lock_table(table.storage, mode, since);
@@ -116,33 +107,58 @@ pub(super) async fn lock_requested(
     Ok(())
 }
 
-/// Waits until a table can be locked in this mode, for a command that changes nothing and so need
-/// not keep the lock. With `may_skip` it does not wait. Returns whether the table was free.
-pub(super) async fn wait_until_free(
-    frame: &Frame,
-    table: Oid,
-    mode: LockMode,
-    may_skip: bool,
-) -> SqlResult<bool> {
-    let target = lock_target(&frame.env.catalog, table).filter(|_| frame.run.locking.snapshot.is_some());
-    let Some((storage, _)) = target else {
-        return Ok(true);
+/// Those of these tables that cannot be locked in this mode now. It keeps no lock.
+pub(super) async fn busy_tables(frame: &Frame, tables: &[Oid], mode: LockMode) -> SqlResult<BTreeSet<Oid>> {
+    let (tables, locks): (Vec<Oid>, Vec<_>) = tables
+        .iter()
+        .filter_map(|table| Some((*table, passing_lock(frame, *table, mode)?)))
+        .unzip();
+    let waiting = Waiting {
+        wait: LockWait::Never {
+            wanted: locks.len(),
+            unchanged_since: None,
+        },
+        ..Waiting::of(&frame.env.context)
     };
-    let context = &frame.env.context;
+    let Some(grant) = take_and_release(frame, locks, waiting).await? else {
+        return Ok(BTreeSet::new());
+    };
+    let busy = tables
+        .into_iter()
+        .enumerate()
+        .filter(|(at, _)| grant.taken.binary_search(at).is_err());
+    Ok(busy.map(|(_, table)| table).collect())
+}
+
+/// Waits until a table can be locked in this mode, for a command that changes nothing and so need
+/// not keep the lock.
+pub(super) async fn wait_until_free(frame: &Frame, table: Oid, mode: LockMode) -> SqlResult<()> {
+    let (locks, context) = (
+        Vec::from_iter(passing_lock(frame, table, mode)),
+        &frame.env.context,
+    );
+    let _shown = context.backend.show_wait(wait_event(&locks));
+    take_and_release(frame, locks, Waiting::of(context))
+        .await
+        .map(drop)
+}
+
+/// `None`: the table needs no lock.
+fn passing_lock(frame: &Frame, table: Oid, mode: LockMode) -> Option<meridian_types::Lock> {
+    let target = lock_target(&frame.env.catalog, table).filter(|_| frame.run.locking.snapshot.is_some());
+    target.map(|(storage, _)| table_lock(storage, mode))
+}
+
+async fn take_and_release(
+    frame: &Frame,
+    locks: Vec<meridian_types::Lock>,
+    waiting: Waiting,
+) -> SqlResult<Option<Grant>> {
     let held = &frame.run.transaction.held;
     let mark = held.mark();
-    let locks = vec![table_lock(storage, mode)];
-    let _shown = context.backend.show_wait(wait_event(&locks));
-    let mut waiting = Waiting::of(context);
-    if may_skip {
-        waiting.wait = LockWait::Never {
-            wanted: 1,
-            unchanged_since: None,
-        };
-    }
     let grant = held.take(locks.clone(), Vec::new(), waiting).await?;
     held.release(&locks, mark).await;
-    Ok(!may_skip || grant.is_none_or(|grant| !grant.taken.is_empty()))
+    Ok(grant)
 }
 
 /// The id under which other sessions lock a table or view, and its name. `None`: they cannot.

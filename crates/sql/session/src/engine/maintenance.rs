@@ -17,7 +17,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::lock_table::wait_until_free;
+use super::lock_table::{busy_tables, wait_until_free};
 use super::utility::Issuer;
 
 const MAX_WORKERS: i64 = 1024;
@@ -65,7 +65,7 @@ impl EngineSession {
             .catalog
             .object(table.oid)
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
-        wait_until_free(&frame, table.oid, LockMode::AccessExclusive, false).await?;
+        wait_until_free(&frame, table.oid, LockMode::AccessExclusive).await?;
         match index {
             Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
             Some(index) => {
@@ -122,17 +122,25 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
     } else {
         LockMode::ShareUpdateExclusive
     };
+    let oids: Vec<Oid> = targets
+        .iter()
+        .filter_map(|(oid, _)| Some(catalog.table(*oid)?.oid))
+        .collect();
+    let busy = busy_tables(frame, &oids, mode).await?;
     for (oid, columns) in targets {
         let table = catalog.table(oid);
         if let Some(table) =
             table.filter(|table| !catalog.is_of_other_session(table.schema, &frame.env.context))
         {
-            if !wait_until_free(frame, oid, mode, enabled.contains("skip_locked")).await? {
+            if busy.contains(&oid) && enabled.contains("skip_locked") {
                 if !tables.is_empty() {
                     let what = format!("{tag} skips \"{}\": another session has locked it", table.name);
                     warnings.push(SqlError::new(state::LOCK_NOT_AVAILABLE, what));
                 }
                 continue;
+            }
+            if busy.contains(&oid) {
+                wait_until_free(frame, oid, mode).await?;
             }
             let statistics = &frame.statistics;
             if *is_vacuum && !enabled.contains("full") {

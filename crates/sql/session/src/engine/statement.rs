@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{Effects, ExecutionContext, Rows};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{Execution, Prepared, Statement};
@@ -208,9 +209,11 @@ impl EngineSession {
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
-        // The locks of an autocommit statement end with it anyway.
-        let open = self.open.as_ref().filter(|_| !self.block.is_autocommit());
-        let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
+        let is_autocommit = self.block.is_autocommit();
+        let held = self
+            .open
+            .as_ref()
+            .map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
             frame.run.sequence_calls().has_fresh_snapshot = has_fresh_snapshot && attempt == 0;
@@ -231,7 +234,8 @@ impl EngineSession {
             }
             match Box::pin(self.attempt(&frame, &plan, body, &mut contender)).await? {
                 Attempted::Done(execution) => {
-                    if let Some((held, _)) = held.filter(|_| attempt > 0) {
+                    // The locks of an autocommit statement end with it anyway.
+                    if let Some((held, _)) = held.filter(|_| attempt > 0 && !is_autocommit) {
                         held.release_spare().await;
                     }
                     return Ok((plan, execution));
@@ -279,9 +283,12 @@ impl EngineSession {
                 Progress::Refused => return Ok(Attempted::Restart),
             }
         } else {
+            if plan.properties.locks && frame.run.locking.snapshot.is_some() {
+                frame.run.defer_row_locks(&plan.plan);
+            }
             frame.start(plan).await
         };
-        let result = self.lock_changes(frame, started).await;
+        let result = self.lock_changes(frame, &plan.plan, started).await;
         let restart = match (result.as_ref().err(), start) {
             (_, None) => None,
             (Some(error), _) if has_ended_wait(error) => None,
@@ -312,7 +319,12 @@ impl EngineSession {
     }
 
     /// Takes the locks for what a plan has written.
-    async fn lock_changes(&mut self, frame: &Frame, started: SqlResult<Outcome>) -> SqlResult<Outcome> {
+    async fn lock_changes(
+        &mut self,
+        frame: &Frame,
+        plan: &Plan,
+        started: SqlResult<Outcome>,
+    ) -> SqlResult<Outcome> {
         let outcome = started?;
         if let Some(open) = &mut self.open
             && let Some(before) = open.take_nested_changes()
@@ -324,16 +336,22 @@ impl EngineSession {
                 Box::pin(self.engine.note_discards(open)).await?;
             }
         }
-        self.lock_writes(frame).await.map(|()| outcome)
+        self.lock_writes_of(frame, Some(plan)).await.map(|()| outcome)
     }
 
     /// READ COMMITTED: waits for the locks on what a statement has written.
     pub(super) async fn lock_writes(&mut self, frame: &Frame) -> SqlResult<()> {
+        self.lock_writes_of(frame, None).await
+    }
+
+    /// The same, but with its plan it may find that it need not await them.
+    async fn lock_writes_of(&mut self, frame: &Frame, plan: Option<&Plan>) -> SqlResult<()> {
         let Some(open) = self.open.as_ref().filter(|open| open.locks_writes()) else {
             return Ok(());
         };
         let is_shared = |storage| open.is_open_to_others(storage);
-        frame.run.lock_writes(&frame.env, is_shared).await
+        let plan = plan.filter(|_| open.may_skip_grants());
+        frame.run.lock_writes(&frame.env, plan, is_shared).await
     }
 
     /// Logs a statement, and hands its result to the client.

@@ -91,3 +91,49 @@ async fn the_victim_goes_on_from_a_savepoint() {
         a resumes => 3";
     run(script).await;
 }
+
+#[tokio::test]
+async fn a_restarted_statement_waits_without_the_locks_of_its_first_attempt() {
+    let script = "
+        a: CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS \
+            'BEGIN UPDATE child SET parent = NULL WHERE id = 1; RETURN NULL; END'
+        a: CREATE TRIGGER tally AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION tally()
+        a: INSERT INTO child VALUES (1)
+        a: BEGIN; INSERT INTO t VALUES (5, 1, 5)
+        c: BEGIN; SELECT FROM child WHERE id = 1 FOR UPDATE => waits
+        b: BEGIN; INSERT INTO t VALUES (6, 1, 5) ON CONFLICT (u) DO UPDATE SET n = t.n + 1; COMMIT => waits
+        a: COMMIT
+        c resumes
+        b waits for c
+        a: BEGIN; UPDATE t SET n = n + 1 WHERE id = 5; COMMIT => waits
+        c: COMMIT
+        a resumes
+        b resumes
+        c: SELECT n FROM t WHERE u = 5 => 3";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn a_routine_locks_what_it_writes_before_what_it_asks_for_later() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 1 WHERE id = 1
+        b: BEGIN; DO 'BEGIN UPDATE t SET n = n + 1 WHERE id = 1; PERFORM pg_advisory_xact_lock(1); END' => waits
+        a: SELECT pg_advisory_xact_lock(1); COMMIT
+        b resumes
+        b: COMMIT; SELECT n FROM t WHERE id = 1 => 2";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn a_cycle_that_another_order_of_a_queue_resolves_is_no_deadlock() {
+    let script = "
+        a: BEGIN; LOCK child IN ACCESS SHARE MODE
+        b: BEGIN; UPDATE t SET n = 1 WHERE id = 1
+        c: VACUUM FULL child => waits
+        a: UPDATE t SET n = 2 WHERE id = 1 => waits
+        b: LOCK child IN ACCESS SHARE MODE; COMMIT
+        a resumes
+        a: COMMIT
+        c resumes";
+    run(script).await;
+}

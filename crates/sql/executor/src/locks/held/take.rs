@@ -1,0 +1,228 @@
+//! Requests for locks, in an order that adds no deadlock to those of the application.
+//!
+//! Two kinds of locks can be held out of turn: the spare ones of a restarted statement, and the
+//! unconfirmed ones that follow a refused one. A transaction never waits while it has such locks.
+//! It first tries all that it needs, and after a refusal releases whatever comes later (R23b).
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use futures::future::{Either, select};
+use meridian_sql_ir::store::{LockWatch, likeliest_key};
+use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
+
+use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
+
+impl State {
+    /// What a request for these locks has to name, in order. Empty if it holds all of them.
+    fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+        let serving = |wanted: &Lock| self.held.get(wanted).copied().filter(|hold| hold.serves(tenure));
+        if locks.iter().all(|wanted| serving(wanted).is_some()) {
+            for wanted in &locks {
+                self.claim(wanted, tenure);
+            }
+            return Vec::new();
+        }
+        locks.retain(|wanted| serving(wanted).is_none_or(|hold| self.spare.contains(&hold.number)));
+        let mut seen = BTreeSet::new();
+        let all = self.unconfirmed.iter().cloned().chain(locks);
+        all.filter(|wanted| seen.insert(wanted.clone())).collect()
+    }
+
+    fn may_hold_out_of_turn(&self) -> bool {
+        let is_spare = |hold: &Hold| self.spare.contains(&hold.number);
+        !self.unconfirmed.is_empty() || !self.spare.is_empty() && self.held.values().any(is_spare)
+    }
+
+    /// Forgets the spare locks. Returns them, and those of `later` that it does not rely on.
+    fn give_up(&mut self, later: &[Lock]) -> Vec<Lock> {
+        let mut released = Vec::new();
+        self.held.retain(|held, hold| {
+            let is_spare = self.spare.contains(&hold.number);
+            released.extend(is_spare.then(|| held.clone()));
+            !is_spare
+        });
+        released.extend(later.iter().filter(|lock| !self.held.contains_key(lock)).cloned());
+        released
+    }
+
+    /// Records a grant.
+    fn hold(&mut self, locks: Vec<Lock>, tenure: Tenure) {
+        if !self.unconfirmed.is_empty() {
+            let granted: BTreeSet<&Lock> = locks.iter().collect();
+            for confirmed in self.unconfirmed.extract_if(.., |lock| granted.contains(&*lock)) {
+                self.held.insert(confirmed, Hold { number: 0, tenure });
+            }
+        }
+        for taken in locks {
+            if !self.claim(&taken, tenure) {
+                let number = self.next;
+                self.held.entry(taken).or_insert(Hold { number, tenure }).tenure = tenure;
+            }
+        }
+        self.next += 1;
+    }
+}
+
+impl HeldLocks {
+    /// Takes locks. Sends nothing if it holds all of them. `None`: the cluster has no locks.
+    pub async fn take(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        mut waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let tenure = waiting.tenure;
+        if tenure == Tenure::Promised {
+            self.release_yielding(&locks).await;
+        }
+        if matches!(waiting.wait, LockWait::Never { .. }) {
+            waiting.timeout_ms = 0;
+            let grant = self.request(&locks, watched, waiting, true).await?;
+            let positions = grant.iter().flat_map(|grant| &grant.taken);
+            let taken = positions.filter_map(|at| locks.get(*at)).cloned().collect();
+            self.state.lock().hold(taken, tenure);
+            return Ok(grant);
+        }
+        let mut locks = self.state.lock().missing(locks, tenure);
+        let mut newest = Timestamp::ZERO;
+        if !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
+            newest = Box::pin(self.try_first(&mut locks, watched.clone(), waiting)).await?;
+        }
+        let Some(mut grant) = self.request(&locks, watched, waiting, true).await? else {
+            return Ok(None);
+        };
+        self.state.lock().hold(locks, tenure);
+        grant.newest = grant.newest.max(newest);
+        Ok(Some(grant))
+    }
+
+    /// Like [`Self::take`], but the locks stay unconfirmed if an owner is in another region. The
+    /// transaction must have no savepoint and no spare locks.
+    pub(crate) async fn take_unawaited(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let locks = self.state.lock().missing(locks, waiting.tenure);
+        let grant = self.request(&locks, watched, waiting, false).await?;
+        let mut state = self.state.lock();
+        match &grant {
+            Some(grant) if grant.taken.is_empty() => state.hold(locks, waiting.tenure),
+            Some(_) => {
+                state.unconfirmed = locks;
+                state.next += 1;
+            }
+            None => {}
+        }
+        Ok(grant)
+    }
+
+    /// Takes the locks up to the first that is not free, and leaves the others to wait for. Returns
+    /// the newest write of the grant.
+    async fn try_first(
+        &self,
+        locks: &mut Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Timestamp> {
+        let wait = LockWait::Never {
+            wanted: locks.len(),
+            unchanged_since: None,
+        };
+        let tried = self
+            .request(locks, watched, Waiting { wait, ..waiting }, true)
+            .await?;
+        let Grant { taken, newest, .. } = tried.unwrap_or_default();
+        let mut free = taken
+            .iter()
+            .enumerate()
+            .take_while(|(at, taken)| at == *taken)
+            .count();
+        let (locker, released) = {
+            let mut state = self.state.lock();
+            if free < locks.len() && waiting.wait == LockWait::Together {
+                free = free.min(state.unconfirmed.len());
+            }
+            state.hold(locks.drain(..free).collect(), waiting.tenure);
+            if locks.is_empty() {
+                return Ok(newest);
+            }
+            (state.locker.clone(), state.give_up(locks))
+        };
+        if let Some(locker) = locker {
+            locker.unlock(released).await;
+        }
+        Ok(newest)
+    }
+
+    /// Sends one request, and records nothing.
+    async fn request(
+        &self,
+        locks: &[Lock],
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        is_awaited: bool,
+    ) -> SqlResult<Option<Grant>> {
+        if locks.is_empty() {
+            return Ok(Some(Grant::default()));
+        }
+        let locker = {
+            let mut state = self.state.lock();
+            if state.locker.is_none() {
+                state.locker = self.store.locker(self.id);
+            }
+            state.locker.clone()
+        };
+        let Some(locker) = locker else { return Ok(None) };
+        let is_promised = waiting.tenure == Tenure::Promised;
+        let request = LockRequest {
+            locks: locks.to_vec(),
+            watched,
+            wait: waiting.wait,
+            is_firm: waiting.tenure >= Tenure::Firm,
+        };
+        let timeout = async {
+            match waiting.timeout_ms {
+                0 => std::future::pending().await,
+                millis => self.store.sleep(millis).await,
+            }
+        };
+        let watch = LockWatch::new(self.observer.as_deref());
+        let asked = match is_awaited {
+            true => watch.lock(&*locker, request, is_promised, waiting.timeout_ms),
+            false => watch.lock_unawaited(&*locker, request, waiting.timeout_ms),
+        };
+        let outcome = match select(asked, pin!(timeout)).await {
+            Either::Left((outcome, _)) => outcome?,
+            Either::Right(_) => {
+                watch.blame(likeliest_key(locks));
+                return Err(lock_timeout());
+            }
+        };
+        match outcome {
+            LockOutcome::Granted(grant) => Ok(Some(grant)),
+            LockOutcome::Deadlock { cycle } => Err(deadlock(&cycle)),
+            // The transaction has seen a cluster version with locks.
+            LockOutcome::Unsupported if is_promised => Err(Refusal::UnknownVersion.error()),
+            LockOutcome::Unsupported => Ok(None),
+        }
+    }
+}
+
+fn deadlock(cycle: &[u64]) -> SqlError {
+    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    let lines: Vec<String> = edges
+        .map(|(waiter, holder)| {
+            let (waiter, holder) = (backend_pid(*waiter), backend_pid(*holder));
+            format!("Process {waiter} waits for a lock; blocked by process {holder}.")
+        })
+        .collect();
+    SqlError::new(state::DEADLOCK_DETECTED, "deadlock detected")
+        .detail(lines.join("\n"))
+        .hint("Run the transaction again. Transactions that lock rows in the same order do not deadlock.")
+}

@@ -1,0 +1,88 @@
+//! The locks that `b` does not await, because their owner is in another region. Its ROLLBACK
+//! TO rules out a replay.
+
+use super::script::Sessions;
+
+async fn run(script: &str) {
+    let mut sessions = Sessions::with_far_owner().await;
+    sessions
+        .run("b: CREATE TABLE item (id serial PRIMARY KEY, parent int REFERENCES t)")
+        .await;
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_lost_race_is_a_violation_even_without_a_replay() {
+    let script = "
+        a: BEGIN; INSERT INTO item VALUES (1)
+        b: BEGIN; INSERT INTO item DEFAULT VALUES RETURNING id => 1
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => waits
+        a: COMMIT
+        b resumes => error 23505
+        a: BEGIN; DELETE FROM t WHERE id = 1
+        b: BEGIN; INSERT INTO item (parent) VALUES (1)
+        a: COMMIT
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => error 23503";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
+    let holders = ["LOCK item", "LOCK t", "UPDATE t SET u = 9 WHERE id = 1"];
+    let scripts = holders.map(|holder| {
+        format!(
+            "
+            a: BEGIN; {holder}
+            b: BEGIN; INSERT INTO item (parent) VALUES (1)
+            b: SAVEPOINT s; ROLLBACK TO s; COMMIT => waits
+            a: COMMIT
+            b resumes"
+        )
+    });
+    run(&(scripts.concat() + "\na: SELECT count(*) FROM item => 3")).await;
+}
+
+#[tokio::test]
+async fn locks_that_can_change_the_answer_are_awaited() {
+    let statements = [
+        "INSERT INTO item VALUES (7)",
+        "INSERT INTO item (parent) SELECT 1 WHERE NOT EXISTS (SELECT FROM item)",
+        "INSERT INTO item (parent) VALUES (1) ON CONFLICT DO NOTHING",
+        "SAVEPOINT s; INSERT INTO item (parent) VALUES (1)",
+    ];
+    let scripts = statements.map(|statement| {
+        format!(
+            "
+            a: BEGIN; LOCK item
+            b: BEGIN; {statement} => waits
+            a: ROLLBACK
+            b resumes
+            b: ROLLBACK; SELECT count(*) FROM pg_locks WHERE pid = $b AND relation > 0 => 0"
+        )
+    });
+    run(&scripts.concat()).await;
+}
+
+#[tokio::test]
+async fn a_refused_lock_is_waited_for_without_the_later_ones() {
+    let script = "
+        a: BEGIN; LOCK item
+        b: BEGIN; INSERT INTO item (parent) VALUES (1)
+        b: UPDATE t SET n = 0 WHERE id = 2 => waits
+        a: LOCK t; ROLLBACK
+        b resumes
+        b: COMMIT; SELECT count(*) FROM item => 1";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn the_update_of_a_locked_row_meets_a_share_lock_at_its_commit() {
+    let script = "
+        b: BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE
+        a: BEGIN; LOCK t IN SHARE MODE
+        b: UPDATE t SET n = 0 WHERE id = 1
+        b: COMMIT => waits
+        a: SELECT n FROM t WHERE id = 1; ROLLBACK => 10
+        b resumes";
+    run(script).await;
+}

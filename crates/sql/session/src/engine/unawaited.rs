@@ -1,0 +1,157 @@
+//! Makes up at the commit for locks that statements have not awaited (R23b).
+//!
+//! If such a lock was refused, so is the commit, which then waits for it. A replay could fail over
+//! unrelated results, so the transaction first checks only what the lock would have protected:
+//!
+//! | the key is | if the holder has spoilt it | otherwise |
+//! |---|---|---|
+//! | a new unique key | 23505 | the usual retry |
+//! | the guard of a referenced row | 23503 | the commit passes the holder's |
+//! | the version of a table | the usual retry | the same, if the transaction has not read the table |
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Reference, constraint_names, lock_on, share_gate};
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::error::state;
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_types::LockMode;
+
+use super::Engine;
+use super::transaction::TransactionState;
+
+impl TransactionState {
+    /// Whether the commit has all means to make up for a refused lock.
+    pub(super) fn may_skip_grants(&self) -> bool {
+        self.is_redoable() && self.log.obstacle().is_none() && !self.changes_schema()
+    }
+
+    /// Whether a statement has gone on without the grant for this key.
+    pub(super) fn has_skipped_grant(&self, key: &Bytes) -> bool {
+        self.scope.premises.lock().keys.contains(key)
+    }
+
+    /// With ROW SHARE, a commit would pass the lock that has kept ROW EXCLUSIVE from it (R24).
+    pub(super) fn check_share_gates(&self) {
+        let held = &self.scope.held;
+        let unconfirmed = held.unconfirmed();
+        for lock in unconfirmed
+            .iter()
+            .filter(|lock| lock.mode == LockMode::RowExclusive)
+        {
+            let weaker = lock_on(lock.key.0.clone(), LockMode::RowShare);
+            if let Some(storage) = keys::storage(&lock.key.0)
+                && (held.has(&weaker) || unconfirmed.contains(&weaker))
+            {
+                self.workspace
+                    .check_key_since(share_gate(storage), self.workspace.snapshot().unwrap_or_default());
+            }
+        }
+    }
+
+    /// Whether the writes of a key up to the snapshot of `now` do not concern this transaction.
+    async fn tolerates(&self, key: &Bytes, now: &Self, env: &Env) -> SqlResult<bool> {
+        let Some(table) = keys::storage(key).and_then(|storage| now.shared_table(storage)) else {
+            return Ok(false);
+        };
+        if self.workspace.usage(key).await?.is_written {
+            let index = table
+                .indexes
+                .iter()
+                .find(|index| Some(index.id) == keys::index_of(key));
+            let is_taken = now
+                .txn
+                .get(vec![key.clone()], false)
+                .await?
+                .pop()
+                .flatten()
+                .is_some();
+            return match index.filter(|_| is_taken) {
+                Some(index) => Err(duplicate(table, &index.name, key, env)),
+                None => Ok(false),
+            };
+        }
+        let Some(references) = self.references_behind(key, table, now) else {
+            return Ok(false);
+        };
+        if references.is_empty() {
+            return Ok(true);
+        }
+        let wanted: Vec<Bytes> = references.iter().map(|reference| reference.key.clone()).collect();
+        let found = now.txn.get(wanted, false).await?;
+        for (reference, value) in references.into_iter().zip(found) {
+            let is_same = value.is_some() && (reference.entry.is_none() || reference.entry == value);
+            if is_same || self.workspace.usage(&reference.key).await?.is_written {
+                continue;
+            }
+            let is_missing = value.is_none() && keys::is_guard(key);
+            return orphan(table, reference.constraint, env)
+                .filter(|_| is_missing)
+                .map_or(Ok(false), Err);
+        }
+        Ok(true)
+    }
+
+    /// The referenced rows that the check of a guard or version protects. `None`: it protects more.
+    fn references_behind(&self, key: &Bytes, table: &Table, now: &Self) -> Option<Vec<Reference>> {
+        let (locks, premises) = (&self.scope.locks, self.scope.premises.lock());
+        let references = premises.references().filter(|_| !self.changes_schema())?.iter();
+        if keys::is_guard(key) {
+            let is_locked = locks.rows().iter().any(|row| keys::guard(&row.key) == *key);
+            let of_row = references.filter(|reference| reference.guard == *key);
+            return (!is_locked).then(|| of_row.cloned().collect());
+        }
+        let is_blind = *key == keys::table_version(table.storage)
+            && !locks.has_read(table.storage)
+            && locks.tables().iter().all(|lock| lock.storage != table.storage)
+            && now.before.has_permanent_objects_of(premises.catalog.as_ref()?);
+        let of_table = references.filter(|reference| keys::storage(&reference.key) == Some(table.storage));
+        is_blind.then(|| of_table.cloned().collect())
+    }
+}
+
+impl Engine {
+    /// After the wait for a key whose grant was skipped: returns whether a redo can pass what its
+    /// holders have committed, or fails as the statement would have.
+    pub(super) async fn pass_holders(
+        &self,
+        open: &TransactionState,
+        key: &Bytes,
+        context: &Arc<Context>,
+    ) -> SqlResult<bool> {
+        let now = self.reopen(open).await?;
+        let env = Env::new(context.clone(), now.before.clone());
+        let tolerated = open.tolerates(key, &now, &env).await;
+        let snapshot = now.workspace.snapshot();
+        now.txn.rollback().await;
+        let (true, Some(floor)) = (tolerated?, snapshot) else {
+            return Ok(false);
+        };
+        open.workspace.set_floor(key.clone(), floor);
+        Ok(true)
+    }
+}
+
+fn duplicate(table: &Table, index: &str, key: &[u8], env: &Env) -> SqlError {
+    let what = format!("duplicate key value violates unique constraint \"{index}\"");
+    let mut error = SqlError::new(state::UNIQUE_VIOLATION, what).names(constraint_names(table, index, env));
+    error.detail = super::conflict::row(table, key, env).map(|row| format!("Key {row} already exists."));
+    error
+}
+
+/// `None`: the foreign key was dropped.
+fn orphan(parent: &Table, constraint: Oid, env: &Env) -> Option<SqlError> {
+    let (child, key) = env
+        .catalog
+        .references_to(parent.oid)
+        .find(|(_, key)| key.oid == constraint)?;
+    let what = format!(
+        "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
+        child.name, key.name
+    );
+    let error =
+        SqlError::new(state::FOREIGN_KEY_VIOLATION, what).names(constraint_names(child, &key.name, env));
+    Some(error.detail(format!("Key is not present in table \"{}\".", parent.name)))
+}

@@ -144,6 +144,10 @@ impl Cluster {
         let regions: Vec<String> = file.regions().into_iter().map(str::to_owned).collect();
         let links = Links::new(&regions, &options.delays)?;
         file.cluster.settings = options.settings_for(regions.len(), links.longest());
+        for node in &mut file.nodes {
+            // Without delays, awaiting another region costs nothing.
+            node.settings.query.await_far_owners |= links.longest().is_zero();
+        }
         // Binding comes first, because an address in use is the most likely reason for a failed
         // start. Each active region has one router.
         let active = active_regions(&file);

@@ -161,10 +161,15 @@ async fn query(
     shutdown: CancellationToken,
 ) -> Result<Started, Error> {
     let near = in_region(node, Role::Storage);
-    let all = nearest(node, Role::Storage).into_iter();
+    let far = |role: Role| {
+        let (mut all, near) = (nearest(node, role), in_region(node, role));
+        all.retain(|name| !near.contains(name));
+        all
+    };
     let config = meridian_query::Config {
         retention: node.file.cluster.settings.retention(),
-        far_storage: all.filter(|name| !near.contains(name)).collect(),
+        far_storage: far(Role::Storage),
+        far_adjudicators: far(Role::Adjudicator),
         journals: nearest(node, Role::Journal),
         restored_at: match &node.file.cluster.restored {
             Some(restored) => Timestamp(restored.at),

@@ -7,7 +7,6 @@ use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-use meridian_types::LockMode;
 
 use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
@@ -120,6 +119,7 @@ impl ExecutionContext {
         let index = parent.unique_over(&key.to_columns).unwrap_or_default();
         let rows = found.iter().flatten().count();
         self.reads(env).index(parent, index, keys.len(), rows, rows);
+        let constraint = key.oid;
         for ((position, key), value) in positions.into_iter().zip(keys).zip(found) {
             let (Some(value), Some(exists)) = (value, exists.get_mut(position)) else {
                 continue;
@@ -127,12 +127,12 @@ impl ExecutionContext {
             *exists = true;
             if has_guards {
                 let row = if index == 0 {
-                    key
+                    key.clone()
                 } else {
                     row_key_of(parent, index, &value)
                 };
                 let guard = keys::guard(&row);
-                self.want_lock(&guard, LockMode::RowShare);
+                self.want_reference(constraint, key, (index > 0).then_some(&value[..]), &guard);
                 self.txn.check_at_commit(guard).await?;
             }
         }

@@ -18,7 +18,7 @@ use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
 use crate::cte::Ctes;
-use crate::locks::WriteLocks;
+use crate::locks::{Premises, WriteLocks};
 use crate::monitoring::{Calls, Command, StatisticsSnapshot};
 use crate::prefetch::Prefetched;
 use crate::routines::{Nesting, Routines, Targets};
@@ -84,6 +84,8 @@ pub struct TransactionScope {
     pub locks: Locks,
     /// The locks that others wait for. All runs of the transaction share them.
     pub held: Arc<HeldLocks>,
+    /// What it has assumed in place of the grants that it has not awaited.
+    pub premises: Mutex<Premises>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
     /// so the commit repeats the checks instead of refusing every such write.
     pub rechecks: Mutex<Checks>,
@@ -111,6 +113,7 @@ impl TransactionScope {
             kept_tables: Mutex::default(),
             locks: Locks::default(),
             held,
+            premises: Mutex::default(),
             rechecks: Mutex::default(),
             additions: Mutex::default(),
             signals: Mutex::default(),

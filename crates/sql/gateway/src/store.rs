@@ -147,6 +147,22 @@ impl store::Locker for ClientLocker {
         .boxed()
     }
 
+    fn lock_unawaited<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        async move {
+            let waited = |key: Key, time: Duration| waited(key.0, time);
+            self.0
+                .lock_unawaited(request, first_report, &waited)
+                .await
+                .map_err(error)
+        }
+        .boxed()
+    }
+
     fn is_certain(&self) -> bool {
         self.0.is_certain()
     }
@@ -168,11 +184,11 @@ impl store::Locker for ClientLocker {
     }
 
     fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()> {
-        async move { self.0.unlock(&locks).await }.boxed()
+        async move { self.0.unlock_unawaited(Some(locks.as_slice())).await }.boxed()
     }
 
     fn unlock_all(&self) -> BoxFuture<'_, ()> {
-        self.0.unlock_all().boxed()
+        self.0.unlock_unawaited(None).boxed()
     }
 
     fn handle(&self) -> &dyn Any {

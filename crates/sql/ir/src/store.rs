@@ -393,11 +393,21 @@ pub trait Locker: Send + Sync {
         first_report: Option<Duration>,
         waited: &'a (dyn Fn(Bytes, Duration) + Sync),
     ) -> BoxFuture<'a, SqlResult<LockOutcome>>;
+    /// The same, but it need not await owners in other regions (R23b). If the grant's `taken` is
+    /// not empty, it has not, and any of the locks may have been refused.
+    fn lock_unawaited<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        self.lock_reporting(request, false, first_report, waited)
+    }
     /// Whether it may rely on its promised locks without asking their owners.
     fn is_certain(&self) -> bool;
     /// Asks the owners, and fails with 40001 if it has lost a promised lock.
     fn confirm(&self) -> BoxFuture<'_, SqlResult<()>>;
-    /// Releases these locks.
+    /// Releases these locks. Owners in other regions are not awaited.
     fn unlock(&self, locks: Vec<Lock>) -> BoxFuture<'_, ()>;
     /// Releases all that it still holds.
     fn unlock_all(&self) -> BoxFuture<'_, ()>;

@@ -99,6 +99,7 @@ mod subscriptions;
 #[doc(hidden)]
 pub mod tracking;
 mod transaction;
+mod unawaited;
 mod users;
 mod utility;
 pub mod verify;

@@ -29,6 +29,8 @@ const LEASE_MS: u64 = 30_000;
 pub struct Layout {
     /// Each region has one SQL node. The regions own the ranges in turn.
     pub regions: u8,
+    /// Between the regions, one way. Without one, all owners are awaited.
+    pub delay_ms: u32,
     /// Whether clients need TLS and a password.
     pub has_users: bool,
     /// The setting `meridian.pushdown`. Only `always` pushes the scans of small tables down.
@@ -40,6 +42,7 @@ pub struct Layout {
 impl Layout {
     pub const ONE_NODE: Self = Self {
         regions: 1,
+        delay_ms: 0,
         has_users: false,
         pushdown: "always",
         cut_objects: 4,
@@ -78,7 +81,7 @@ impl Layout {
         if self.regions > 1 {
             options = options
                 .regions(self.regions)
-                .delays(["a-b=0ms".parse().unwrap()])
+                .delays([format!("a-b={}ms", self.delay_ms).parse().unwrap()])
                 .lead_ms(0);
         }
         options.secure = self.has_users;

@@ -36,7 +36,7 @@ impl Server {
         Self::nodes(Layout::TWO_NODES).await
     }
 
-    async fn nodes<const N: usize>(layout: Layout) -> [Self; N] {
+    pub async fn nodes<const N: usize>(layout: Layout) -> [Self; N] {
         let cluster = Arc::new(Embedded::start(layout).await);
         std::array::from_fn(|node| Self {
             address: cluster.nodes[node],

@@ -5,6 +5,7 @@ mod builds;
 mod deadlocks;
 mod default_mode;
 mod exclusion;
+mod far_owners;
 mod lost;
 mod migrations;
 mod read_committed;

@@ -102,6 +102,22 @@ impl<'a> LockWatch<'a> {
         })
     }
 
+    /// The same for [`Locker::lock_unawaited`].
+    pub fn lock_unawaited<'b>(
+        &'b self,
+        locker: &'b dyn Locker,
+        request: LockRequest,
+        timeout_ms: u64,
+    ) -> BoxFuture<'b, SqlResult<LockOutcome>> {
+        let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
+        Box::pin(async move {
+            let waited = |key: Bytes, waited: Duration| self.add(key, waited);
+            let outcome = locker.lock_unawaited(request, first_report, &waited).await?;
+            self.answered(matches!(outcome, LockOutcome::Deadlock { .. }));
+            Ok(outcome)
+        })
+    }
+
     fn add(&self, key: Bytes, waited: Duration) {
         let Some(observer) = self.observer else { return };
         let micros = i64::try_from(waited.as_micros()).unwrap_or(i64::MAX);

@@ -24,6 +24,8 @@ impl EngineSession {
         // Otherwise the commit finds the conflict. A restart could replay the transaction, whose
         // log does not have an autocommit statement yet.
         let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes());
+        let open = self.open.as_ref().filter(|_| may_restart);
+        let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         for attempt in 0.. {
             let start = match may_restart {
                 true => Some(self.statement_start().await?),
@@ -36,8 +38,14 @@ impl EngineSession {
             if !self.restarts(start).await? {
                 break;
             }
+            if let Some((held, mark)) = &held {
+                held.restart_statement(*mark);
+            }
             self.context.take_requests();
             earlier = frame.run.take_effects();
+        }
+        if let Some((held, _)) = held {
+            held.release_spare().await;
         }
         self.apply_requested_settings()
     }

@@ -35,6 +35,7 @@ impl EngineSession {
         let is_exempt = refusal.key().is_some_and(|key| {
             keys::orders_schema_changes(key) || usage.is_written && open.is_derived_key(key)
         });
+        let unawaited = refusal.key().filter(|key| open.has_skipped_grant(key));
         let obstacle = open
             .log
             .obstacle()
@@ -44,7 +45,7 @@ impl EngineSession {
             incidental: attempt
                 .as_ref()
                 .and_then(|attempt| attempt.submission.incidental()),
-            needs_key_since: usage.since.filter(|_| !is_exempt),
+            needs_key_since: usage.since.filter(|_| !is_exempt && unawaited.is_none()),
             is_about_catalog: refusal.key().is_some_and(|key| keys::orders_schema_changes(key)),
             can_redo: open.is_redoable() && open.workspace.snapshot().is_some(),
             is_load: contender.is_load || open.log.steps.iter().any(|step| step.is_load),
@@ -77,6 +78,11 @@ impl EngineSession {
                     // The winner may have a timestamp in the future. Until then every run loses.
                     open.begin.min_start = open.begin.min_start.max((newest > 0).then_some(newest));
                     facts.waited = Some(newest);
+                    if let Some(key) = unawaited
+                        && !Box::pin(self.engine.pass_holders(open, key, &self.context)).await?
+                    {
+                        facts.needs_key_since = usage.since.filter(|_| !is_exempt);
+                    }
                 }
                 Next::Redo => {
                     let began = self.contention.retries();

@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
+use crate::embedded::Layout;
 use crate::nodes::answer;
 use crate::server::Server;
 
@@ -130,6 +131,17 @@ impl Sessions {
             "",
         )
         .await
+    }
+
+    /// READ COMMITTED with one range, whose owner is in another region than `b`.
+    pub async fn with_far_owner() -> Self {
+        let layout = Layout {
+            delay_ms: 1,
+            cut_objects: 0,
+            ..Layout::TWO_NODES
+        };
+        let setting = "ALTER DATABASE meridian SET meridian.read_committed = on";
+        Self::open(Server::nodes(layout).await, None, setting).await
     }
 
     async fn open(servers: [Server; 2], postgres: Option<String>, setting: &str) -> Self {

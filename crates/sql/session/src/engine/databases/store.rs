@@ -365,6 +365,16 @@ impl Locker for DatabaseLocker {
             .lock_reporting(self.outer_request(request), is_promised, first_report, waited)
     }
 
+    fn lock_unawaited<'a>(
+        &'a self,
+        request: LockRequest,
+        first_report: Option<Duration>,
+        waited: &'a (dyn Fn(Bytes, Duration) + Sync),
+    ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
+        self.inner
+            .lock_unawaited(self.outer_request(request), first_report, waited)
+    }
+
     fn is_certain(&self) -> bool {
         self.inner.is_certain()
     }

@@ -31,7 +31,7 @@ fn timed(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
     // The timestamps of a session ascend, even within one tick of the clock.
     let next = &context.objects.next_uuid_ticks;
     next.fetch_max(now, Relaxed);
-    let ticks = next.fetch_add(1, Relaxed);
+    let ticks = context.random.uuid_reading(next.fetch_add(1, Relaxed));
     let mut node: [u8; 6] = context.random.bytes();
     // The bits for multicast and for local administration mark it as no real MAC address.
     node[0] |= 0b11;

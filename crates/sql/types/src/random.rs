@@ -1,4 +1,4 @@
-//! The sources of randomness.
+//! The sources of randomness, and the values that a replay takes from the first run instead.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -17,9 +17,52 @@ pub fn identifier() -> u64 {
 /// The randomness of a session. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Random {
-    /// The state of xoroshiro128**. PostgreSQL uses that generator, so a seed gives its numbers.
-    state: Arc<Mutex<[u64; 2]>>,
+    state: Arc<Mutex<State>>,
     fill: fn(&mut [u8]),
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The state of xoroshiro128**. PostgreSQL uses that generator, so a seed gives its numbers.
+    generator: [u64; 2],
+    is_recording: bool,
+    /// What the running statement has drawn.
+    recorded: Option<Box<Draws>>,
+    /// During a replay: the draws of the first run, and how many bytes of each source are used.
+    replayed: Option<(Arc<Draws>, [usize; SOURCES])>,
+}
+
+/// Each has its own record, so that a replay never takes a predictable value for a secret one.
+#[derive(Clone, Copy)]
+enum Source {
+    Generator,
+    Secret,
+    Clock,
+    UuidClock,
+}
+
+const SOURCES: usize = 4;
+/// A statement records so many bytes of each source. Its replay draws further values anew.
+const MAX_RECORDED_BYTES: usize = 1 << 20;
+
+/// The random values and clock readings of a statement.
+#[derive(Debug, Default)]
+pub struct Draws([Vec<u8>; SOURCES]);
+
+impl Draws {
+    /// The memory that they take.
+    pub fn bytes(&self) -> usize {
+        self.0.iter().map(Vec::capacity).sum()
+    }
+}
+
+/// Ends a [replay](Random::replay) when it is dropped.
+pub struct Replaying<'a>(&'a Random);
+
+impl Drop for Replaying<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().replayed = None;
+    }
 }
 
 impl Default for Random {
@@ -33,7 +76,10 @@ impl Random {
     /// from a seed that users can set.
     pub fn new(seed: u64, fill: fn(&mut [u8])) -> Self {
         Self {
-            state: Arc::new(Mutex::new(expand(seed))),
+            state: Arc::new(Mutex::new(State {
+                generator: expand(seed),
+                ..State::default()
+            })),
             fill,
         }
     }
@@ -41,25 +87,82 @@ impl Random {
     /// `setseed`, with a number from -1 to 1.
     pub fn set_seed(&self, seed: f64) {
         let seed = (seed * (FRACTIONS - 1) as f64) as i64;
-        *self.state.lock() = expand(seed.cast_unsigned());
+        let mut state = self.state.lock();
+        // The generator has already moved past the values that a replay repeats.
+        if state.replayed.is_none() {
+            state.generator = expand(seed.cast_unsigned());
+        }
     }
 
     /// `random()`: at least 0, and below 1.
     pub fn fraction(&self) -> f64 {
-        let mut state = self.state.lock();
-        let (first, mixed) = (state[0], state[0] ^ state[1]);
-        *state = [
-            first.rotate_left(24) ^ mixed ^ (mixed << 16),
-            mixed.rotate_left(37),
-        ];
-        (first.wrapping_mul(5).rotate_left(7).wrapping_mul(9) >> 12) as f64 / FRACTIONS as f64
+        let drawn = self.draw(Source::Generator, |state| {
+            let (first, mixed) = (state[0], state[0] ^ state[1]);
+            *state = [
+                first.rotate_left(24) ^ mixed ^ (mixed << 16),
+                mixed.rotate_left(37),
+            ];
+            first.wrapping_mul(5).rotate_left(7).wrapping_mul(9).to_ne_bytes()
+        });
+        (u64::from_ne_bytes(drawn) >> 12) as f64 / FRACTIONS as f64
     }
 
     /// Unpredictable bytes.
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
-        let mut bytes = [0; N];
-        (self.fill)(&mut bytes);
-        bytes
+        self.draw(Source::Secret, |_| {
+            let mut bytes = [0; N];
+            (self.fill)(&mut bytes);
+            bytes
+        })
+    }
+
+    /// The time for a function's result: `now`, or in a replay the reading of the first run.
+    pub fn reading(&self, now: i64) -> i64 {
+        i64::from_ne_bytes(self.draw(Source::Clock, |_| now.to_ne_bytes()))
+    }
+
+    /// The same for the timestamp of a UUID, which has another unit.
+    pub fn uuid_reading(&self, ticks: i64) -> i64 {
+        i64::from_ne_bytes(self.draw(Source::UuidClock, |_| ticks.to_ne_bytes()))
+    }
+
+    fn draw<const N: usize>(&self, source: Source, fresh: impl FnOnce(&mut [u64; 2]) -> [u8; N]) -> [u8; N] {
+        let state = &mut *self.state.lock();
+        let source = source as usize;
+        if let Some((draws, used)) = &mut state.replayed {
+            let rest = draws.0[source].get(used[source]..).unwrap_or_default();
+            used[source] += N;
+            return match rest.first_chunk::<N>() {
+                Some(value) => *value,
+                None => fresh(&mut state.generator),
+            };
+        }
+        let value = fresh(&mut state.generator);
+        if state.is_recording {
+            let recorded = &mut state.recorded.get_or_insert_default().0[source];
+            if recorded.len() < MAX_RECORDED_BYTES {
+                recorded.extend_from_slice(&value);
+            }
+        }
+        value
+    }
+
+    /// Forgets the draws of a statement that was undone, and says whether to record the next ones.
+    pub fn begin_statement(&self, is_recording: bool) {
+        let mut state = self.state.lock();
+        state.is_recording = is_recording;
+        state.recorded = None;
+    }
+
+    /// What was drawn since the last call, or since the statement began.
+    pub fn take_draws(&self) -> Option<Box<Draws>> {
+        self.state.lock().recorded.take()
+    }
+
+    /// Gives out these values again, each once and in their order.
+    pub fn replay(&self, draws: Arc<Draws>) -> Replaying<'_> {
+        self.state.lock().replayed = Some((draws, [0; SOURCES]));
+        Replaying(self)
     }
 }
 

@@ -20,7 +20,7 @@ pub fn now(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
 
 /// `clock_timestamp()`
 pub fn clock_timestamp(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::TimestampTz(context.clock_time()))
+    Ok(Datum::TimestampTz(context.random.reading(context.clock_time())))
 }
 
 /// `statement_timestamp()`
@@ -30,7 +30,7 @@ pub fn statement_timestamp(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
 
 /// `timeofday()`
 pub fn timeofday(context: &Context, _: &[Datum]) -> SqlResult<Datum> {
-    let utc = context.clock_time();
+    let utc = context.random.reading(context.clock_time());
     let local = Civil::of(to_local(utc, context));
     Ok(Datum::text(format!(
         "{} {} {:02} {:02}:{:02}:{:02}.{:06} {} {}",

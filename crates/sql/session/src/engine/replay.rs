@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_types::random::Draws;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
@@ -39,6 +40,7 @@ pub(super) struct Step {
     pub(super) search_path: Arc<[Oid]>,
     /// What it has done with sequences and advisory locks.
     pub(super) effects: Effects,
+    pub(super) draws: Option<Arc<Draws>>,
     pub(super) constraints: ConstraintModes,
     /// Of the tag and all rows.
     pub(super) checksum: u64,
@@ -58,6 +60,7 @@ impl Step {
             context: frame.env.context.clone(),
             search_path: frame.search_path.clone(),
             effects: Effects::default(),
+            draws: None,
             constraints: ConstraintModes::default(),
             checksum: 0,
             is_load: false,
@@ -203,6 +206,7 @@ impl Engine {
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<u64> {
         open.set_constraint_modes(&step.constraints);
+        let _replaying = step.context.random.replay(step.draws.clone().unwrap_or_default());
         let frame = self.frame_of(step, open, sequences);
         if lock_table::lock_of(step).is_some() {
             return open.lock_tables(&frame).await.map(|()| step.checksum);

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_sql_executor::SequenceState;
 use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::random::Draws;
 use meridian_sql_types::{Context, SqlError};
 
 use super::Step;
@@ -94,6 +95,15 @@ impl ReplayLog {
     pub(in crate::engine) fn add_load(&mut self, load: Loaded) {
         self.loaded.push(load);
         self.forbidden = None;
+    }
+
+    /// Keeps the random values and clock readings of a step.
+    pub(in crate::engine) fn add_draws(&mut self, index: usize, draws: Box<Draws>) {
+        if self.held.add(draws.bytes()).is_err() {
+            self.forbid_replay(NoReplay::TooLong);
+        } else if let Some(step) = self.steps.get_mut(index) {
+            step.draws = Some(Arc::from(draws));
+        }
     }
 
     /// Adds a statement, and returns its index. `None`: the transaction cannot be replayed, so it

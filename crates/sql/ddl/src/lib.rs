@@ -2,7 +2,7 @@
 //!
 //! They run within the transaction of the session, so several of them, also together with changes
 //! of data, are atomic. Every transaction that writes a table checks at its commit that the table's
-//! descriptor is still the one that it used.
+//! version is still the one that it used.
 //!
 //! Invariant: a statement finds its targets through `ownership`, which checks the user's rights
 //! before any row is read and before anything is changed.
@@ -165,7 +165,7 @@ impl<'a> Ddl<'a> {
         Box::pin(ddl.follow_types()).await?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
-        ddl.store().await?;
+        ddl.store(locks::may_spare_writers(tree)).await?;
         ddl.note_locks(tree, named?);
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
@@ -223,8 +223,9 @@ impl<'a> Ddl<'a> {
         }
     }
 
-    /// Stores the changed descriptors.
-    async fn store(&mut self) -> SqlResult<()> {
+    /// Stores the changed descriptors. `may_spare_writers`: a table keeps its version, which its
+    /// writers check, if they have nothing to do in another way.
+    async fn store(&mut self, may_spare_writers: bool) -> SqlResult<()> {
         if self.changed.is_empty() {
             return Ok(());
         }
@@ -244,7 +245,13 @@ impl<'a> Ddl<'a> {
                 };
                 (oid == PUBLIC).then(|| Arc::new(Object::Schema(tombstone)))
             });
-            catalog::store(&*self.run.txn, oid, object.as_deref()).await?;
+            match object.as_deref() {
+                Some(object) if may_spare_writers && self.is_written_as_before(oid) => {
+                    let descriptor = catalog::encode_descriptor(object)?;
+                    self.run.txn.put(keys::descriptor(oid), descriptor).await?;
+                }
+                object => catalog::store(&*self.run.txn, oid, object).await?,
+            }
         }
         Ok(())
     }

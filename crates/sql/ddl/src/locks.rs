@@ -1,15 +1,16 @@
 //! Which locks on tables and views a schema change needs.
 //!
-//! They are PostgreSQL's, except that a table with a new version needs at least EXCLUSIVE: the
-//! holders of all weaker modes but ACCESS SHARE check that version when they commit.
+//! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
+//! writers: they check that version when they commit.
 
 use std::collections::BTreeMap;
 
+use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode::{
-    self, AccessExclusive, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
+    self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
 use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
-use meridian_sql_parser::ast::{self, ColumnAction, ConstraintKind, ObjectKind, TableAction};
+use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Ddl;
@@ -20,7 +21,10 @@ impl Ddl<'_> {
         let mut locks = BTreeMap::new();
         let mut need = |(relation, mode): (Oid, LockMode)| {
             let known = locks.entry(relation).or_insert(mode);
-            *known = mode.max(*known);
+            *known = match (mode.min(*known), mode.max(*known)) {
+                (ShareUpdateExclusive, Share) => ShareRowExclusive,
+                (_, stronger) => stronger,
+            };
         };
         named.into_iter().for_each(&mut need);
         for old in self
@@ -37,7 +41,9 @@ impl Ddl<'_> {
             }
         }
         for table in self.before.differing_tables(&self.catalog) {
-            need((table.oid, Exclusive));
+            if !(may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
+                need((table.oid, Share));
+            }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {
                 if let Some(mode) = self.mode_of_key(child.oid, key) {
@@ -49,16 +55,40 @@ impl Ddl<'_> {
         for table in self.catalog.differing_tables(&self.before) {
             for key in &table.foreign_keys {
                 if key_in(&self.before, table.oid, key).is_none() {
-                    need((key.to, Exclusive));
+                    need((key.to, ShareRowExclusive));
                 }
             }
         }
         if matches!(statement, ast::Ddl::Publication(_)) {
             self.republished_tables()
                 .iter()
-                .for_each(|table| need((table.oid, Exclusive)));
+                .for_each(|table| need((table.oid, ShareRowExclusive)));
         }
-        self.run.transaction.locks.add_schema_locks(locks);
+        self.add_locks(&locks);
+    }
+
+    fn add_locks(&self, modes: &BTreeMap<Oid, LockMode>) {
+        let locks = &self.run.transaction.locks;
+        for (relation, mode) in modes {
+            locks.add_schema_locks([SchemaLock::Relation(*relation, *mode)]);
+            if let Some(table) = self.before.table(*relation).filter(|_| *mode >= Share) {
+                locks.use_table(table.storage, *mode, self.run.locking.since);
+            }
+        }
+        for table in self.before.differing_tables(&self.catalog) {
+            // Only this lock orders a GRANT and another change of the same descriptor.
+            let mode = match modes.get(&table.oid) {
+                Some(mode) if *mode >= ShareUpdateExclusive => LockMode::ForKeyShare,
+                _ => LockMode::ForUpdate,
+            };
+            locks.add_schema_locks([SchemaLock::Descriptor(table.oid, mode)]);
+        }
+    }
+
+    /// Whether this is a table whose writers can ignore what the statement has changed in it.
+    pub(super) fn is_written_as_before(&self, oid: Oid) -> bool {
+        let versions = self.before.table(oid).zip(self.catalog.table(oid));
+        versions.is_some_and(|(old, new)| old.is_written_like(new))
     }
 
     /// The mode for both tables of a foreign key that was dropped, retyped or validated.
@@ -114,10 +144,30 @@ impl Ddl<'_> {
     }
 }
 
+/// Whether a statement may leave the version of a table as it is. Others may store an unchanged
+/// descriptor in order to stop its writers, as ALTER DOMAIN does.
+pub(super) fn may_spare_writers(statement: &ast::Ddl) -> bool {
+    match statement {
+        ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
+        ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
+        ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
+        _ => false,
+    }
+}
+
 /// The mode for all relations that a statement changes, also by a cascade.
 fn mode_of_changed(statement: &ast::Ddl, tag: &str) -> Option<LockMode> {
     match statement {
-        _ if tag == "COMMENT" => Some(ShareUpdateExclusive),
+        ast::Ddl::Comment(comment) => match comment.target {
+            CommentTarget::Object {
+                kind: ObjectKind::Index,
+                ..
+            } => None,
+            CommentTarget::Object { .. } | CommentTarget::Column { .. } => Some(ShareUpdateExclusive),
+            _ => Some(AccessShare),
+        },
+        _ if tag == "COMMENT" => Some(AccessShare),
+        ast::Ddl::Refresh(_) => Some(Exclusive),
         ast::Ddl::Drop(drop) if drop.concurrently => Some(ShareUpdateExclusive),
         ast::Ddl::CreateView(_)
         | ast::Ddl::Policy(_)

@@ -67,7 +67,7 @@ impl Ddl<'_> {
     /// Fires the triggers of tables, which see the statement's changes so far.
     async fn fire_truncate(&mut self, tables: &[Oid], timing: Timing) -> SqlResult<()> {
         for table in tables {
-            self.store().await?;
+            self.store(false).await?;
             Box::pin(self.run.fire_truncate(*table, timing, &self.env())).await?;
         }
         Ok(())

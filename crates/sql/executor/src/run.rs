@@ -78,8 +78,6 @@ pub struct TransactionScope {
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// How many rows it has written.
     pub changes: RowChanges,
-    /// The tables whose definitions must be the same at its commit.
-    pub kept_tables: Mutex<BTreeSet<u32>>,
     /// The locks that its commit enforces.
     pub locks: Locks,
     /// The locks that others wait for. All runs of the transaction share them.
@@ -108,7 +106,6 @@ impl TransactionScope {
             constraints: Mutex::default(),
             written_tables: Mutex::default(),
             changes: RowChanges::default(),
-            kept_tables: Mutex::default(),
             locks: Locks::default(),
             held,
             rechecks: Mutex::default(),

@@ -7,6 +7,7 @@
 mod basis;
 mod change_log;
 mod column;
+mod compatibility;
 mod constraint;
 mod contents;
 pub mod databases;
@@ -50,6 +51,7 @@ use std::sync::Arc;
 pub use basis::Basis;
 pub use change_log::log_changes;
 pub use column::{Column, Identity, stored_name};
+pub use compatibility::{Compatibility, TableWrites};
 pub use constraint::{Action, Check, ForeignKey};
 pub use databases::Database;
 pub use definitions::*;

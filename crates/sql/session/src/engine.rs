@@ -16,6 +16,7 @@
 //! | `block` | transaction blocks and savepoints |
 //! | `commit`, `retry`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
+//! | `compatible` | lets a commit pass compatible locks and schema changes |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `conflict_queue` | queues the losers of conflicts |
@@ -51,6 +52,7 @@ mod catalog_merge;
 mod client;
 mod commit;
 mod commit_locks;
+mod compatible;
 mod conflict;
 mod conflict_queue;
 #[doc(hidden)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
-use crate::successor;
+use crate::{Span, successor};
 
 /// The commit adds checks of its own.
 const MAX_CHECKS: usize = MAX_TXN_READS * 3 / 4;
@@ -122,6 +122,12 @@ impl Checks {
     /// Whether there is a check of just this key.
     pub(crate) fn has_key(&self, key: &Bytes) -> bool {
         self.all.contains_key(&(key.clone(), None))
+    }
+
+    /// Whether a key of this range is checked.
+    pub(crate) fn overlaps(&self, (from, to): &Span) -> bool {
+        let mut before = self.all.keys().take_while(|(start, _)| start < to);
+        before.any(|(start, end)| end.as_ref().map_or(start >= from, |end| end > from))
     }
 
     /// The earliest snapshot from which a key is checked.

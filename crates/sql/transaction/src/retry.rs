@@ -68,6 +68,8 @@ pub struct Facts {
     pub needs_key_since: Option<u64>,
     /// The key is one that all schema changes write, so the winner may be a temporary table.
     pub is_about_catalog: bool,
+    /// The check is coarse, and a redo would replace it by an exact one.
+    pub can_refine: bool,
     /// A redo is allowed, and has not failed.
     pub can_redo: bool,
     /// `None`: a replay is forbidden, or has failed.
@@ -96,13 +98,13 @@ pub fn decide(refusal: &Refusal, facts: &Facts) -> Next {
     let is_unchanged = facts
         .needs_key_since
         .is_none_or(|since| written_at <= Some(since));
-    let redo_should_pass = facts.can_redo && refusal.key().is_some() && is_unchanged;
+    let redo_should_pass = facts.can_redo && refusal.key().is_some() && (is_unchanged || facts.can_refine);
     if facts.waited.is_none() {
         let has_hope = !is_exhausted && (redo_should_pass || facts.rerun.is_some());
         return if has_hope { Next::Wait } else { Next::Fail };
     }
     match facts.rerun {
-        _ if redo_should_pass && facts.is_about_catalog => Next::Redo,
+        _ if redo_should_pass && (facts.is_about_catalog || facts.can_refine) => Next::Redo,
         Some(Rerun::Restart) => Next::Rerun(Rerun::Restart),
         _ if redo_should_pass => Next::Redo,
         Some(Rerun::Replay) if !is_exhausted => Next::Rerun(Rerun::Replay),

@@ -378,9 +378,16 @@ impl Workspace {
         single.map(|((key, _), _)| key.clone()).collect()
     }
 
+    /// Whether its commit checks a key of this range.
+    pub fn checks_within(&self, span: &Span) -> bool {
+        self.state().checks.overlaps(span)
+    }
+
     /// Writes of a key up to this timestamp are no conflict.
     pub fn set_floor(&self, key: Bytes, floor: u64) {
-        self.state().floors.insert(key, floor);
+        let floors = &mut self.state().floors;
+        let known = floors.entry(key).or_default();
+        *known = floor.max(*known);
     }
 
     /// What it has done with a key.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Compatibility, TableWrites, keys};
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
@@ -19,7 +19,7 @@ const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
 /// The same for the referenced rows of foreign keys that are validated.
 const MAX_PARENTS: usize = MAX_TXN_READS / 2;
 /// With more rows, the markers of their tables are checked as a whole.
-const MAX_MARKED_ROWS: usize = 100;
+pub const MAX_MARKED_ROWS: usize = 100;
 
 /// What a transaction has locked, and which tables, views and routines it has read.
 #[derive(Default)]
@@ -34,7 +34,7 @@ struct State {
     key_bytes: usize,
     tables: Vec<LockedTable>,
     /// The locks on tables and views that its schema changes have yet to wait for.
-    schema: Vec<(Oid, LockMode)>,
+    schema: Vec<SchemaLock>,
     /// The markers of shared locks on the rows that it has changed or locked exclusively, each with
     /// the snapshot from which there may be none.
     markers: Vec<((Bytes, Bytes), u64)>,
@@ -42,8 +42,8 @@ struct State {
     guards: Vec<Bytes>,
     /// The tables with more of them than a transaction can write below cluster version 5.
     guarded_tables: BTreeSet<u32>,
-    /// The snapshot from which a schema change has had each table to itself.
-    changed: BTreeMap<u32, u64>,
+    /// One entry for each table and mode, in the order of their first use.
+    uses: Vec<TableUse>,
     read: BTreeSet<u32>,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
@@ -73,15 +73,55 @@ pub struct LockedTable {
     pub since: u64,
 }
 
+/// A table on whose definition a transaction relies.
+#[derive(Clone, Copy, Debug)]
+pub struct TableUse {
+    /// The lock that PostgreSQL would hold for that, whether or not the transaction does.
+    pub lock: LockedTable,
+    /// With ROW EXCLUSIVE: what it has written, also before a rollback to a later savepoint.
+    pub writes: TableWrites,
+    /// The worst result for the catalogs that it has followed since.
+    pub compatibility: Compatibility,
+}
+
+/// A lock that a schema change needs.
+#[derive(Clone, Copy, Debug)]
+pub enum SchemaLock {
+    /// On a table or view.
+    Relation(Oid, LockMode),
+    /// On the descriptor of a table, as on a row of `pg_class`.
+    Descriptor(Oid, LockMode),
+}
+
 impl State {
+    fn table_use(&mut self, storage: u32, mode: LockMode) -> Option<&mut TableUse> {
+        let mut uses = self.uses.iter_mut();
+        uses.rfind(|used| (used.lock.storage, used.lock.mode) == (storage, mode))
+    }
+
+    fn use_table(&mut self, storage: u32, mode: LockMode, since: u64) -> bool {
+        let is_new = self.table_use(storage, mode).is_none();
+        if is_new {
+            self.uses.push(TableUse {
+                lock: LockedTable { storage, mode, since },
+                writes: TableWrites::default(),
+                compatibility: Compatibility::Unchanged,
+            });
+        }
+        is_new
+    }
+
     fn lock_table(&mut self, storage: u32, mode: LockMode, since: u64) {
+        if mode != LockMode::AccessShare {
+            self.use_table(storage, mode, since);
+        }
         let is_same = |known: &LockedTable| (known.storage, known.mode) == (storage, mode);
         if !self.tables.iter().any(is_same) {
             self.tables.push(LockedTable { storage, mode, since });
         }
     }
 
-    fn row(&mut self, key: &Bytes) -> Option<&mut LockedRow> {
+    fn row(&mut self, key: &[u8]) -> Option<&mut LockedRow> {
         self.rows.get_mut(*self.strongest.get(key)?)
     }
 }
@@ -97,6 +137,8 @@ impl Locks {
         let mut state = self.0.lock();
         let row = match state.row(&key).cloned() {
             Some(known) if known.mode >= mode => return true,
+            // Others were free to update the row until now.
+            Some(known) if known.mode == LockMode::ForKeyShare => LockedRow { mode, since, ..known },
             Some(known) => LockedRow { mode, ..known },
             None if state.strongest.len() >= MAX_ROWS || state.key_bytes + key.len() > MAX_KEY_BYTES => {
                 state.lock_table(
@@ -154,6 +196,9 @@ impl Locks {
         let Some(storage) = keys::storage(row).filter(|_| keys::index_of(row).is_some()) else {
             return false;
         };
+        if !self.removes_keys(storage) {
+            return self.mode_of_row(row) == Some(LockMode::ForUpdate);
+        }
         let spans = [keys::share_markers(row, true), keys::all_share_markers(storage)];
         self.0
             .lock()
@@ -186,28 +231,60 @@ impl Locks {
     }
 
     /// A schema change needs these locks on tables and views.
-    pub fn add_schema_locks(&self, locks: impl IntoIterator<Item = (Oid, LockMode)>) {
+    pub fn add_schema_locks(&self, locks: impl IntoIterator<Item = SchemaLock>) {
         self.0.lock().schema.extend(locks);
     }
 
     /// Those that no statement has waited for.
-    pub fn schema_locks(&self) -> Vec<(Oid, LockMode)> {
+    pub fn schema_locks(&self) -> Vec<SchemaLock> {
         self.0.lock().schema.clone()
     }
 
     /// The same, for a statement that waits for them.
-    pub fn take_schema_locks(&self) -> Vec<(Oid, LockMode)> {
+    pub fn take_schema_locks(&self) -> Vec<SchemaLock> {
         std::mem::take(&mut self.0.lock().schema)
     }
 
-    /// A schema change has locked the table, and has seen it in this snapshot.
-    pub fn note_changed(&self, storage: u32, since: u64) {
-        self.0.lock().changed.entry(storage).or_insert(since);
+    /// The transaction relies on a table from this snapshot on. Returns whether the mode is new.
+    pub fn use_table(&self, storage: u32, mode: LockMode, since: u64) -> bool {
+        self.0.lock().use_table(storage, mode, since)
     }
 
-    /// That snapshot.
-    pub fn changed_since(&self, storage: u32) -> Option<u64> {
-        self.0.lock().changed.get(&storage).copied()
+    /// The tables that it relies on.
+    pub fn uses(&self) -> Vec<TableUse> {
+        self.0.lock().uses.clone()
+    }
+
+    /// Records how a newer catalog concerns each use. No statement may be running.
+    pub fn compare_uses(&self, compare: impl Fn(&TableUse) -> Compatibility) {
+        let mut uses = self.uses();
+        for used in &mut uses {
+            used.compatibility = compare(used).max(used.compatibility);
+        }
+        self.0.lock().uses = uses;
+    }
+
+    /// Records what a writer does to the rows of its table.
+    pub(crate) fn note_writes(&self, storage: u32, note: impl FnOnce(&mut TableWrites)) {
+        if let Some(used) = self.0.lock().table_use(storage, LockMode::RowExclusive) {
+            note(&mut used.writes);
+        }
+    }
+
+    /// Whether it has deleted rows of a table, or changed their keys.
+    pub fn removes_keys(&self, storage: u32) -> bool {
+        let mut state = self.0.lock();
+        let used = state.table_use(storage, LockMode::RowExclusive);
+        used.is_some_and(|used| used.writes.removes_keys)
+    }
+
+    /// The rows under FOR KEY SHARE still have their keys in this snapshot.
+    pub fn renew_key_shares(&self, snapshot: u64) {
+        for row in &mut self.0.lock().rows {
+            if row.mode == LockMode::ForKeyShare {
+                row.since = snapshot;
+            }
+        }
     }
 
     /// Whether the commit can check so many more referenced rows one by one.
@@ -247,6 +324,11 @@ impl Locks {
         self.0.lock().strongest.contains_key(key)
     }
 
+    /// The strongest lock on the row with this key.
+    pub fn mode_of_row(&self, key: &[u8]) -> Option<LockMode> {
+        self.0.lock().row(key).map(|row| row.mode)
+    }
+
     /// How many row locks came before the first one on this row.
     pub fn position_of_row(&self, key: &Bytes) -> Option<usize> {
         self.0.lock().rows.iter().position(|row| row.key == *key)
@@ -265,7 +347,7 @@ impl Locks {
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub fn mark(&self) -> [usize; 5] {
+    pub fn mark(&self) -> [usize; 6] {
         let state = self.0.lock();
         [
             state.rows.len(),
@@ -273,28 +355,25 @@ impl Locks {
             state.guards.len(),
             state.markers.len(),
             state.schema.len(),
+            state.uses.len(),
         ]
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub fn release_since(&self, [rows, tables, guards, markers, schema]: [usize; 5]) {
+    pub fn release_since(&self, [rows, tables, guards, markers, schema, uses]: [usize; 6]) {
         let state = &mut *self.0.lock();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
         state.guards.truncate(guards);
         state.markers.truncate(markers);
         state.schema.truncate(schema);
+        state.uses.truncate(uses);
         state.strongest.clear();
         for (position, row) in state.rows.iter_mut().enumerate() {
             row.is_written = false;
             state.strongest.insert(row.key.clone(), position);
         }
         state.key_bytes = state.strongest.keys().map(Bytes::len).sum();
-    }
-
-    /// Forgets the schema changes of tables that are no longer changed after a rollback.
-    pub fn retain_changed(&self, is_changed: impl Fn(u32) -> bool) {
-        self.0.lock().changed.retain(|storage, _| is_changed(*storage));
     }
 }
 

@@ -9,9 +9,9 @@ use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
-use meridian_types::{Lock, LockMode};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
 
-use super::{Tenure, Waiting, lock_on, span, table_lock};
+use super::{MAX_MARKED_ROWS, Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
 use crate::{BATCH, ExecutionContext, Rows, produce};
 
@@ -113,6 +113,9 @@ impl ExecutionContext {
             };
             if self.transaction.locks.lock_row(key.clone(), *mode, self.since()) {
                 locks.extend(clause.locks(&key));
+                if *mode == LockMode::ForShare && watched.len() < MAX_MARKED_ROWS {
+                    watched.push(KeyRange::point(Key(keys::exclusive_marker(&key))));
+                }
                 watched.extend(
                     self.transaction
                         .locks

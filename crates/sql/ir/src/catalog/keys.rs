@@ -50,7 +50,7 @@
 //! PREFIX 'l' 9 storage                    staged row events that replication slots may need
 //! PREFIX 't' storage                      the version of a table's descriptor: writers check it
 //! PREFIX 't' storage 0 0 (two bytes)      its fence: written with each of its layers, checked by writers
-//! PREFIX 't' storage 0 marker             deleted by holders of weak table locks, so that strong ones notice them
+//! PREFIX 't' storage 0 marker             deleted by holders of table locks, for conflicting ones
 //! PREFIX 't' storage 0 'g' row            a guard key: deleted with the row, or when its key columns change
 //! PREFIX 't' storage 0 's' row kind marker  deleted by holders of shared row locks, so that exclusive ones notice them
 //! PREFIX 't' storage index columns…       an entry of an index; the first index holds the rows
@@ -514,7 +514,7 @@ pub fn chunk(storage: u32, id: &[u8; 16], number: u32) -> Bytes {
     key.into()
 }
 
-/// A key that holders of a weak lock on the table delete. No index has the number 0.
+/// A key that holders of a lock on the table delete. No index has the number 0.
 pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
     let mut key = index(storage, 0);
     key.put_u64(marker);
@@ -563,7 +563,12 @@ pub fn share_marker(row: &[u8], is_key_share: bool, marker: u64) -> Bytes {
     key.into()
 }
 
-/// The range of these keys: for FOR SHARE, and perhaps for FOR KEY SHARE.
+/// The marker of an exclusive lock whose holder does not write the row.
+pub fn exclusive_marker(row: &[u8]) -> Bytes {
+    share_marker(row, false, 0)
+}
+
+/// The range of a row's markers: for FOR SHARE, and perhaps for FOR KEY SHARE.
 pub fn share_markers(row: &[u8], with_key_share: bool) -> (Bytes, Bytes) {
     let start = beside_row(row, b's');
     let end = [&start[..], &[1 + u8::from(with_key_share)]].concat();

@@ -46,10 +46,20 @@ pub struct Wait {
 /// and the guard key that come with it.
 pub fn likeliest_key(locks: &[Lock]) -> Option<Bytes> {
     let is_row = |lock: &&Lock| keys::index_of(&lock.key.0).is_some_and(|index| index != 0);
+    let is_table =
+        |lock: &Lock| keys::storage(&lock.key.0).is_some_and(|id| lock.key.0 == keys::table_version(id));
     let mut rows = locks.iter().filter(is_row);
     let only = match rows.next() {
         Some(row) => rows.next().is_none().then_some(row),
-        None => locks.first().filter(|_| locks.len() == 1),
+        // A schema change also locks the gate and the descriptor of its table.
+        None => match locks {
+            [only] => Some(only),
+            [table, rest @ ..] if is_table(table) => {
+                let is_other = |lock: &Lock| is_table(lock) || keys::is_guard(&lock.key.0);
+                (!rest.iter().any(is_other)).then_some(table)
+            }
+            _ => None,
+        },
     };
     only.map(|lock| lock.key.0.clone())
 }

@@ -17,7 +17,6 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::cursor::CursorMark;
 use super::limits;
-use super::locks::changed_tables;
 use super::replay::{NoReplay, Step};
 use super::routines::RoutineRuntime;
 use super::transaction::TransactionState;
@@ -139,7 +138,7 @@ pub(super) struct Mark {
     pub(super) id: String,
     /// How many changes the transaction had for the audit log.
     changes: usize,
-    locks: [usize; 5],
+    locks: [usize; 6],
     /// How many deferred checks were pending. While a savepoint is open, none is removed.
     deferred: usize,
     rechecks: usize,
@@ -176,20 +175,14 @@ impl Mark {
         })
     }
 
-    /// Undoes that. `committed`, `catalog`: what others and the transaction saw at the mark.
+    /// Undoes that.
     pub(super) async fn undo(
         &self,
         txn: &dyn store::Transaction,
         scope: &TransactionScope,
         host: &RoutineRuntime,
-        committed: &Catalog,
-        catalog: &Catalog,
     ) -> SqlResult<()> {
         txn.rollback_to(self.id.clone()).await?;
-        let changed: Vec<u32> = changed_tables(committed, catalog)
-            .map(|table| table.storage)
-            .collect();
-        scope.locks.retain_changed(|storage| changed.contains(&storage));
         scope.locks.release_since(self.locks);
         host.statistics.restore(self.samples.clone());
         host.cursors.close_since(&self.cursors);
@@ -198,8 +191,6 @@ impl Mark {
         scope.written.return_to(self.written);
         scope.changes.roll_back_to(&self.rows);
         scope.signals.lock().truncate(self.signals);
-        // Their checks may be undone, so the next statement adds them again.
-        scope.kept_tables.lock().clear();
         scope.additions.lock().clear();
         Ok(())
     }
@@ -222,8 +213,7 @@ impl TransactionState {
 
     /// Undoes everything since a mark, at which it had this catalog. Keeps the locks at the owners.
     pub(super) async fn roll_back_to(&mut self, mark: &Mark, catalog: Arc<Catalog>) -> SqlResult<()> {
-        mark.undo(&*self.txn, &self.scope, &self.host, &self.before, &catalog)
-            .await?;
+        mark.undo(&*self.txn, &self.scope, &self.host).await?;
         self.catalog = catalog;
         self.forget_nested_changes();
         self.changes.truncate(mark.changes);

@@ -20,6 +20,7 @@ impl TransactionState {
         if latest.version <= before.version {
             return latest.version == before.version;
         }
+        self.compare_definitions(latest);
         self.replace_catalogs(|own| match own.version == before.version {
             true => Some(latest.clone()),
             false => catalog::merge(&before, own, latest, &mentioned).map(Arc::new),

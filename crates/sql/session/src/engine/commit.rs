@@ -215,10 +215,11 @@ impl EngineSession {
 }
 
 impl TransactionState {
-    /// Whether it writes the catalog's version in its only attempt, and can take a newer snapshot.
+    /// Whether its only attempt needs what a redo would do, and it can take a newer snapshot.
     fn must_catch_up(&self) -> bool {
         !self.is_redoable()
-            && self.catalog.version != self.before.version
+            && (self.catalog.version != self.before.version
+                || !self.begin.serializable && !self.scope.locks.uses().is_empty())
             && self.locking_snapshot().is_some()
             && self.begin.at.is_none()
     }
@@ -248,23 +249,36 @@ impl TransactionState {
 }
 
 impl Engine {
-    /// Moves a schema change with a token past the temporary objects that others have committed.
+    /// Moves a transaction with a token past the compatible commits of others. If it changes the
+    /// schema, they may only have changed temporary objects.
     async fn catch_up(
         &self,
         open: &mut TransactionState,
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        self.check_deferred(open, None, context, sequences).await?;
-        open.lock_catalog(context).await?;
         let before = open.before.clone();
-        if !self.refresh(open).await? || !open.before.has_permanent_objects_of(&before) {
+        let changes_schema = open.catalog.version != before.version;
+        if !changes_schema
+            && open.scope.held.count() == 0
+            && self.latest_catalog(&before).await?.0.version <= before.version
+        {
+            return Ok(());
+        }
+        self.check_deferred(open, None, context, sequences).await?;
+        if changes_schema {
+            open.lock_catalog(context).await?;
+        }
+        if !self.refresh(open).await? || changes_schema && !open.before.has_permanent_objects_of(&before) {
             let what = "could not serialize access due to concurrent update (OC001)";
             return Err(Refusal::Outdated
                 .with_message(what)
                 .detail("Another transaction has changed the schema.")
                 .hint(NoReplay::Used("meridian.commit_token").hint()));
         }
+        // The commit reports what these cannot pass.
+        open.pass_versions();
+        self.renew_key_shares(open).await;
         match self.check_deferred(open, None, context, sequences).await {
             // The constraint held in the snapshot of the writes.
             Err(error) if error.code.starts_with("23") => Err(Refusal::Outdated.error()),

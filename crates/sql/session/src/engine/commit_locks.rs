@@ -1,21 +1,22 @@
-//! The locks that an optimistic transaction takes before it commits.
+//! The locks of schema changes, and those that an optimistic transaction takes before it commits.
 //!
 //! Most take none, and queue only after an owner has refused their commit. But an owner lets a
 //! commit pass the other holders of a key that its own session holds (R24), so such a lock has to
 //! be upgraded first. Schema changes ask for their locks too, and so do some commits with a token.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
+use meridian_sql_executor::{SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{Lock, LockMode};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
-use super::locks::new_parents;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -29,7 +30,7 @@ impl TransactionState {
     /// Waits for them. The commit finds out what their holders have changed.
     pub(super) async fn take_commit_locks(&self, context: &Context) -> SqlResult<()> {
         let held = &self.scope.held;
-        let mut locks = self.schema_locks();
+        let mut locks = self.schema_locks(self.scope.locks.schema_locks());
         let written = self.scope.written_tables.lock().clone();
         for storage in written {
             let has = |mode| {
@@ -57,12 +58,56 @@ impl TransactionState {
         self.queue_for(locks, context).await.map(drop)
     }
 
-    /// The locks of its schema changes.
-    fn schema_locks(&self) -> BTreeSet<Lock> {
-        let noted = self.scope.locks.schema_locks().into_iter();
-        noted
-            .filter_map(|(relation, mode)| Some(table_lock(lock_target(&self.before, relation)?.0, mode)))
-            .collect()
+    /// The locks at the owners for those that schema changes have noted.
+    fn schema_locks(&self, noted: Vec<SchemaLock>) -> BTreeSet<Lock> {
+        let mut locks = BTreeSet::new();
+        for lock in noted {
+            let (SchemaLock::Relation(oid, mode) | SchemaLock::Descriptor(oid, mode)) = lock;
+            let Some((storage, _)) = lock_target(&self.before, oid) else {
+                continue;
+            };
+            locks.insert(match lock {
+                SchemaLock::Relation(..) => table_lock(storage, mode),
+                SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
+            });
+            if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
+                locks.insert(lock_on(share_gate(storage), LockMode::Share));
+            }
+        }
+        locks
+    }
+
+    /// READ COMMITTED: waits for the locks of the schema changes of a statement, in one request.
+    pub(super) async fn lock_changed_tables(&self, context: &Context) -> SqlResult<()> {
+        let mut locks = Vec::from_iter(self.schema_locks(self.scope.locks.take_schema_locks()));
+        let Some(snapshot) = self.locking_snapshot() else {
+            return Ok(());
+        };
+        // The strongest come first, because an upgrade could deadlock.
+        locks.sort_by_key(|lock| (follows_table(lock), Reverse(lock.mode)));
+        let mut watched = Vec::new();
+        for lock in &locks {
+            if let Some(storage) = keys::storage(&lock.key.0)
+                && lock.mode.excludes_checks()
+                && !follows_table(lock)
+            {
+                let (start, end) = keys::table_contents(storage);
+                watched.push(KeyRange::new(Key(start), Key(end)));
+            }
+        }
+        let _shown = context.backend.show_wait(WaitEvent::Relation);
+        let held = &self.scope.held;
+        let grant = held.take(locks, watched, Waiting::of(context)).await?;
+        if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
+            held.note_outdated(grant.newest.0);
+        }
+        Ok(())
+    }
+
+    /// The strongest mode in which it holds a table, if that excludes the writers.
+    pub(super) fn strong_mode(&self, storage: u32) -> Option<LockMode> {
+        let mut modes = LockMode::ALL.into_iter();
+        modes.rfind(|mode| mode.excludes_checks() && self.scope.held.has(&table_lock(storage, *mode)))
     }
 
     /// Whether it has a token, and must not wait in its commit: that has one attempt, which stands
@@ -111,12 +156,6 @@ impl TransactionState {
             self.take_commit_locks(context).await?;
         }
         self.take_write_locks(context).await?;
-        // Only the commit writes the versions of the tables that new foreign keys refer to.
-        let mut parents = BTreeSet::new();
-        for parent in new_parents(&self.before, &self.catalog) {
-            parents.insert(table_lock(parent.storage, LockMode::Exclusive));
-        }
-        self.queue_for(parents, context).await?;
         let version = lock_on(keys::catalog_version(), LockMode::ForNoKeyUpdate);
         let newest = self.queue_for([version].into(), context).await?;
         self.scope.held.note_outdated(newest);
@@ -139,8 +178,9 @@ impl TransactionState {
         if locks.is_empty() {
             return Ok(0);
         }
-        let locks: Vec<Lock> = locks.into_iter().collect();
+        let (last, mut locks): (Vec<Lock>, Vec<Lock>) = locks.into_iter().partition(follows_table);
         let _shown = context.backend.show_wait(wait_event(&locks));
+        locks.extend(last);
         let waiting = Waiting::for_commit(context, Tenure::Firm);
         match self.scope.held.take(locks, Vec::new(), waiting).await {
             Ok(grant) => Ok(grant.map_or(0, |grant| grant.newest.0)),
@@ -148,6 +188,12 @@ impl TransactionState {
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }
     }
+}
+
+/// Whether a lock is on a gate or in the catalog. The holder of a table may need these, so they
+/// must not be held while the table is waited for.
+fn follows_table(lock: &Lock) -> bool {
+    keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
 }
 
 /// Whether a key is locked in the modes of tables, which can hold up its checks too.

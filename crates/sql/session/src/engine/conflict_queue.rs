@@ -31,6 +31,8 @@ use crate::syntax;
 const FEW_WRITES: usize = 48;
 /// After so many conflicts, locks on single keys have proved not to be enough.
 const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
+/// After so many refusals for locks, a transaction that only refers to a table waits like a writer.
+const REFUSALS_WITH_ROW_SHARE: usize = 3;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
@@ -144,9 +146,14 @@ impl Contender {
             let is_table = keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage));
             let is_guard = keys::index_of(key) == Some(0);
             let is_written = written.contains(key) || self.lost.get(key) == Some(&true);
+            let storage = keys::storage(key).unwrap_or_default();
+            // A mirror does not know of ROW SHARE, so in the end only a wait helps there.
+            let is_writer =
+                || open.has_written(storage) || self.refusals.total - self.losses > REFUSALS_WITH_ROW_SHARE;
             match (is_written, is_table || is_guard) {
+                (true, true) if is_table => self.version_mode(open, storage),
                 (true, true) => LockMode::Exclusive,
-                (false, true) if is_table => LockMode::RowExclusive,
+                (false, true) if is_table && is_writer() => LockMode::RowExclusive,
                 (false, true) => LockMode::RowShare,
                 (true, false) if self.losses < 2 && additions.iter().any(|added| added.key.0 == *key) => {
                     LockMode::ForAddition
@@ -155,7 +162,13 @@ impl Contender {
                 (false, false) => LockMode::ForShare,
             }
         };
-        let keys = contended.chain(self.lost.keys());
+        // The lock on the table keeps writers from the rows that it checks. Their holders may stay.
+        let is_covered = |key: &Bytes| {
+            keys::index_of(key).is_some_and(|index| index > 0)
+                && self.lost.get(key) == Some(&false)
+                && keys::storage(key).is_some_and(|storage| open.workspace.has_written_version(storage))
+        };
+        let keys = contended.chain(self.lost.keys().filter(|key| !is_covered(key)));
         let needed = |key: &Bytes| match keys::storage(key) {
             Some(storage) if *key == share_gate(storage) => table_lock(storage, LockMode::RowExclusive),
             _ => lock_on(key.clone(), mode(key)),
@@ -173,12 +186,22 @@ impl Contender {
             };
             let version = keys::table_version(storage);
             if open.workspace.has_written_version(storage) {
-                locks.insert(table_lock(storage, LockMode::Exclusive));
+                locks.insert(table_lock(storage, self.version_mode(open, storage)));
             } else if self.losses > max_losses && *key != version {
                 locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
             }
         }
         locks.into_iter().collect()
+    }
+
+    /// The mode for a table whose version it writes.
+    fn version_mode(&self, open: &TransactionState, storage: u32) -> LockMode {
+        // The holders of SHARE cannot all upgrade it, and each conflict on the version ends one.
+        let is_row = |key: &Bytes| keys::storage(key) == Some(storage) && keys::index_of(key).is_some();
+        let is_starving = self.losses > CONFLICTS_BEFORE_TABLE_LOCK && self.lost.keys().any(is_row);
+        open.strong_mode(storage)
+            .filter(|_| !is_starving)
+            .unwrap_or(LockMode::Exclusive)
     }
 
     /// What the session remembers if the transaction fails.

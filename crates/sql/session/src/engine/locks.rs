@@ -7,20 +7,23 @@
 //! | lock | writes | checks |
 //! |---|---|---|
 //! | a row, exclusively or by changing it | the row | the row's markers |
-//! | a row, shared | a marker of the row | the row |
-//! | more rows than it can write | the version key | the rows |
+//! | a row, exclusively, beside a holder of SHARE | a marker of the row | the row and its markers |
+//! | a row, shared | a marker of the row | the row, or for FOR KEY SHARE its guard key |
+//! | more rows than it can write | the version key and a marker | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
-//! | SHARE and stronger modes | the version key | all rows and markers |
-//! | a schema change | the version key | all rows and markers, if it has read the table |
+//! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
+//! | a schema change in such a mode | the version key | the same, if it has read the table |
 //!
 //! So whichever of two such transactions commits second has a conflict. A schema change that has
 //! not read its table has the same effect before and after a writer. Checking the rows would only
-//! let it starve on a busy table.
+//! let it starve on a busy table. Compatible transactions may conflict too: see `compatible`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, LockedTable, Tenure, Waiting, table_lock};
+use meridian_sql_executor::{
+    LockedRow, LockedTable, MAX_MARKED_ROWS, Tenure, Waiting, lock_on, share_gate, table_lock,
+};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
@@ -32,7 +35,7 @@ use meridian_types::{LockMode, LockWait};
 use super::transaction::TransactionState;
 
 /// How many locked rows are read in one batch.
-const CHUNK: usize = 64;
+pub(super) const CHUNK: usize = 64;
 /// Locked rows leave this much room for what else the commit writes.
 const SPARE_KEYS: usize = 200;
 const SPARE_BYTES: usize = 64 << 10;
@@ -52,32 +55,41 @@ impl TransactionState {
             self.workspace
                 .check_key_since(key, self.workspace.snapshot().unwrap_or_default());
         }
-        let excluded = self.enforce_table_locks().await?;
-        for (storage, since) in &excluded {
-            if let Some(table) = self
-                .shared_table(*storage)
-                .filter(|_| !is_broken(Rule::TableLock))
-            {
-                for span in [keys::lock_markers(table.storage), rows_of(table)] {
-                    self.workspace.check_span_since(span, *since);
+        let mut rows = self.scope.locks.rows();
+        let mut covered = BTreeMap::new();
+        for LockedTable { storage, mode, since } in self.enforce_table_locks(!rows.is_empty()).await? {
+            if let Some(table) = self.shared_table(storage).filter(|_| !is_broken(Rule::TableLock)) {
+                for span in conflicting_markers(storage, mode)
+                    .into_iter()
+                    .chain([rows_of(table)])
+                {
+                    self.workspace.check_span_since(span, since);
                 }
             }
+            if mode >= LockMode::Exclusive {
+                let known = covered.entry(storage).or_insert(since);
+                *known = since.min(*known);
+            }
         }
-        let mut rows = self.scope.locks.rows();
         rows.retain(|row| {
             let storage = keys::storage(&row.key);
-            let is_covered = |storage| excluded.get(&storage).is_some_and(|since| *since <= row.since);
+            let is_covered = |storage| covered.get(&storage).is_some_and(|since| *since <= row.since);
             storage.is_some_and(|storage| !is_covered(storage) && self.shared_table(storage).is_some())
         });
+        let is_by_row = self.refined.checks_markers_by_row && !self.workspace.is_large();
         for (markers, since) in self.scope.locks.markers() {
-            if keys::storage(&markers.0).is_some_and(|storage| self.is_open_to_others(storage)) {
-                self.workspace.check_span_since(markers, since);
+            match keys::storage(&markers.0).filter(|storage| self.is_open_to_others(*storage)) {
+                Some(storage) if is_by_row && markers == keys::all_share_markers(storage) => {
+                    Box::pin(self.check_markers_by_row(storage, since)).await?;
+                }
+                Some(_) => self.workspace.check_span_since(markers, since),
+                None => {}
             }
         }
         // Under READ COMMITTED, the write of a locked row counts only from its own snapshot.
         for row in rows
             .iter()
-            .filter(|row| row.is_written && !is_broken(Rule::RowLock))
+            .filter(|row| row.is_written && row.mode > LockMode::ForKeyShare && !is_broken(Rule::RowLock))
         {
             let used = self.workspace.usage(&row.key).await?;
             if used.since.is_some_and(|since| since > row.since) {
@@ -89,48 +101,101 @@ impl TransactionState {
         self.write_guards().await
     }
 
-    /// Returns the tables whose rows must be unchanged, each since a snapshot.
-    async fn enforce_table_locks(&self) -> SqlResult<BTreeMap<u32, u64>> {
-        let mut excluded = BTreeMap::new();
-        let mut exclude = |storage: u32, since: u64| {
-            let known = excluded.entry(storage).or_insert(since);
-            *known = since.min(*known);
+    /// Checks the markers of the rows of a table that it has written or locked exclusively.
+    async fn check_markers_by_row(&self, storage: u32, since: u64) -> SqlResult<()> {
+        let Some((prefix, _)) = self.shared_table(storage).map(rows_of) else {
+            return Ok(());
         };
-        for LockedTable { storage, mode, since } in self.scope.locks.tables() {
-            let marker = match mode {
-                _ if self.shared_table(storage).is_none() => continue,
-                // A snapshot keeps what it reads.
-                LockMode::AccessShare => continue,
-                LockMode::RowShare | LockMode::RowExclusive => identifier().max(1),
-                LockMode::ShareUpdateExclusive => 0,
-                _ => {
-                    self.write_version(storage, since).await?;
-                    exclude(storage, since);
-                    continue;
-                }
-            };
-            self.workspace
-                .write_since(keys::lock_marker(storage, marker), None, since)
-                .await?;
-            self.workspace
-                .check_key_since(keys::table_version(storage), since);
-        }
-        if self.changes_schema() {
-            let since = |table: &Table| {
-                let locked = self.scope.locks.changed_since(table.storage);
-                locked.unwrap_or(self.workspace.first_snapshot())
-            };
-            let parents = new_parents(&self.before, &self.catalog);
-            for parent in parents.iter().filter(|_| !is_broken(Rule::NewParent)) {
-                self.write_version(parent.storage, since(parent)).await?;
+        let removes_keys = self.scope.locks.removes_keys(storage);
+        for key in self.workspace.written_keys(usize::MAX).await? {
+            if key.starts_with(&prefix) {
+                self.workspace
+                    .check_span_since(keys::share_markers(&key, removes_keys), since);
             }
-            let changed = changed_tables(&self.before, &self.catalog).chain(parents);
-            let read = changed.filter(|table| self.scope.locks.has_read(table.storage));
-            let discarded = self.discarded().filter(|_| self.discardable.is_some());
-            read.chain(discarded)
-                .for_each(|table| exclude(table.storage, since(table)));
         }
-        Ok(excluded)
+        for row in self.scope.locks.rows() {
+            if row.key.starts_with(&prefix) && row.mode >= LockMode::ForNoKeyUpdate {
+                let markers = keys::share_markers(&row.key, row.mode == LockMode::ForUpdate);
+                self.workspace.check_span_since(markers, since.max(row.since));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the locks under which the rows of a table must be unchanged.
+    async fn enforce_table_locks(&self, has_locked_rows: bool) -> SqlResult<Vec<LockedTable>> {
+        let mut excluding = Vec::new();
+        for lock in self.scope.locks.tables() {
+            // A snapshot keeps what it reads.
+            if lock.mode != LockMode::AccessShare && self.shared_table(lock.storage).is_some() {
+                self.write_lock(lock).await?;
+                excluding.extend(lock.mode.excludes_checks().then_some(lock));
+            }
+        }
+        if !self.changes_schema() {
+            return Ok(excluding);
+        }
+        let parents = new_parents(&self.before, &self.catalog);
+        for parent in parents.iter().filter(|_| !is_broken(Rule::NewParent)) {
+            let first = self.locks_of_change(parent).first().map_or(0, |lock| lock.since);
+            self.write_version(parent.storage, first).await?;
+        }
+        let changed = changed_tables(&self.before, &self.catalog)
+            .filter(|table| self.workspace.has_written_version(table.storage));
+        let read = changed
+            .chain(parents)
+            .filter(|table| self.scope.locks.has_read(table.storage));
+        let discarded = self.discarded().filter(|_| self.discardable.is_some());
+        let of_changes: Vec<LockedTable> = read
+            .chain(discarded)
+            .flat_map(|table| self.locks_of_change(table))
+            .collect();
+        // A writer may pass a new definition, but no migration that has copied or changed rows.
+        if has_locked_rows || !self.scope.written_tables.lock().is_empty() {
+            for lock in &of_changes {
+                self.write_marker(*lock).await?;
+            }
+        }
+        excluding.extend(of_changes);
+        Ok(excluding)
+    }
+
+    /// The locks with which it has kept the writers from a table that it changes, the oldest first.
+    fn locks_of_change(&self, table: &Table) -> Vec<LockedTable> {
+        let all = self.scope.locks.uses().into_iter().map(|used| used.lock);
+        let mut locks: Vec<_> = all
+            .filter(|lock| lock.storage == table.storage && lock.mode.excludes_checks())
+            .collect();
+        if locks.is_empty() {
+            locks.push(exclusive(table.storage, self.workspace.first_snapshot()));
+        }
+        locks
+    }
+
+    /// Makes a lock on a table known to the transactions that commit later.
+    async fn write_lock(&self, lock: LockedTable) -> SqlResult<()> {
+        if lock.mode.excludes_checks() {
+            self.write_version(lock.storage, lock.since).await?;
+        } else {
+            self.workspace
+                .check_key_since(keys::table_version(lock.storage), lock.since);
+        }
+        self.write_marker(lock).await
+    }
+
+    async fn write_marker(&self, lock: LockedTable) -> SqlResult<()> {
+        let number = match lock.mode {
+            // Its holders conflict by writing the same marker.
+            LockMode::ShareUpdateExclusive => 0,
+            mode => first_marker(mode) | (identifier() >> 8),
+        };
+        let marker = keys::lock_marker(lock.storage, number);
+        self.workspace.write_since(marker, None, lock.since).await
+    }
+
+    /// Whether one of its statements has written the table with this storage id.
+    pub(super) fn has_written(&self, storage: u32) -> bool {
+        self.scope.written_tables.lock().contains(&storage)
     }
 
     /// The table that other transactions find under this number.
@@ -157,6 +222,26 @@ impl TransactionState {
         row.mode <= LockMode::ForShare && self.workspace.snapshot().is_some()
     }
 
+    /// Whether another transaction may hold a table in SHARE or SHARE ROW EXCLUSIVE mode.
+    fn is_beside_share(&self, storage: u32) -> bool {
+        self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
+    }
+
+    /// The key that must be unchanged for a shared lock on a row. Guard keys are written only while
+    /// a table is referenced, and only READ COMMITTED knows that of the time of its lock.
+    fn key_to_keep(&self, row: &LockedRow) -> Bytes {
+        let is_guarded = row.mode == LockMode::ForKeyShare
+            && self.is_read_committed()
+            && keys::storage(&row.key)
+                .and_then(|storage| self.shared_table(storage))
+                .is_some_and(|table| self.before.references_to(table.oid).next().is_some());
+        if is_guarded {
+            keys::guard(&row.key)
+        } else {
+            row.key.clone()
+        }
+    }
+
     /// Writes locked rows back as they are, or their markers, as long as they fit.
     async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
         let mut done = 0;
@@ -167,13 +252,25 @@ impl TransactionState {
                 if !self.has_room(key.len() + value.as_ref().map_or(0, Bytes::len)) {
                     break 'fitting;
                 }
+                let storage = keys::storage(key).unwrap_or_default();
                 if self.is_shared_lock(row) {
                     let marker = keys::share_marker(key, row.mode == LockMode::ForKeyShare, identifier());
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
+                    self.workspace.check_key_since(self.key_to_keep(row), *since);
+                    if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
+                        self.workspace
+                            .check_key_since(keys::exclusive_marker(key), *since);
+                    }
+                } else if self.is_beside_share(storage) {
+                    self.workspace.delete(keys::exclusive_marker(key)).await?;
                     self.workspace.check_key_since(key.clone(), *since);
                 } else {
+                    // A holder of SHARE would take the row for changed, so its gate refuses this.
+                    if self.is_redoable() && self.locking_snapshot().is_some() && !self.has_written(storage) {
+                        self.workspace.check_key_since(share_gate(storage), *since);
+                    }
                     // Without a value, this transaction or a later one has deleted the row.
                     self.workspace.write_since(key.clone(), value, *since).await?;
                 }
@@ -189,7 +286,7 @@ impl TransactionState {
             }
         }
         for (storage, since) in tables {
-            self.write_version(storage, since).await?;
+            self.write_lock(exclusive(storage, since)).await?;
         }
         Ok(())
     }
@@ -210,32 +307,36 @@ impl TransactionState {
             .into_iter()
             .filter(|storage| self.shared_table(*storage).is_some())
         {
-            self.workspace
-                .put(keys::table_version(storage), Bytes::new())
-                .await?;
+            let now = self.workspace.snapshot().unwrap_or_default();
+            self.write_lock(exclusive(storage, now)).await?;
         }
         Ok(())
     }
 
-    /// Waits until no other transaction uses these tables, for a change of their descriptors by the
-    /// engine itself. Returns whether the snapshot is still current. If not, [`Engine::reopen`]
-    /// gives one that is.
+    /// Waits until no other transaction writes or alters these tables, for a change of their
+    /// descriptors by the engine itself. Returns whether the snapshot is still current. If not,
+    /// [`Engine::reopen`] gives one that is.
     ///
     /// [`Engine::reopen`]: super::Engine::reopen
     pub(super) async fn lock_for_change(&self, storages: &[u32]) -> SqlResult<bool> {
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(true);
         };
-        let locks = storages
-            .iter()
-            .map(|storage| table_lock(*storage, LockMode::Exclusive));
+        let mut locks = Vec::new();
+        for storage in storages {
+            locks.push(table_lock(*storage, LockMode::ShareRowExclusive));
+            let descriptor = self
+                .shared_table(*storage)
+                .map(|table| keys::descriptor(table.oid));
+            locks.extend(descriptor.map(|key| lock_on(key, LockMode::ForKeyShare)));
+        }
         let waiting = Waiting {
             wait: LockWait::Briefly,
             tenure: Tenure::Firm,
             timeout_ms: 0,
         };
         let held = &self.scope.held;
-        let grant = held.take(locks.collect(), Vec::new(), waiting).await?;
+        let grant = held.take(locks, Vec::new(), waiting).await?;
         held.prepare_commit(&*self.txn);
         let outdated = grant
             .map(|grant| grant.newest.0)
@@ -247,6 +348,39 @@ impl TransactionState {
     /// Releases its locks at the owners.
     pub(super) async fn release_locks(&self) {
         self.scope.held.release_all().await;
+    }
+}
+
+fn exclusive(storage: u32, since: u64) -> LockedTable {
+    let mode = LockMode::Exclusive;
+    LockedTable { storage, mode, since }
+}
+
+/// The lowest number for the markers of a mode. They follow the markers of rows, in an order that
+/// keeps those of conflicting modes together.
+fn first_marker(mode: LockMode) -> u64 {
+    let first_byte = match mode {
+        LockMode::RowShare => b't',
+        LockMode::Share => b'u',
+        LockMode::ShareRowExclusive => b'v',
+        LockMode::Exclusive | LockMode::AccessExclusive => b'w',
+        _ => b'x',
+    };
+    u64::from(first_byte) << 56
+}
+
+/// The markers of the locks that conflict with one on a table.
+pub(super) fn conflicting_markers(storage: u32, mode: LockMode) -> Vec<(Bytes, Bytes)> {
+    use LockMode::{Exclusive, RowExclusive, RowShare, Share, ShareRowExclusive, ShareUpdateExclusive};
+    let first = |mode| keys::lock_marker(storage, first_marker(mode));
+    let (start, end) = keys::lock_markers(storage);
+    let (of_rows, _) = keys::all_share_markers(storage);
+    match mode {
+        RowShare => vec![(first(Exclusive), first(RowExclusive))],
+        RowExclusive | ShareUpdateExclusive => vec![(first(Share), first(RowExclusive))],
+        Share => vec![(start, of_rows), (first(ShareRowExclusive), end)],
+        ShareRowExclusive => vec![(start, of_rows), (first(Share), end)],
+        _ => vec![(start, end)],
     }
 }
 

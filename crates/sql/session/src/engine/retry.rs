@@ -5,15 +5,20 @@ use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::client::EngineSession;
 use super::commit::Attempt;
+use super::compatible::CoarseCheck;
 use super::conflict::explained;
 use super::conflict_queue::{Contender, deadlock_as_conflict};
 use super::contention_stats::Phase;
 use super::replay::NoReplay;
 use super::transaction::{Redo, TransactionState, no_transaction};
+
+/// After so many refusals, a row under FOR KEY SHARE is too busy, and its updates are held up.
+const MAX_UNQUEUED: usize = 20;
 
 impl EngineSession {
     /// Returns the step that has made the transaction ready for another commit.
@@ -50,7 +55,17 @@ impl EngineSession {
             is_load: contender.is_load || open.log.steps.iter().any(|step| step.is_load),
             ..Facts::default()
         };
+        let (coarse, is_read_committed) = (open.coarse_check(refusal), open.is_read_committed());
         loop {
+            let refined = coarse.filter(|check| match check {
+                CoarseCheck::Gate => true,
+                _ if rerun == Rerun::Restart => false,
+                // A replay is better for a writer without locks: its rows get the new defaults.
+                CoarseCheck::Version => is_read_committed || no_replay.is_some(),
+                CoarseCheck::KeyShare | CoarseCheck::Markers => true,
+            });
+            facts.can_refine = refined.is_some();
+            let needs_no_lock = matches!(refined, Some(CoarseCheck::Gate | CoarseCheck::KeyShare));
             facts.refusals = contender.refusals;
             facts.rerun = no_replay.is_none().then_some(rerun);
             let next = decide(refusal, &facts);
@@ -60,6 +75,11 @@ impl EngineSession {
             let open = self.open.as_mut().ok_or_else(no_transaction)?;
             match next {
                 Next::Resubmit => return Ok(next),
+                Next::Wait if needs_no_lock && contender.refusals.total < MAX_UNQUEUED => {
+                    contender.refusals.add(refusal);
+                    open.begin.min_start = open.begin.min_start.max(refusal.written_at());
+                    facts.waited = Some(0);
+                }
                 Next::Wait => {
                     let began = self.contention.begin_step();
                     let newest = match contender
@@ -80,7 +100,10 @@ impl EngineSession {
                 }
                 Next::Redo => {
                     let began = self.contention.retries();
-                    facts.can_redo = self.engine.redo(open, rerun).await?;
+                    facts.can_redo = self.engine.redo(open, rerun, refined).await?;
+                    if let Some(check) = refined.filter(|_| facts.can_redo) {
+                        facts.can_redo = self.engine.refine(open, check, refusal).await?;
+                    }
                     self.contention.end_step(Phase::Redo, began);
                     if facts.can_redo {
                         return Ok(next);
@@ -113,7 +136,7 @@ impl EngineSession {
                         contender.note(refusal, usage);
                     }
                     let is_block = self.block.is_explicit();
-                    return Err(failure(error, no_replay, is_block, open.is_read_committed()));
+                    return Err(failure(error, no_replay, is_block, is_read_committed));
                 }
             }
         }
@@ -183,7 +206,12 @@ fn is_replaced(old: &Object, now: &Object) -> bool {
 impl Engine {
     /// Replaces the store's transaction by one with the same writes and a newer snapshot. Returns
     /// `false` if only a rerun can go on.
-    async fn redo(&self, open: &mut TransactionState, rerun: Rerun) -> SqlResult<bool> {
+    async fn redo(
+        &self,
+        open: &mut TransactionState,
+        rerun: Rerun,
+        refined: Option<CoarseCheck>,
+    ) -> SqlResult<bool> {
         let locked = open.locks.all();
         if !open.workspace.rebase(open.begin.min_start).await? {
             return Ok(false);
@@ -210,7 +238,15 @@ impl Engine {
         }
         open.locked = locked;
         open.redo = Redo::Done;
+        // The refused attempt may have been the first to use a table, for a deferred constraint.
+        for used in open.scope.locks.uses() {
+            if !used.lock.mode.excludes_checks() && !is_broken(Rule::TableVersion) {
+                let version = keys::table_version(used.lock.storage);
+                open.workspace.check_key_since(version, used.lock.since);
+            }
+        }
         // Its schema changes must not overwrite those of others.
-        Ok(!open.changes_schema() || open.follow_catalog(&latest))
+        let must_follow = open.changes_schema() || refined == Some(CoarseCheck::Version);
+        Ok(!must_follow || open.follow_catalog(&latest))
     }
 }

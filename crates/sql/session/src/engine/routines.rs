@@ -234,14 +234,14 @@ impl TransactionState {
         }
     }
 
-    /// Takes over the schema changes of its routines. If there were any, returns the former
-    /// catalog.
-    pub(super) fn take_nested_changes(&mut self) -> Option<Arc<Catalog>> {
+    /// Takes over the schema changes of its routines. Returns whether there were any.
+    pub(super) fn take_nested_changes(&mut self) -> bool {
         let mut pending = self.host.pending.lock();
-        std::mem::take(&mut pending.has_changed).then(|| {
+        if pending.has_changed {
             self.changes.append(&mut pending.changes);
-            std::mem::replace(&mut self.catalog, pending.catalog.clone())
-        })
+            self.catalog = pending.catalog.clone();
+        }
+        std::mem::take(&mut pending.has_changed)
     }
 
     /// The roles, if its routines have changed them since the last call.

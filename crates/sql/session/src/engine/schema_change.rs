@@ -106,7 +106,7 @@ impl EngineSession {
             let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
             let start = self.statement_start().await?;
             let open = self.transaction().await?;
-            let (before, changes) = (open.catalog.clone(), open.changes.len());
+            let changes = open.changes.len();
             let writes = open.workspace.write_totals().0;
             let done = match open.change_catalog(&frame, may_build).await {
                 Ok(done) => done,
@@ -121,7 +121,7 @@ impl EngineSession {
                 }
             };
             if open.is_read_committed() {
-                open.lock_changed_tables(&frame, &before).await?;
+                open.lock_changed_tables(&frame.env.context).await?;
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::Engine;
 use super::block::Savepoint;
+use super::compatible::Refined;
 use super::contention_stats::Origins;
 use super::cursor::Cursors;
 use super::discards::Discardable;
@@ -73,6 +74,7 @@ pub(super) struct TransactionState {
     /// Which of its statements has done what.
     pub(super) origins: Mutex<Origins>,
     pub(super) redo: Redo,
+    pub(super) refined: Refined,
     pub(super) concurrency: Concurrency,
     /// It has left a snapshot without reaching the next, because a statement was cancelled.
     pub(super) is_refreshing: bool,
@@ -217,6 +219,7 @@ impl Engine {
             budget,
             origins: Mutex::default(),
             redo: Redo::Allowed,
+            refined: Refined::default(),
             concurrency: Concurrency::Optimistic,
             is_refreshing: false,
             is_subscriber: false,

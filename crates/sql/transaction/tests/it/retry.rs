@@ -33,6 +33,7 @@ fn each_refusal_has_its_next_step() {
         (after(11, block),                          [REPLAY,  Redo,    REPLAY,  REPLAY]),
         (after(11, refused(100, 100, block)),       [Fail,    Redo,    Redo,    Fail]),
         (after(11, Facts { needs_key_since: None, ..block }), [Redo, Redo, Redo, REPLAY]),
+        (after(11, Facts { can_refine: true, ..block }), [Redo, Redo, Redo, REPLAY]),
         (after(10, Facts { can_redo: false, ..block }), [REPLAY; 4]),
         (autocommit,                                [Wait; 4]),
         (after(10, autocommit),                     [RESTART; 4]),

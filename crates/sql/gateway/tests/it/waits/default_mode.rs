@@ -237,10 +237,14 @@ async fn the_deadlock_of_a_commit_with_a_token_is_found() {
         (in_transaction, row, "UPDATE t SET n = 0 WHERE id = 2"),
         (in_transaction, row, "INSERT INTO child VALUES (1, 2)"),
         (in_transaction, "LOCK t", "INSERT INTO child VALUES (2, 2)"),
-        (in_transaction, row, "COMMENT ON TABLE t IS 'x'"),
         (
             in_transaction,
-            row,
+            "LOCK t IN SHARE MODE",
+            "COMMENT ON TABLE t IS 'x'",
+        ),
+        (
+            in_transaction,
+            "LOCK t IN SHARE MODE",
             "CREATE TABLE other (parent int REFERENCES t)",
         ),
         (

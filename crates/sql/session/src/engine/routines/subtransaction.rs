@@ -56,14 +56,7 @@ impl Spi {
         } = subtransaction;
         self.subtransactions.fetch_sub(1, Ordering::Relaxed);
         let scope = &level.run.transaction;
-        mark.undo(
-            &*level.run.txn,
-            scope,
-            &level.host,
-            &pending.committed,
-            &pending.catalog,
-        )
-        .await?;
+        mark.undo(&*level.run.txn, scope, &level.host).await?;
         level.host.workspace.release(&mark.id)?;
         *level.host.pending.lock() = pending;
         *self.base.requests.lock() = requests;

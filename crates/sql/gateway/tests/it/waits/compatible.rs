@@ -1,0 +1,227 @@
+//! Transactions whose locks and changes are compatible neither wait for each other nor fail.
+
+use super::script::{Sessions, by_default, read_committed};
+use crate::nodes::answer;
+
+/// Begins a transaction that is not replayed, so that every conflict shows.
+const BEGIN: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s";
+const TRIGGER: &str = "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN new; END';";
+
+/// Two open transactions commit in both orders. `#` stands for a number that is new each time.
+async fn assert_compatible(sessions: &mut Sessions, pairs: &[(&str, &str)]) {
+    let mut number = 10;
+    for (one, other) in pairs {
+        for commits in ["a: COMMIT\nb: COMMIT", "b: COMMIT\na: COMMIT"] {
+            number += 1;
+            let script = format!("\na: {BEGIN}; {one}\nb: {BEGIN}; {other}\n{commits}");
+            sessions.run(&script.replace('#', &number.to_string())).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn writers_commit_beside_changes_that_do_not_concern_them() {
+    let pairs = [
+        "ALTER TABLE t VALIDATE CONSTRAINT positive",
+        "COMMENT ON TABLE t IS '#'; SELECT FROM t WHERE id = 1",
+        "COMMENT ON INDEX t_pkey IS '#'",
+        "GRANT SELECT ON t TO PUBLIC",
+        "ALTER TABLE t ALTER n SET STATISTICS #, SET (fillfactor = #)",
+    ]
+    .map(|change| (change, "INSERT INTO t VALUES (#, 1)"));
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        sessions
+            .run("a: ALTER TABLE t ADD CONSTRAINT positive CHECK (n > 0) NOT VALID")
+            .await;
+        assert_compatible(&mut sessions, &pairs).await;
+        sessions.run("c: SELECT count(*) FROM t => 14").await;
+    }
+}
+
+#[tokio::test]
+async fn holders_of_rows_commit_beside_holders_of_share() {
+    let share = "LOCK t IN SHARE MODE";
+    let mut pairs = vec![(share, share), (share, "CREATE INDEX ON t (n)")];
+    for table in [
+        share,
+        "LOCK t IN SHARE ROW EXCLUSIVE MODE",
+        "CREATE INDEX ON t (n)",
+        "CREATE TRIGGER r# BEFORE INSERT ON t EXECUTE FUNCTION f()",
+        "ALTER TABLE t ADD FOREIGN KEY (u) REFERENCES t",
+    ] {
+        for row in [
+            "SELECT FROM t WHERE id = 9 FOR UPDATE",
+            "SELECT FROM t WHERE id = 9 FOR SHARE",
+            "INSERT INTO child VALUES (#, 9)",
+        ] {
+            pairs.push((table, row));
+        }
+    }
+    let mut sessions = Sessions::read_committed().await;
+    sessions
+        .run(&format!("a: {TRIGGER} INSERT INTO t VALUES (9)"))
+        .await;
+    assert_compatible(&mut sessions, &pairs).await;
+}
+
+#[tokio::test]
+async fn the_holder_of_a_row_writes_it_for_an_index_that_was_built_meanwhile() {
+    let script = format!(
+        "
+        a: {BEGIN}; SELECT FROM t WHERE id = 1 FOR UPDATE
+        b: BEGIN; CREATE UNIQUE INDEX ON t (n)
+        c: BEGIN; CREATE INDEX ON t (n, u)
+        b: SELECT mode FROM pg_locks WHERE pid = $b AND relation = 't'::regclass => ShareLock
+        a: UPDATE t SET n = 11 WHERE id = 1 => waits
+        b: COMMIT
+        c: COMMIT; INSERT INTO child VALUES (1, 2)
+        a resumes
+        a: COMMIT
+        c: INSERT INTO t VALUES (5, 11) => error 23505
+        c: INSERT INTO t VALUES (5, 10)"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_grant_waits_for_a_change_of_its_table_instead_of_failing_it() {
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on
+        a: {BEGIN}; ALTER TABLE t ADD more int
+        b: GRANT SELECT ON t TO PUBLIC => waits
+        a: COMMIT
+        b resumes"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn key_share_commits_beside_updates_of_other_columns() {
+    let lock = "SELECT FROM t WHERE id = 1 FOR KEY SHARE";
+    let pairs = [
+        (lock, "UPDATE t SET n = # WHERE id = 1"),
+        (lock, "UPDATE t SET n = #"),
+        (lock, "SELECT FROM t WHERE id = 1 FOR NO KEY UPDATE"),
+    ];
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        for setup in [
+            "a: INSERT INTO t SELECT generate_series(5, 150)",
+            "a: DROP TABLE child",
+        ] {
+            sessions.run(setup).await;
+            assert_compatible(&mut sessions, &pairs).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_holder_of_key_share_changes_a_row_after_others() {
+    let script = format!(
+        "
+        a: {BEGIN}; SELECT id FROM t WHERE id < 3 ORDER BY id FOR KEY SHARE => 1 2
+        b: UPDATE t SET n = 0
+        a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 1
+        a: SELECT n FROM t WHERE id = 2 FOR UPDATE => 0
+        a: COMMIT"
+    );
+    read_committed(&script).await;
+}
+
+/// The other transaction ends before the lock is taken, as if the lock had been lost.
+#[tokio::test]
+async fn the_commit_finds_what_a_row_lock_should_have_excluded() {
+    let mut sessions = Sessions::by_default().await;
+    for other in [
+        "UPDATE t SET u = 9 WHERE id = 1",
+        "BEGIN; LOCK t IN EXCLUSIVE MODE; COMMIT; BEGIN; LOCK t IN SHARE MODE; COMMIT",
+        "DELETE FROM t WHERE id = 1",
+    ] {
+        let script = format!(
+            "
+            a: {BEGIN}; SELECT count(*) FROM t => 4
+            b: {other}
+            a: SELECT id FROM t WHERE id = 1 FOR KEY SHARE => 1
+            a: COMMIT => error 40001"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_writer_without_a_replay_fails_only_if_the_change_concerns_its_rows() {
+    let writes = [
+        "INSERT INTO x VALUES (3, 3, 3)",
+        "UPDATE x SET a = 3 WHERE id = 1",
+        "DELETE FROM x WHERE id = 2",
+    ];
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(&format!("a: {TRIGGER}")).await;
+    // An `X` for each write that fails.
+    for (verdicts, change) in [
+        ("...", "ALTER TABLE x ADD c int NOT NULL DEFAULT 7"),
+        ("...", "ALTER TABLE x ALTER a SET DEFAULT 7"),
+        ("X..", "ALTER TABLE x ALTER b SET NOT NULL"),
+        ("X..", "ALTER TABLE x ADD FOREIGN KEY (b) REFERENCES t NOT VALID"),
+        ("..X", "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES x"),
+        ("XX.", "ALTER TABLE x ADD CHECK (a < 3) NOT VALID"),
+        ("X.X", "CREATE INDEX ON x (b)"),
+        ("XXX", "CREATE INDEX ON x (b) INCLUDE (a)"),
+        ("XXX", "CREATE INDEX ON x (b) WHERE a = 3"),
+        (
+            "XXX",
+            "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
+        ),
+        ("XXX", "ALTER TABLE x ADD c int; UPDATE x SET c = a WHERE a > 2"),
+        ("XXX", "BEGIN; LOCK x; COMMIT; ALTER TABLE x ADD c int"),
+    ] {
+        for (write, verdict) in writes.iter().zip(verdicts.chars()) {
+            let expected = if verdict == 'X' { "error 40001" } else { "" };
+            let script = format!(
+                "
+                a: CREATE TABLE x (id int PRIMARY KEY, a int, b int); INSERT INTO x VALUES (1, 1, 1), (2, 2, 2)
+                a: {BEGIN}; {write}
+                b: {change}
+                a: COMMIT => {expected}
+                b: DROP TABLE x CASCADE"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_writer_with_a_token_passes_a_new_column() {
+    let mut sessions = Sessions::by_default().await;
+    let begin = "BEGIN; INSERT INTO t VALUES (5); SHOW meridian.commit_token";
+    sessions.client("a").batch_execute(begin).await.unwrap();
+    let script = "
+        b: ALTER TABLE t ADD more int NOT NULL DEFAULT 7
+        a: COMMIT
+        b: SELECT more FROM t WHERE id = 5 => 7";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_replay_reuses_random_values_and_clock_readings() {
+    let mut sessions = Sessions::by_default().await;
+    sessions
+        .run("a: CREATE TABLE x (token uuid, fraction float8, at timestamptz)")
+        .await;
+    let seeded = "SELECT setseed(0.5); SELECT random(), random()";
+    sessions.client("c").batch_execute(seeded).await.unwrap();
+    let third = answer(sessions.client("c"), "SELECT random()").await;
+    sessions.run("a: BEGIN; SELECT setseed(0.5)").await;
+    let insert = "INSERT INTO x SELECT gen_random_uuid(), random(), clock_timestamp()
+        FROM generate_series(1, 2) RETURNING *";
+    let returned = answer(sessions.client("a"), insert).await;
+    let script = format!(
+        "
+        b: CREATE UNIQUE INDEX ON x (token)
+        a: COMMIT
+        a: TABLE x => {returned}
+        a: SELECT random() => {third}
+        b: INSERT INTO x SELECT * FROM x LIMIT 1 => error 23505"
+    );
+    sessions.run(&script).await;
+}

@@ -1,0 +1,200 @@
+//! Decides whether rows that were written for an older definition of a table fit the new one.
+//!
+//! They fit if the schema change would have left them as they are: it would have built no index
+//! entry for them, and checked no constraint. Any difference that is not named here does not fit.
+
+use super::{Catalog, Column, ForeignKey, Index, Table};
+use crate::acl::Acl;
+
+/// What a transaction has done to the rows of a table.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TableWrites {
+    /// It has inserted rows.
+    pub inserts: bool,
+    /// It has deleted rows, or changed their unique keys.
+    pub removes_keys: bool,
+    /// A bit for each column that it has updated. In a wide table, columns share their bits.
+    updated: u64,
+}
+
+impl TableWrites {
+    /// Notes an update of the column with this id.
+    pub fn update(&mut self, column: u32) {
+        self.updated |= 1 << (column % u64::BITS);
+    }
+
+    fn stores_rows(self) -> bool {
+        self.inserts || self.updated != 0
+    }
+
+    /// Whether a row may have a new value in this column.
+    fn sets(self, table: &Table, column: u32) -> bool {
+        match table.column(column) {
+            Some(found) if found.generated.is_none() => {
+                self.inserts || self.updated & (1 << (column % u64::BITS)) != 0
+            }
+            _ => self.stores_rows(),
+        }
+    }
+
+    fn changes_entries(self, table: &Table, index: &Index) -> bool {
+        self.removes_keys
+            || self.stores_rows() && index.expressions().next().is_some()
+            || index.columns.iter().any(|key| self.sets(table, key.column))
+            || index.included.iter().any(|id| self.sets(table, *id))
+    }
+}
+
+/// How the schema changes of others concern a transaction's use of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Compatibility {
+    /// The table is written as it was before.
+    Unchanged,
+    /// The transaction can commit as if it had come before the changes.
+    Compatible,
+    /// Its statements have to run again.
+    Incompatible,
+}
+
+impl Table {
+    /// Whether the writers of a table do the same with both descriptors.
+    pub fn is_written_like(&self, other: &Self) -> bool {
+        self.for_writers() == other.for_writers()
+    }
+
+    /// The descriptor without privileges, comments, hints, and the validity of constraints.
+    fn for_writers(&self) -> Self {
+        let mut table = self.clone();
+        table.acl = Acl::default();
+        table.comment = None;
+        table.part_comments.clear();
+        table.options.clear();
+        for column in &mut table.columns {
+            column.acl = Acl::default();
+            column.comment = None;
+            column.statistics_target = None;
+            column.options.clear();
+        }
+        for index in &mut table.indexes {
+            index.name.clear();
+            index.options.clear();
+            index.is_clustered = false;
+            // Only a unique index is maintained in another way while it is built.
+            index.is_building &= index.is_unique;
+            for key in &mut index.columns {
+                key.statistics_target = None;
+            }
+        }
+        for check in &mut table.checks {
+            check.is_unchecked = false;
+        }
+        for key in &mut table.foreign_keys {
+            key.is_unchecked = false;
+        }
+        for trigger in &mut table.triggers {
+            trigger.comment = None;
+        }
+        for policy in &mut table.row_security.policies {
+            policy.comment = None;
+        }
+        table
+    }
+}
+
+impl Catalog {
+    /// Compares one of its tables with that of a later catalog. `writes`: `None` for a transaction
+    /// that has only locked or referenced rows. `is_checked`: whether its commit checks entries of
+    /// the index with this id.
+    pub fn compatibility(
+        &self,
+        later: &Self,
+        old: &Table,
+        writes: Option<TableWrites>,
+        is_checked: impl Fn(u32) -> bool,
+    ) -> Compatibility {
+        let Some(new) = later.table(old.oid) else {
+            return Compatibility::Incompatible;
+        };
+        let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
+        if (old.storage, old.schema, &old.name) != (new.storage, new.schema, &new.name)
+            || old
+                .indexes
+                .iter()
+                .any(|index| is_dropped(index) && is_checked(index.id))
+        {
+            return Compatibility::Incompatible;
+        }
+        let is_new = |key: &ForeignKey| self.references_to(old.oid).all(|(_, known)| known.oid != key.oid);
+        let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
+        let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
+        let fits = |writes: TableWrites| {
+            // Row events describe the columns, and a subscriber must not get an older list later.
+            let has_same_events = self.publishes_like(later, old)
+                && (old.columns.len() == new.columns.len() || self.publications_of(old).is_empty());
+            has_same_events
+                && !(has_new_children && writes.removes_keys)
+                && self.has_same_types(later, old)
+                && (is_alike || rows_fit(old.for_writers(), new.for_writers(), writes))
+        };
+        if !writes.is_none_or(fits) {
+            Compatibility::Incompatible
+        } else if is_alike && !has_new_children {
+            Compatibility::Unchanged
+        } else {
+            Compatibility::Compatible
+        }
+    }
+
+    /// Whether the types and domains within the columns of a table are defined alike.
+    fn has_same_types(&self, later: &Self, table: &Table) -> bool {
+        self.object(table.oid).is_some_and(|object| {
+            let nested = self.nested_types(object.used_types()).into_iter();
+            let mut holders = nested.filter_map(|ty| self.type_holder(ty));
+            holders.all(|oid| self.object(oid) == later.object(oid))
+        })
+    }
+}
+
+fn rows_fit(old: Table, new: Table, writes: TableWrites) -> bool {
+    let added = new.indexes.iter().filter(|index| !old.indexes.contains(index));
+    let dropped = old.indexes.iter().filter(|index| !new.indexes.contains(index));
+    let entries_fit = added
+        .chain(dropped)
+        .all(|index| !writes.changes_entries(&old, index));
+    let keys_fit = new
+        .foreign_keys
+        .iter()
+        .all(|key| old.foreign_keys.contains(key) || key.columns.iter().all(|id| !writes.sets(&old, *id)));
+    let checks_fit = !writes.stores_rows() || new.checks.iter().all(|check| old.checks.contains(check));
+    // A migration may have copied the values of a column elsewhere before it has dropped it.
+    let columns_fit = old.columns.iter().all(|column| new.column(column.id).is_some())
+        && new.columns.iter().all(|column| column_fits(&old, column, writes));
+    let rest = |table: Table| Table {
+        columns: Vec::new(),
+        next_column: 0,
+        indexes: Vec::new(),
+        next_index: 0,
+        checks: Vec::new(),
+        foreign_keys: Vec::new(),
+        ..table
+    };
+    entries_fit && keys_fit && checks_fit && columns_fit && rest(old) == rest(new)
+}
+
+fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
+    let Some(old) = table.column(new.id) else {
+        // Like all older rows, the written ones have the column's missing value.
+        let needs_value =
+            new.generated.is_some() || new.domain.is_some() || new.not_null && new.missing.is_none();
+        return !(needs_value && writes.stores_rows());
+    };
+    let may_be_null = !old.not_null && writes.sets(table, old.id);
+    let reverted = Column {
+        not_null: old.not_null,
+        default: old.default.clone(),
+        storage: old.storage,
+        compression: old.compression,
+        ..new.clone()
+    };
+    reverted == *old && !(new.not_null && may_be_null)
+}

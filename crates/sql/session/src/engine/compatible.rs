@@ -1,0 +1,209 @@
+//! Lets a transaction commit in spite of writes that its locks and its own writes allow.
+//!
+//! Some checks of a commit are coarse, so that they are cheap. If one of them fails, a redo looks
+//! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_sql_executor::{LockedRow, share_gate};
+use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_transaction::logged;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::encoding::row::copy_columns;
+use meridian_sql_types::error::Refusal;
+use meridian_types::LockMode;
+
+use super::Engine;
+use super::locks::{CHUNK, conflicting_markers};
+use super::transaction::TransactionState;
+
+/// A check that a compatible transaction can make fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CoarseCheck {
+    /// The version of a table, which every strong lock and most schema changes write.
+    Version,
+    /// A row under FOR KEY SHARE, of which only the keys must stay.
+    KeyShare,
+    /// The markers of all rows of a table, of which it has changed many.
+    Markers,
+    /// The gate of a table whose locked rows it would write back.
+    Gate,
+}
+
+impl TransactionState {
+    /// The coarse check that has caused a refusal, if it is one.
+    pub(super) fn coarse_check(&self, refusal: &Refusal) -> Option<CoarseCheck> {
+        let key = refusal.key()?;
+        let storage = keys::storage(key)?;
+        let locks = &self.scope.locks;
+        if refusal.written_at().is_none() {
+            let is_gate = *key == share_gate(storage) && !self.has_written(storage);
+            return is_gate.then_some(CoarseCheck::Gate);
+        }
+        if *key == keys::table_version(storage) {
+            return Some(CoarseCheck::Version);
+        }
+        if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
+            return Some(CoarseCheck::KeyShare);
+        }
+        let all = keys::all_share_markers(storage);
+        let is_coarse = key.starts_with(&all.0)
+            && !self.refined.checks_markers_by_row
+            && locks.markers().iter().any(|(span, _)| *span == all);
+        is_coarse.then_some(CoarseCheck::Markers)
+    }
+
+    /// Before it moves to the committed catalog `latest`: notes how that differs for its tables.
+    pub(super) fn compare_definitions(&self, latest: &Catalog) {
+        let original = self.before.without_overlay();
+        let before: &Catalog = original.as_ref().unwrap_or(&self.before);
+        self.scope.locks.compare_uses(|used| {
+            let storage = used.lock.storage;
+            let Some(table) = before.table_stored_at(storage) else {
+                return Compatibility::Unchanged;
+            };
+            let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
+            let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
+            before.compatibility(latest, table, writes, is_checked)
+        });
+    }
+
+    /// Lets the commit pass the writes of its tables' versions up to the snapshot, whose catalog it
+    /// has followed. The markers of table locks then show whether a conflicting lock has made one.
+    /// Returns the new floors, or `None` after an incompatible schema change.
+    pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
+        let now = self.workspace.snapshot()?;
+        let uses = self.scope.locks.uses();
+        let mut floors = BTreeMap::new();
+        for used in &uses {
+            let floor = match (used.compatibility, used.lock.mode) {
+                (Compatibility::Incompatible, _) => return None,
+                (_, LockMode::RowShare | LockMode::Share) => now,
+                (Compatibility::Compatible, LockMode::RowExclusive) => now,
+                // Every lock that writes the version conflicts with this one.
+                _ => used.lock.since,
+            };
+            let known = floors.entry(used.lock.storage).or_insert(floor);
+            *known = floor.min(*known);
+        }
+        floors.retain(|storage, _| self.is_open_to_others(*storage));
+        for lock in uses.iter().map(|used| used.lock) {
+            if let Some(floor) = floors.get(&lock.storage).filter(|floor| **floor > lock.since) {
+                self.workspace
+                    .set_floor(keys::table_version(lock.storage), *floor);
+                for span in conflicting_markers(lock.storage, lock.mode) {
+                    self.workspace.check_span_since(span, lock.since);
+                }
+            }
+        }
+        Some(floors)
+    }
+}
+
+impl Engine {
+    /// In a redo: replaces a coarse check. Returns whether the refusal will not come again.
+    pub(super) async fn refine(
+        &self,
+        open: &mut TransactionState,
+        check: CoarseCheck,
+        refusal: &Refusal,
+    ) -> SqlResult<bool> {
+        let Some(key) = refusal.key() else {
+            return Ok(false);
+        };
+        let written_at = refusal.written_at().unwrap_or_default();
+        Ok(match check {
+            CoarseCheck::Version => {
+                let floors = open.pass_versions().unwrap_or_default();
+                let floor = keys::storage(key).and_then(|storage| floors.get(&storage));
+                floor.is_some_and(|floor| written_at <= *floor)
+            }
+            CoarseCheck::KeyShare => {
+                // Its statements may also have written the row, or read it under SERIALIZABLE.
+                let since = open.workspace.usage(key).await?.since;
+                since.is_none_or(|since| written_at <= since) && self.renew_key_shares(open).await
+            }
+            CoarseCheck::Markers => {
+                open.refined.checks_markers_by_row = true;
+                true
+            }
+            CoarseCheck::Gate => {
+                open.refined.marks_locked_rows = true;
+                true
+            }
+        })
+    }
+
+    /// Has the rows under FOR KEY SHARE checked from the present snapshot, if they have their keys.
+    pub(super) async fn renew_key_shares(&self, open: &TransactionState) -> bool {
+        let mut rows = open.scope.locks.rows();
+        rows.retain(|row| row.mode == LockMode::ForKeyShare && !row.is_written);
+        let mut by_snapshot = BTreeMap::<u64, Vec<Bytes>>::new();
+        for LockedRow { key, since, .. } in rows {
+            by_snapshot.entry(since).or_default().push(key);
+        }
+        for (since, rows) in by_snapshot {
+            let compared = Box::pin(self.have_same_keys(open, &rows, since)).await;
+            if logged(compared, "compare the keys of locked rows") != Some(true) {
+                return false;
+            }
+        }
+        open.scope
+            .locks
+            .renew_key_shares(open.workspace.snapshot().unwrap_or_default());
+        true
+    }
+
+    /// Whether committed rows have the unique keys that they had in an earlier snapshot.
+    async fn have_same_keys(&self, open: &TransactionState, rows: &[Bytes], since: u64) -> SqlResult<bool> {
+        let begin = Begin {
+            at: Some(since),
+            ..Begin::only_reading()
+        };
+        let earlier = self
+            .transactions
+            .begin_within(self.budget.clone(), begin, Vec::new())
+            .await?;
+        let present = open.workspace.committed();
+        let mut are_same = true;
+        for chunk in rows.chunks(CHUNK) {
+            let old = earlier.get(chunk.to_vec(), false).await?;
+            let new = present.get(chunk.to_vec(), false).await?;
+            for ((key, old), new) in chunk.iter().zip(old).zip(new) {
+                if let Some(table) = keys::storage(key).and_then(|storage| open.shared_table(storage)) {
+                    are_same &= old == new || key_values(table, old)? == key_values(table, new)?;
+                }
+            }
+        }
+        earlier.rollback().await;
+        Ok(are_same)
+    }
+}
+
+/// The encoded values of a row that a foreign key could reference.
+fn key_values(table: &Table, row: Option<Bytes>) -> SqlResult<Option<Vec<u8>>> {
+    let Some(row) = row else { return Ok(None) };
+    let is_key = |index: &&Index| index.is_unique && index.expressions().next().is_none();
+    let mut ids: Vec<u32> = table
+        .indexes
+        .iter()
+        .filter(is_key)
+        .flat_map(Index::column_ids)
+        .collect();
+    ids.sort_unstable();
+    ids.dedup();
+    let mut values = Vec::new();
+    copy_columns(&row, &ids, &mut values)?;
+    Ok(Some(values))
+}
+
+/// The exact ways to enforce its locks that a transaction has turned to.
+#[derive(Default)]
+pub(super) struct Refined {
+    /// After [`CoarseCheck::Markers`].
+    pub(super) checks_markers_by_row: bool,
+    /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
+    pub(super) marks_locked_rows: bool,
+}

@@ -27,7 +27,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
-pub use self::enforced::{LockedRow, LockedTable, Locks};
+pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::writes::WriteLocks;
@@ -56,7 +56,7 @@ pub fn table_lock(storage: u32, mode: LockMode) -> Lock {
     lock_on(keys::table_version(storage), mode)
 }
 
-/// A key that is locked along with a requested SHARE or SHARE ROW EXCLUSIVE. A writer with ROW
+/// A key that is locked along with SHARE or SHARE ROW EXCLUSIVE. A writer with ROW
 /// SHARE passes the locks on the table's own key (R24), so its commit checks this one.
 pub fn share_gate(storage: u32) -> Bytes {
     keys::lock_marker(storage, u64::MAX)

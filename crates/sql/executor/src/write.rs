@@ -24,7 +24,7 @@ use super::rows::{Entry, primary_values, row_key};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
-use meridian_sql_ir::catalog::{Event, Table, keys};
+use meridian_sql_ir::catalog::{Event, Table, TableWrites, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
@@ -87,7 +87,7 @@ impl<'r> Writer<'r> {
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
         run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
-        run.keep_definition(&table).await?;
+        run.use_table(&table, LockMode::RowExclusive).await?;
         let writer = Self::unregistered(run, env, table, rules);
         if writer.rules.outdated_indexes.is_empty() {
             return Ok(writer);
@@ -151,8 +151,16 @@ impl<'r> Writer<'r> {
         self.run.txn.delete(entry.key).await
     }
 
+    /// Records what decides whether a concurrent schema change concerns the transaction.
+    fn note_writes(&self, note: impl FnOnce(&mut TableWrites)) {
+        self.run.transaction.locks.note_writes(self.table.storage, note);
+    }
+
     /// Counts rows that are about to change.
     fn count_rows(&self, rows: usize, event: Event) {
+        if event == Event::Insert && rows > 0 {
+            self.note_writes(|writes| writes.inserts = true);
+        }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);
         self.run.transaction.written.add_rows(rows);
@@ -179,6 +187,7 @@ impl<'r> Writer<'r> {
     /// its guard key is written too.
     async fn lose_key(&self, row: &Bytes, is_referenced: bool) -> SqlResult<()> {
         self.run.change_row(row, LockMode::ForUpdate);
+        self.note_writes(|writes| writes.removes_keys = true);
         if is_referenced {
             let guard = keys::guard(row);
             self.run.want_lock(&guard, LockMode::Exclusive);
@@ -353,7 +362,14 @@ impl ExecutionContext {
     /// Makes the commit fail if the table's definition has changed meanwhile. Its rows may then be
     /// elsewhere, where nothing that this transaction has read for update is checked.
     pub async fn keep_definition(&self, table: &Table) -> SqlResult<()> {
-        let is_new = self.transaction.kept_tables.lock().insert(table.storage);
+        self.use_table(table, LockMode::RowShare).await
+    }
+
+    async fn use_table(&self, table: &Table, mode: LockMode) -> SqlResult<()> {
+        let is_new = self
+            .transaction
+            .locks
+            .use_table(table.storage, mode, self.since());
         if is_new && !self.transaction.written_tables.lock().contains(&table.storage) {
             self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
         }

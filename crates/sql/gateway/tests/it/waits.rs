@@ -2,6 +2,7 @@
 
 mod advisory;
 mod builds;
+mod compatible;
 mod deadlocks;
 mod default_mode;
 mod exclusion;

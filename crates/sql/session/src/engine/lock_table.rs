@@ -1,6 +1,5 @@
-//! LOCK TABLE, and the table locks of schema changes.
+//! LOCK TABLE.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_binder::TableLocks;
@@ -14,7 +13,6 @@ use meridian_types::LockWait;
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::locks::{changed_tables, new_parents};
 use super::replay::Step;
 use super::transaction::TransactionState;
 
@@ -51,31 +49,6 @@ impl TransactionState {
             (!self.begin.read_only).then_some(since),
         )
         .await
-    }
-
-    /// READ COMMITTED: waits for the locks of the schema changes of a statement, which had this
-    /// catalog before it.
-    pub(super) async fn lock_changed_tables(&self, frame: &Frame, before: &Catalog) -> SqlResult<()> {
-        let mut by_mode = BTreeMap::<LockMode, Vec<_>>::new();
-        for (relation, mode) in self.scope.locks.take_schema_locks() {
-            by_mode
-                .entry(mode)
-                .or_default()
-                .extend(lock_target(&self.before, relation));
-        }
-        let waiting = Waiting::of(&frame.env.context);
-        // The strongest come first, because an upgrade could deadlock.
-        for (mode, tables) in by_mode.into_iter().rev() {
-            frame
-                .run
-                .lock_tables(&tables, mode, false, waiting, &frame.env)
-                .await?;
-        }
-        let since = self.workspace.snapshot().unwrap_or_default();
-        for table in changed_tables(before, &self.catalog).chain(new_parents(before, &self.catalog)) {
-            self.scope.locks.note_changed(table.storage, since);
-        }
-        Ok(())
     }
 
     /// Whether other sessions can use the table with this number.

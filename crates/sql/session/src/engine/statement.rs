@@ -149,6 +149,8 @@ impl EngineSession {
         }
         open.workspace
             .set_deleting(syntax::is_delete(&prepared.statement));
+        // An autocommit statement restarts instead, with any values.
+        self.context.random.begin_statement(!self.block.is_autocommit());
         let values = params.into_iter().zip(&prepared.parameters);
         let params = values.map(|(value, ty)| open.catalog.parameter(value, *ty, &self.context));
         let env = Env {
@@ -315,10 +317,10 @@ impl EngineSession {
     async fn lock_changes(&mut self, frame: &Frame, started: SqlResult<Outcome>) -> SqlResult<Outcome> {
         let outcome = started?;
         if let Some(open) = &mut self.open
-            && let Some(before) = open.take_nested_changes()
+            && open.take_nested_changes()
         {
             if open.is_read_committed() {
-                Box::pin(open.lock_changed_tables(frame, &before)).await?;
+                Box::pin(open.lock_changed_tables(&frame.env.context)).await?;
             }
             if self.block.is_explicit() {
                 Box::pin(self.engine.note_discards(open)).await?;
@@ -378,8 +380,11 @@ impl EngineSession {
 
     /// Logs the result of a statement of the transaction.
     pub(super) fn complete(&mut self, index: usize, checksum: u64, run: &ExecutionContext) {
-        let steps = self.open.as_mut().map(|open| &mut open.log.steps);
-        if let Some(step) = steps.and_then(|steps| steps.get_mut(index)) {
+        let Some(open) = &mut self.open else { return };
+        if let Some(draws) = self.context.random.take_draws() {
+            open.log.add_draws(index, draws);
+        }
+        if let Some(step) = open.log.steps.get_mut(index) {
             step.checksum = checksum;
             step.effects.append(run.take_effects());
         }

@@ -29,7 +29,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
-pub use self::enforced::{LockedRow, LockedTable, Locks};
+pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub use self::unawaited::{Premises, Reference};
@@ -67,13 +67,13 @@ pub fn share_gate(storage: u32) -> Bytes {
 
 /// The locks on these tables, followed by their [gates](share_gate), and the keys to watch. Only
 /// one mode is used on a gate, so it is always free.
-fn table_locks(tables: &[(u32, LockMode)]) -> (Vec<Lock>, Vec<KeyRange>) {
-    let locks = tables.iter().map(|&(storage, mode)| table_lock(storage, mode));
+fn table_locks(tables: &[(u32, &str)], mode: LockMode) -> (Vec<Lock>, Vec<KeyRange>) {
+    let locks = tables.iter().map(|&(storage, _)| table_lock(storage, mode));
     let shared = tables
         .iter()
-        .filter(|(_, mode)| matches!(mode, LockMode::Share | LockMode::ShareRowExclusive));
-    let gates = shared.map(|(storage, _)| lock_on(share_gate(*storage), LockMode::Share));
-    let watched = tables.iter().filter_map(|&(storage, mode)| match mode {
+        .filter(|_| matches!(mode, LockMode::Share | LockMode::ShareRowExclusive));
+    let gates = shared.map(|&(storage, _)| lock_on(share_gate(storage), LockMode::Share));
+    let watched = tables.iter().filter_map(|&(storage, _)| match mode {
         _ if mode.excludes_checks() => Some(span(keys::table_contents(storage))),
         LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(storage, 0)))),
         _ => None,
@@ -215,17 +215,6 @@ impl ExecutionContext {
         Ok(grant)
     }
 
-    /// Waits for locks on tables, in one request. `tables`: their storage ids and modes.
-    pub async fn wait_for_tables(
-        &self,
-        tables: &[(u32, LockMode)],
-        waiting: Waiting,
-        env: &Env,
-    ) -> SqlResult<()> {
-        let (locks, watched) = table_locks(tables);
-        self.wait_as(locks, watched, waiting, env).await
-    }
-
     /// Locks tables in one mode. `tables`: their storage ids and names.
     pub async fn lock_tables(
         &self,
@@ -235,11 +224,10 @@ impl ExecutionContext {
         waiting: Waiting,
         env: &Env,
     ) -> SqlResult<()> {
-        let wanted: Vec<(u32, LockMode)> = tables.iter().map(|(storage, _)| (*storage, mode)).collect();
+        let (locks, watched) = table_locks(tables, mode);
         if !is_nowait {
-            return self.wait_for_tables(&wanted, waiting, env).await;
+            return self.wait_as(locks, watched, waiting, env).await;
         }
-        let (locks, watched) = table_locks(&wanted);
         let all = locks.len();
         let Grant { taken, .. } = self.try_for(locks, watched, (all, false), waiting).await?;
         let mut missing = tables.iter().enumerate().filter(|(at, _)| !taken.contains(at));

@@ -10,9 +10,9 @@ use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::limits::MAX_BATCH_KEYS;
-use meridian_types::{KeyRange, Lock, LockMode};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
 
-use super::{Tenure, Waiting, lock_on, span, table_lock};
+use super::{MAX_MARKED_ROWS, Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
 use crate::{BATCH, ExecutionContext, Rows, produce};
 
@@ -165,6 +165,11 @@ impl ExecutionContext {
                     if !clause.is_private {
                         wanted.locks.extend(clause.locks(&key));
                         wanted.watched.extend(markers.map(span));
+                        if *mode == LockMode::ForShare && wanted.watched.len() < MAX_MARKED_ROWS {
+                            wanted
+                                .watched
+                                .push(KeyRange::point(Key(keys::exclusive_marker(&key))));
+                        }
                     }
                 } else if !clause.is_private && wanted.escalated.insert(table.storage) {
                     wanted.locks.push(clause.escalated());

@@ -1,6 +1,5 @@
-//! LOCK TABLE, and the table locks of schema changes.
+//! LOCK TABLE.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ use meridian_types::{Grant, LockWait};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::locks::{changed_tables, new_parents};
 use super::replay::Step;
 use super::transaction::TransactionState;
 
@@ -52,24 +50,6 @@ impl TransactionState {
             (!self.begin.read_only).then_some(since),
         )
         .await
-    }
-
-    /// READ COMMITTED: waits for the locks of the schema changes of a statement, which had this
-    /// catalog before it.
-    pub(super) async fn lock_changed_tables(&self, frame: &Frame, before: &Catalog) -> SqlResult<()> {
-        let mut tables = Vec::new();
-        for (relation, mode) in self.scope.locks.take_schema_locks() {
-            tables.extend(lock_target(&self.before, relation).map(|(storage, _)| (storage, mode)));
-        }
-        // The strongest come first, because an upgrade could deadlock.
-        tables.sort_by_key(|&(_, mode): &(u32, LockMode)| Reverse(mode));
-        let waiting = Waiting::of(&frame.env.context);
-        frame.run.wait_for_tables(&tables, waiting, &frame.env).await?;
-        let since = self.workspace.snapshot().unwrap_or_default();
-        for table in changed_tables(before, &self.catalog).chain(new_parents(before, &self.catalog)) {
-            self.scope.locks.note_changed(table.storage, since);
-        }
-        Ok(())
     }
 
     /// Whether other sessions can use the table with this number.

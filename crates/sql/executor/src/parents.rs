@@ -7,7 +7,6 @@ use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{ForeignKey, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-use meridian_types::LockMode;
 
 use super::ExecutionContext;
 use super::foreign_keys::{CheckKind, PendingCheck, resolve};
@@ -104,7 +103,14 @@ impl ExecutionContext {
             values.extend(found.by_ref().take(count));
             for (parent, value) in batch.iter_mut().zip(found) {
                 parent.exists = self
-                    .keep_parent(parent.table, parent.index, parent.key.clone(), value, env)
+                    .keep_parent(
+                        parent.foreign_key,
+                        parent.table,
+                        parent.index,
+                        parent.key.clone(),
+                        value,
+                        env,
+                    )
                     .await?;
             }
         }
@@ -115,6 +121,7 @@ impl ExecutionContext {
     /// row has that key. The commit fails if the row loses it meanwhile.
     async fn keep_parent(
         &self,
+        constraint: Oid,
         parent: &Table,
         index: usize,
         key: Bytes,
@@ -130,12 +137,12 @@ impl ExecutionContext {
             self.txn.check_at_commit(key).await?;
         } else if let Some(value) = value {
             let row = if index == 0 {
-                key
+                key.clone()
             } else {
                 row_key_of(parent, index, &value)
             };
             let guard = keys::guard(&row);
-            self.want_lock(&guard, LockMode::RowShare);
+            self.want_reference(constraint, key, (index > 0).then_some(&value[..]), &guard);
             self.txn.check_at_commit(guard).await?;
         }
         Ok(rows > 0)
@@ -163,8 +170,11 @@ impl ExecutionContext {
         }
         let found = self.txn.get(keys.clone(), false).await?;
         let index = parent.unique_over(&key.to_columns).unwrap_or_default();
+        let constraint = key.oid;
         for ((position, key), value) in positions.into_iter().zip(keys).zip(found) {
-            exists[position] = self.keep_parent(parent, index, key, value, env).await?;
+            exists[position] = self
+                .keep_parent(constraint, parent, index, key, value, env)
+                .await?;
         }
         Ok(exists)
     }

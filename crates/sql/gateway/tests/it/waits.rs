@@ -2,9 +2,11 @@
 
 mod advisory;
 mod builds;
+mod compatible;
 mod deadlocks;
 mod default_mode;
 mod exclusion;
+mod far_owners;
 mod lost;
 mod migrations;
 mod read_committed;

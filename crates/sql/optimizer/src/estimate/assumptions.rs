@@ -34,7 +34,10 @@ struct Filter {
 impl Assumptions {
     /// The assumptions of a plan that serves one execution.
     pub fn custom() -> Self {
-        Self { is_custom: true, ..Self::default() }
+        Self {
+            is_custom: true,
+            ..Self::default()
+        }
     }
 
     /// Whether the plan serves only the execution for which it was made.

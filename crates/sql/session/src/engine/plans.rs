@@ -213,7 +213,12 @@ impl Properties {
 
 impl Bound {
     /// `catalog` is that of the binder.
-    fn new(binder: &mut Binder<'_>, catalog: &Arc<Catalog>, body: Plannable<'_>, to: Destination) -> SqlResult<Self> {
+    fn new(
+        binder: &mut Binder<'_>,
+        catalog: &Arc<Catalog>,
+        body: Plannable<'_>,
+        to: Destination,
+    ) -> SqlResult<Self> {
         let given = binder.params.len();
         let mut query = body.bind(binder)?;
         if binder.params.len() > given {
@@ -261,7 +266,7 @@ impl Bound {
             query,
             columns,
             properties,
- has_inlined,
+            has_inlined,
         })
     }
 }
@@ -292,7 +297,7 @@ impl Frame {
             query,
             columns,
             properties,
- has_inlined,
+            has_inlined,
         } = bound;
         // EXPLAIN shows estimates also where they decide nothing.
         let tables = match to == Destination::Engine || has_choice(&query.plan) {
@@ -310,7 +315,10 @@ impl Frame {
         let (plan, parameters) = match (optimize_in(mode, query, &self.env, &metadata), unfolded) {
             // Folding a parameter can fail in a branch that the inlined function does not take.
             (Err(error), Some(query)) => {
-                tracing::debug!(code = error.code, "a plan keeps its parameters, because folding fails");
+                tracing::debug!(
+                    code = error.code,
+                    "a plan keeps its parameters, because folding fails"
+                );
                 let (plan, _) = optimize_in(PlanCacheMode::ForceGeneric, query, &self.env, &metadata)?;
                 // Other values may get a better plan.
                 (plan, optimizer::Assumptions::custom())

@@ -170,7 +170,12 @@ fn bind(statement: &Arc<Statement>, dml: &Dml, given: &[Oid], env: &Env) -> SqlR
     let types = prepared.parameters.clone();
     let mut binder =
         meridian_sql_pg_catalog::binder(&env.catalog, &env.context, &path, &statement.text, types);
-    let bound = Bound::new(&mut binder, &env.catalog, Plannable::Dml(dml), Destination::Client)?;
+    let bound = Bound::new(
+        &mut binder,
+        &env.catalog,
+        Plannable::Dml(dml),
+        Destination::Client,
+    )?;
     let returns_rows = matches!(dml, Dml::Query(_)) || !bound.columns.is_empty();
     prepared.columns = returns_rows.then(|| result_columns(bound.columns.clone()));
     Ok((prepared, bound))

@@ -183,7 +183,7 @@ impl Workspace {
 
     /// The same if some of the keys belong to bulk loads.
     async fn read_with_loads(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
-        let storage = meridian_sql_ir::catalog::keys::storage;
+        let storage = keys::storage;
         let tables: Vec<&[Bytes]> = keys.chunk_by(|a, b| storage(a) == storage(b)).collect();
         let (snapshot, mut found) = (self.current(), Vec::with_capacity(keys.len()));
         for keys in tables {

@@ -103,9 +103,6 @@ impl Expr {
     /// Whether `test` is true for some node.
     pub fn any(&self, test: &mut dyn FnMut(&Self) -> bool) -> bool {
         let mut found = test(self);
-        if found || matches!(self.kind, Kind::Const(_) | Kind::Column(_) | Kind::Param(_)) {
-            return found;
-        }
         self.for_each_child(&mut |child| found = found || with_stack(|| child.any(test)));
         found
     }
@@ -183,5 +180,20 @@ impl Expr {
             Kind::Call { function, .. } => matches!(function.implementation, Implementation::Waiting(_)),
             _ => false,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::{Oid, interrupt};
+
+    use super::{Expr, Kind};
+
+    #[test]
+    fn a_search_counts_a_step_for_each_leaf() {
+        let wide = Expr::new(Kind::Or(vec![Expr::boolean(false); 1_000]), Oid::BOOL);
+        interrupt::forget_steps();
+        assert!(!wide.can_wait());
+        assert!(interrupt::unchecked_steps() >= 1_000);
     }
 }

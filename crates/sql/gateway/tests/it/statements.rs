@@ -125,8 +125,9 @@ async fn a_statement_of_a_routine_counts_at_every_call_and_a_simple_expression_n
     let client = server.connect().await;
     let texts = [
         "CREATE TABLE t (a int)",
+        "CREATE FUNCTION h(i int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN i + 5; END'",
         "CREATE FUNCTION f(i int) RETURNS int LANGUAGE plpgsql AS \
-         'BEGIN IF i > 1 THEN i := i + 5; END IF; RETURN (SELECT count(*) FROM t); END'",
+         'BEGIN IF i > 1 THEN i := h(i); END IF; RETURN (SELECT count(*) FROM t); END'",
         "CREATE FUNCTION g(i int) RETURNS int LANGUAGE sql AS 'SELECT i * i'",
         "SET pg_stat_statements.track = 'all'",
         "SELECT f(n), g(n) FROM generate_series(1, 4) n",

@@ -71,6 +71,8 @@ impl TransactionState {
         let latest = Arc::new(latest.clone());
         let created = catalog::created_since(&self.before, &derived, &latest, &mentioned);
         if !created.is_empty() {
+            // Afterwards, their foreign keys would seem to have been known to its earlier writes.
+            self.compare_definitions(&latest);
             self.replace_catalogs(|own| {
                 let mut extended = (**own).clone();
                 created.iter().for_each(|object| extended.share(object.clone()));

@@ -74,7 +74,11 @@ impl TransactionState {
     /// has followed. The markers of table locks then show whether a conflicting lock has made one.
     /// Returns the new floors, or `None` after an incompatible schema change.
     pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
-        let now = self.workspace.snapshot()?;
+        // Without layers, an older node may write a version in place of guard keys, and no marker.
+        let now = self
+            .workspace
+            .snapshot()
+            .filter(|_| self.workspace.is_unlimited())?;
         let uses = self.scope.locks.uses();
         let mut floors = BTreeMap::new();
         for used in &uses {

@@ -225,3 +225,17 @@ async fn a_replay_reuses_random_values_and_clock_readings() {
     );
     sessions.run(&script).await;
 }
+
+#[tokio::test]
+async fn a_deletion_does_not_pass_the_foreign_key_of_a_table_that_it_finds_later() {
+    let script = format!(
+        "
+        a: {BEGIN}; DELETE FROM t WHERE id = 1
+        b: CREATE TABLE part (whole int REFERENCES t)
+        b: INSERT INTO part VALUES (1)
+        a: SELECT count(*) FROM part => 0
+        b: ALTER TABLE t ADD more int
+        a: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}

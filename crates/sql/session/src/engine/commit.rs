@@ -276,6 +276,7 @@ impl Engine {
                 .detail("Another transaction has changed the schema.")
                 .hint(NoReplay::Used("meridian.commit_token").hint()));
         }
+        open.check_versions();
         // The commit reports what these cannot pass.
         open.pass_versions();
         self.renew_key_shares(open).await;

@@ -14,6 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
 use meridian_types::LockMode;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -68,6 +69,20 @@ impl TransactionState {
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             before.compatibility(latest, table, writes, is_checked)
         });
+    }
+
+    /// After its commit has taken a newer snapshot: checks the versions that no statement has. A
+    /// refused attempt may have been the first to use a table, and the checks for LOCK TABLE leave
+    /// out a table that the newer catalog lacks.
+    pub(super) fn check_versions(&self) {
+        for used in self.scope.locks.uses() {
+            let is_needed =
+                !used.lock.mode.excludes_checks() || used.compatibility == Compatibility::Incompatible;
+            if is_needed && !is_broken(Rule::TableVersion) {
+                let version = keys::table_version(used.lock.storage);
+                self.workspace.check_key_since(version, used.lock.since);
+            }
+        }
     }
 
     /// Lets the commit pass the writes of its tables' versions up to the snapshot, whose catalog it

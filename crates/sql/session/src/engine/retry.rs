@@ -5,7 +5,6 @@ use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::client::EngineSession;
@@ -246,15 +245,10 @@ impl Engine {
         }
         open.locked = locked;
         open.redo = Redo::Done;
-        // The refused attempt may have been the first to use a table, for a deferred constraint.
-        for used in open.scope.locks.uses() {
-            if !used.lock.mode.excludes_checks() && !is_broken(Rule::TableVersion) {
-                let version = keys::table_version(used.lock.storage);
-                open.workspace.check_key_since(version, used.lock.since);
-            }
-        }
         // Its schema changes must not overwrite those of others.
         let must_follow = open.changes_schema() || refined == Some(CoarseCheck::Version);
-        Ok(!must_follow || open.follow_catalog(&latest))
+        let fits = !must_follow || open.follow_catalog(&latest);
+        open.check_versions();
+        Ok(fits)
     }
 }

@@ -239,3 +239,15 @@ async fn a_deletion_does_not_pass_the_foreign_key_of_a_table_that_it_finds_later
     );
     by_default(&script).await;
 }
+
+#[tokio::test]
+async fn a_writer_with_a_token_does_not_commit_into_a_table_that_was_replaced() {
+    let mut sessions = Sessions::by_default().await;
+    let begin = "BEGIN; TABLE t; SHOW meridian.commit_token";
+    sessions.client("a").batch_execute(begin).await.unwrap();
+    let script = "
+        b: TRUNCATE t CASCADE
+        a: LOCK t IN ROW EXCLUSIVE MODE; INSERT INTO t VALUES (5)
+        a: COMMIT => error 40001";
+    sessions.run(script).await;
+}

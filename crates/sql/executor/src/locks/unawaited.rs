@@ -9,10 +9,9 @@
 //! A statement that reads must await its table, or it would miss the work of LOCK TABLE's holder.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Catalog, Event, keys};
+use meridian_sql_ir::catalog::{Event, keys};
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::{Modify, Operation, Plan, WriteMode};
 use meridian_sql_types::Oid;
@@ -42,8 +41,6 @@ const GENERATORS: [&str; 6] = [
 pub struct Premises {
     /// The keys whose locks were not awaited.
     pub keys: BTreeSet<Bytes>,
-    /// The catalog of the first such statement.
-    pub catalog: Option<Arc<Catalog>>,
     references: Vec<Reference>,
 }
 

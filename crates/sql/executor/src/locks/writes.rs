@@ -240,7 +240,6 @@ impl ExecutionContext {
             premises
                 .keys
                 .extend(held.unconfirmed().into_iter().map(|lock| lock.key.0));
-            premises.catalog.get_or_insert_with(|| env.catalog.clone());
         }
         Ok(())
     }

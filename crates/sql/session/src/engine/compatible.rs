@@ -94,7 +94,14 @@ impl TransactionState {
             .workspace
             .snapshot()
             .filter(|_| self.workspace.is_unlimited())?;
-        let uses = self.scope.locks.uses();
+        let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
+        for used in &mut uses {
+            if let Some(Some(granted)) = late_grants.get(&used.lock.storage)
+                && used.compatibility == Compatibility::Unchanged
+            {
+                used.lock.since = now.min(*granted).max(used.lock.since);
+            }
+        }
         let mut floors = BTreeMap::new();
         for used in &uses {
             let floor = match (used.compatibility, used.lock.mode) {
@@ -107,11 +114,18 @@ impl TransactionState {
             let known = floors.entry(used.lock.storage).or_insert(floor);
             *known = floor.min(*known);
         }
-        floors.retain(|storage, _| self.is_open_to_others(*storage));
+        floors.retain(|storage, _| {
+            // The refusal of such a table will show from when its markers count.
+            let is_undecided = self.is_redoable()
+                && self.has_skipped_grant(&keys::table_version(*storage))
+                && !late_grants.contains_key(storage);
+            self.is_open_to_others(*storage) && !is_undecided
+        });
+        for (storage, floor) in &floors {
+            self.workspace.set_floor(keys::table_version(*storage), *floor);
+        }
         for lock in uses.iter().map(|used| used.lock) {
-            if let Some(floor) = floors.get(&lock.storage).filter(|floor| **floor > lock.since) {
-                self.workspace
-                    .set_floor(keys::table_version(lock.storage), *floor);
+            if floors.get(&lock.storage).is_some_and(|floor| *floor > lock.since) {
                 for span in conflicting_markers(lock.storage, lock.mode) {
                     self.workspace.check_span_since(span, lock.since);
                 }
@@ -225,4 +239,7 @@ pub(super) struct Refined {
     pub(super) checks_markers_by_row: bool,
     /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
     pub(super) marks_locked_rows: bool,
+    /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
+    /// have done the same there, if the table is defined as before.
+    pub(super) late_grants: BTreeMap<u32, Option<u64>>,
 }

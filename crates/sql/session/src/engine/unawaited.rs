@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | a new unique key | 23505 | the usual retry |
 //! | the guard of a referenced row | 23503 | the commit passes the holder's |
-//! | the version of a table | the usual retry | the same, if the transaction has not read the table |
+//! | the version of a table | the usual retry | if it has not read the table, `compatible` counts its lock from the grant |
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl TransactionState {
         }
     }
 
-    /// Whether the writes of a key up to the snapshot of `now` do not concern this transaction.
+    /// Whether the holders of a key have spoilt none of its rows, up to the snapshot of `now`.
     async fn tolerates(&self, key: &Bytes, now: &Self, env: &Env) -> SqlResult<bool> {
         let Some(table) = keys::storage(key).and_then(|storage| now.shared_table(storage)) else {
             return Ok(false);
@@ -73,7 +73,7 @@ impl TransactionState {
                 None => Ok(false),
             };
         }
-        let Some(references) = self.references_behind(key, table, now) else {
+        let Some(references) = self.references_behind(key, table) else {
             return Ok(false);
         };
         if references.is_empty() {
@@ -95,7 +95,7 @@ impl TransactionState {
     }
 
     /// The referenced rows that the check of a guard or version protects. `None`: it protects more.
-    fn references_behind(&self, key: &Bytes, table: &Table, now: &Self) -> Option<Vec<Reference>> {
+    fn references_behind(&self, key: &Bytes, table: &Table) -> Option<Vec<Reference>> {
         let (locks, premises) = (&self.scope.locks, self.scope.premises.lock());
         let references = premises.references().filter(|_| !self.changes_schema())?.iter();
         if keys::is_guard(key) {
@@ -105,8 +105,7 @@ impl TransactionState {
         }
         let is_blind = *key == keys::table_version(table.storage)
             && !locks.has_read(table.storage)
-            && locks.tables().iter().all(|lock| lock.storage != table.storage)
-            && now.before.has_permanent_objects_of(premises.catalog.as_ref()?);
+            && locks.tables().iter().all(|lock| lock.storage != table.storage);
         let of_table = references.filter(|reference| keys::storage(&reference.key) == Some(table.storage));
         is_blind.then(|| of_table.cloned().collect())
     }
@@ -117,7 +116,7 @@ impl Engine {
     /// holders have committed, or fails as the statement would have.
     pub(super) async fn pass_holders(
         &self,
-        open: &TransactionState,
+        open: &mut TransactionState,
         key: &Bytes,
         context: &Arc<Context>,
     ) -> SqlResult<bool> {
@@ -126,11 +125,13 @@ impl Engine {
         let tolerated = open.tolerates(key, &now, &env).await;
         let snapshot = now.workspace.snapshot();
         now.txn.rollback().await;
-        let (true, Some(floor)) = (tolerated?, snapshot) else {
-            return Ok(false);
-        };
-        open.workspace.set_floor(key.clone(), floor);
-        Ok(true)
+        let granted = if tolerated? { snapshot } else { None };
+        if let Some(storage) = keys::storage(key).filter(|storage| *key == keys::table_version(*storage)) {
+            open.refined.late_grants.insert(storage, granted);
+        } else if let Some(floor) = granted {
+            open.workspace.set_floor(key.clone(), floor);
+        }
+        Ok(granted.is_some())
     }
 }
 

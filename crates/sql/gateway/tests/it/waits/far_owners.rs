@@ -28,7 +28,13 @@ async fn a_lost_race_is_a_violation_even_without_a_replay() {
 
 #[tokio::test]
 async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
-    let holders = ["LOCK item", "LOCK t", "UPDATE t SET u = 9 WHERE id = 1"];
+    let holders = [
+        "LOCK item",
+        "LOCK t",
+        "UPDATE t SET u = 9 WHERE id = 1",
+        "LOCK item, t; CREATE TABLE other ()",
+        "ALTER TABLE item ADD more int",
+    ];
     let scripts = holders.map(|holder| {
         format!(
             "
@@ -39,7 +45,7 @@ async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
             b resumes"
         )
     });
-    run(&(scripts.concat() + "\na: SELECT count(*) FROM item => 3")).await;
+    run(&(scripts.concat() + "\na: SELECT count(*) FROM item => 5")).await;
 }
 
 #[tokio::test]
@@ -84,5 +90,17 @@ async fn the_update_of_a_locked_row_meets_a_share_lock_at_its_commit() {
         b: COMMIT => waits
         a: SELECT n FROM t WHERE id = 1; ROLLBACK => 10
         b resumes";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn an_insert_is_replayed_for_the_index_that_it_has_not_waited_for() {
+    let script = "
+        a: BEGIN; CREATE UNIQUE INDEX ON item (parent)
+        b: BEGIN; INSERT INTO item (parent) VALUES (1)
+        b: COMMIT => waits
+        a: COMMIT
+        b resumes
+        a: INSERT INTO item VALUES (-1, 1) => error 23505";
     run(script).await;
 }

@@ -1,7 +1,7 @@
 //! Which locks on tables and views a schema change needs.
 //!
-//! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
-//! writers: they check that version when they commit.
+//! They are PostgreSQL's, except that a table with a new version needs at least SHARE ROW
+//! EXCLUSIVE: its writers check that version, and two changes of one descriptor cannot be merged.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +21,7 @@ impl Ddl<'_> {
         let mut locks = BTreeMap::new();
         let mut need = |(relation, mode): (Oid, LockMode)| {
             let known = locks.entry(relation).or_insert(mode);
-            *known = match (mode.min(*known), mode.max(*known)) {
-                (ShareUpdateExclusive, Share) => ShareRowExclusive,
-                (_, stronger) => stronger,
-            };
+            *known = mode.max(*known);
         };
         named.into_iter().for_each(&mut need);
         for old in self
@@ -42,7 +39,7 @@ impl Ddl<'_> {
         }
         for table in self.before.differing_tables(&self.catalog) {
             if !(may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
-                need((table.oid, Share));
+                need((table.oid, ShareRowExclusive));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {

@@ -41,7 +41,7 @@ async fn writers_commit_beside_changes_that_do_not_concern_them() {
 #[tokio::test]
 async fn holders_of_rows_commit_beside_holders_of_share() {
     let share = "LOCK t IN SHARE MODE";
-    let mut pairs = vec![(share, share), (share, "CREATE INDEX ON t (n)")];
+    let mut pairs = vec![(share, share)];
     for table in [
         share,
         "LOCK t IN SHARE ROW EXCLUSIVE MODE",
@@ -70,11 +70,8 @@ async fn the_holder_of_a_row_writes_it_for_an_index_that_was_built_meanwhile() {
         "
         a: {BEGIN}; SELECT FROM t WHERE id = 1 FOR UPDATE
         b: BEGIN; CREATE UNIQUE INDEX ON t (n)
-        c: BEGIN; CREATE INDEX ON t (n, u)
-        b: SELECT mode FROM pg_locks WHERE pid = $b AND relation = 't'::regclass => ShareLock
         a: UPDATE t SET n = 11 WHERE id = 1 => waits
         b: COMMIT
-        c: COMMIT; INSERT INTO child VALUES (1, 2)
         a resumes
         a: COMMIT
         c: INSERT INTO t VALUES (5, 11) => error 23505
@@ -250,4 +247,21 @@ async fn a_writer_with_a_token_does_not_commit_into_a_table_that_was_replaced() 
         a: LOCK t IN ROW EXCLUSIVE MODE; INSERT INTO t VALUES (5)
         a: COMMIT => error 40001";
     sessions.run(script).await;
+}
+
+/// In PostgreSQL, both indexes are built at once.
+#[tokio::test]
+async fn the_second_index_of_a_table_waits_instead_of_failing() {
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: {BEGIN}; CREATE INDEX ON t (n, u)
+        b: {BEGIN}; CREATE UNIQUE INDEX ON t (n) => waits
+        a: INSERT INTO t VALUES (5, 50); COMMIT
+        b resumes
+        b: COMMIT
+        c: INSERT INTO t VALUES (6, 50) => error 23505"
+    );
+    by_default(&script).await;
 }

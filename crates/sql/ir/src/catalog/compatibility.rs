@@ -136,9 +136,11 @@ impl Catalog {
                 && self.has_same_types(later, old)
                 && (is_alike || rows_fit(old.for_writers(), new.for_writers(), writes))
         };
+        // The end of an online build writes the table's version too.
+        let builds = |table: &Table| table.indexes.iter().filter(|index| index.is_building).count();
         if !writes.is_none_or(fits) {
             Compatibility::Incompatible
-        } else if is_alike && !has_new_children {
+        } else if is_alike && !has_new_children && builds(old) == builds(new) {
             Compatibility::Unchanged
         } else {
             Compatibility::Compatible
@@ -197,4 +199,36 @@ fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
         ..new.clone()
     };
     reverted == *old && !(new.not_null && may_be_null)
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_sql_types::Oid;
+
+    use super::*;
+    use crate::catalog::{IndexColumn, Object, PUBLIC};
+
+    #[test]
+    fn an_insert_passes_the_end_of_a_build_unless_the_index_is_unique() {
+        let oid = Oid(20_000);
+        let writes = TableWrites {
+            inserts: true,
+            ..TableWrites::default()
+        };
+        let found = [false, true].map(|is_unique| {
+            let [during, after] = [true, false].map(|is_building| {
+                let mut table = Table::new(oid, PUBLIC, "t".to_owned(), "me".to_owned());
+                table.indexes.push(Index {
+                    is_unique,
+                    is_building,
+                    ..Index::new(Oid(20_001), "i".to_owned(), 2, vec![IndexColumn::new(1)])
+                });
+                let mut catalog = Catalog::default();
+                catalog.insert(Object::Table(table));
+                catalog
+            });
+            during.compatibility(&after, during.table(oid).unwrap(), Some(writes), |_| false)
+        });
+        assert_eq!(found, [Compatibility::Compatible, Compatibility::Incompatible]);
+    }
 }

@@ -17,6 +17,7 @@
 //! | `commit`, `retry`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
 //! | `compatible` | lets a commit pass compatible locks and schema changes |
+//! | `unawaited` | makes up for locks that statements have not awaited |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `conflict_queue` | queues the losers of conflicts |

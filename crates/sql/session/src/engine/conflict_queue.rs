@@ -31,8 +31,6 @@ use crate::syntax;
 const FEW_WRITES: usize = 48;
 /// After so many conflicts, locks on single keys have proved not to be enough.
 const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
-/// After so many refusals for locks, a transaction that only refers to a table waits like a writer.
-const REFUSALS_WITH_ROW_SHARE: usize = 3;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
@@ -147,13 +145,10 @@ impl Contender {
             let is_guard = keys::index_of(key) == Some(0);
             let is_written = written.contains(key) || self.lost.get(key) == Some(&true);
             let storage = keys::storage(key).unwrap_or_default();
-            // A mirror does not know of ROW SHARE, so in the end only a wait helps there.
-            let is_writer =
-                || open.has_written(storage) || self.refusals.total - self.losses > REFUSALS_WITH_ROW_SHARE;
             match (is_written, is_table || is_guard) {
                 (true, true) if is_table => self.version_mode(open, storage),
                 (true, true) => LockMode::Exclusive,
-                (false, true) if is_table && is_writer() => LockMode::RowExclusive,
+                (false, true) if is_table && open.has_written(storage) => LockMode::RowExclusive,
                 (false, true) => LockMode::RowShare,
                 (true, false) if self.losses < 2 && additions.iter().any(|added| added.key.0 == *key) => {
                     LockMode::ForAddition

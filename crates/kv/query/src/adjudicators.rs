@@ -152,7 +152,9 @@ impl Adjudicators {
         early: oneshot::Sender<Option<decision::Result>>,
     ) -> Result<Option<decision::Result>, CallError> {
         let request = DecideMessage::Decide(request);
-        self.stream(node).call_with(request, deadline, Some(early)).await
+        self.stream(node)
+            .call_with(request, deadline, Some(early), true)
+            .await
     }
 
     /// Sends `node` the part of an attempt that touches its range.
@@ -176,6 +178,18 @@ impl Adjudicators {
     ) -> Result<Option<decision::Result>, CallError> {
         self.stream(node)
             .call(DecideMessage::Lock(request), deadline)
+            .await
+    }
+
+    /// Like [`Self::lock`], but its first poll puts the request into the stream, or fails.
+    pub(crate) async fn lock_at_once(
+        &self,
+        node: &NodeName,
+        request: RangeLockRequest,
+        deadline: Instant,
+    ) -> Result<Option<decision::Result>, CallError> {
+        self.stream(node)
+            .call_with(DecideMessage::Lock(request), deadline, None, false)
             .await
     }
 

@@ -268,15 +268,17 @@ impl<P: Protocol> Mux<P> {
         request: P::Request,
         deadline: Instant,
     ) -> Result<P::Reply, CallError> {
-        self.call_with(request, deadline, None).await
+        self.call_with(request, deadline, None, true).await
     }
 
-    /// Makes a call; `early` receives a reply sent before the final answer.
+    /// Makes a call; `early` receives a reply sent before the final answer. Without
+    /// `waits_for_room`, the first poll queues the request or fails, so no later call overtakes it.
     pub(crate) async fn call_with(
         self: &Arc<Self>,
         mut request: P::Request,
         deadline: Instant,
         early: Option<oneshot::Sender<P::Reply>>,
+        waits_for_room: bool,
     ) -> Result<P::Reply, CallError> {
         let connection = self.connection()?;
         if let Some(reply) = connection.shortcut.get().and_then(|shortcut| shortcut(&request)) {
@@ -288,6 +290,7 @@ impl<P: Protocol> Mux<P> {
         P::set_id(&mut request, id);
         let permit = match connection.queue.try_reserve() {
             Ok(permit) => permit,
+            Err(_) if !waits_for_room => return Err(CallError::NotSent(self.named("the queue is full"))),
             // Boxed because few calls need it.
             Err(_) => Box::pin(self.wait_for_room(&connection, deadline)).await?,
         };

@@ -96,7 +96,7 @@ impl Processor {
         let until = Instant::now() + Duration::from_millis(self.config.outcome_attempt_ms);
         let (adjudicators, owners) = (self.adjudicators.clone(), self.owners.clone());
         let mut call = Box::pin(async move {
-            let answer = adjudicators.lock(&owner.node, request, until).await;
+            let answer = adjudicators.lock_at_once(&owner.node, request, until).await;
             if !matches!(answer, Ok(Some(decision::Result::Locked(_)))) {
                 tracing::debug!(%stream, ?answer, "an unawaited request about locks has failed");
                 owners.forget(stream, owner.epoch);

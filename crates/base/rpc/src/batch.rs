@@ -14,6 +14,8 @@ use tokio::sync::mpsc;
 
 /// After so many batches that gained nothing from a yield, only one in so many yields.
 const FUTILE_BATCHES: u64 = 16;
+/// The same for a longer run of them, as under a single client.
+const LONE_BATCHES: u64 = 128;
 
 /// A stream of batches over a bounded queue. A batch ends when the queue is empty, when it holds
 /// `max_items`, or when the sum of `size` reaches `max_bytes`. It always holds at least one item.
@@ -47,7 +49,11 @@ impl<T: Unpin> Stream for Batches<T> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Vec<T>>> {
         let this = self.get_mut();
-        let may_gain = this.futile < FUTILE_BATCHES || this.futile.is_multiple_of(FUTILE_BATCHES);
+        let may_gain = match this.futile {
+            0..FUTILE_BATCHES => true,
+            FUTILE_BATCHES..LONE_BATCHES => this.futile.is_multiple_of(FUTILE_BATCHES),
+            _ => this.futile.is_multiple_of(LONE_BATCHES),
+        };
         if may_gain && this.before_yield.is_none() && !this.queue.is_empty() {
             this.before_yield = Some(this.queue.len());
             crate::carry::yield_to_runtime(cx);
@@ -80,7 +86,21 @@ impl<T: Unpin> Stream for Batches<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::StreamExt;
+    use futures::{FutureExt, StreamExt};
+
+    #[test]
+    fn a_lone_sender_yields_ever_less_often() {
+        let (sender, receiver) = mpsc::channel(1);
+        let mut batches = Batches::new(receiver, 3, 10, |item: &usize| *item);
+        let mut yields = 0;
+        for _ in 0..1_024 {
+            sender.try_send(1).unwrap();
+            while batches.next().now_or_never().is_none() {
+                yields += 1;
+            }
+        }
+        assert_eq!(yields, 16 + 7 + 7);
+    }
 
     #[tokio::test]
     async fn a_batch_takes_what_is_queued_within_its_bounds() {

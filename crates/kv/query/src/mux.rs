@@ -262,6 +262,11 @@ impl<P: Protocol> Mux<P> {
         })
     }
 
+    /// The shortcut of the open stream, if its node is in this process and offers one.
+    pub(crate) fn shortcut(&self) -> Option<Shortcut<P::Request, P::Reply>> {
+        self.state.lock().connection.as_ref()?.shortcut.get().cloned()
+    }
+
     /// Makes a call. Waits for room in the queue and for the answer, both until `deadline`.
     pub(crate) async fn call(
         self: &Arc<Self>,
@@ -279,11 +284,6 @@ impl<P: Protocol> Mux<P> {
         early: Option<oneshot::Sender<P::Reply>>,
     ) -> Result<P::Reply, CallError> {
         let connection = self.connection()?;
-        if let Some(reply) = connection.shortcut.get().and_then(|shortcut| shortcut(&request)) {
-            // A caller that reads in a loop must still yield to other tasks.
-            tokio::task::consume_budget().await;
-            return Ok(reply);
-        }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         P::set_id(&mut request, id);
         let permit = match connection.queue.try_reserve() {

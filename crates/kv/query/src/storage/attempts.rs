@@ -150,12 +150,11 @@ impl StorageNodes {
     ) -> KvResult<Option<Answer>> {
         let holders = routes.holders(key).ok_or_else(|| no_holder(key))?;
         let order = Order::new(holders, routes.is_placed, &self.network);
-        let (deadline, near) = (context.deadline, order.near);
+        let near = order.near;
         for skipped in near.iter().take(order.first) {
             self.probe(skipped, read, context);
         }
-        let is_local = std::ptr::eq(near, &holders.near[..]);
-        if !is_local {
+        if !std::ptr::eq(near, &holders.near[..]) {
             for stalled in holders.near.iter().filter(|node| node.is_stalled()) {
                 self.probe(stalled, read, context);
             }
@@ -165,6 +164,45 @@ impl StorageNodes {
                 self.probe(avoided, read, context);
             }
         }
+        let refusal = match self.ask_now(order, read, context) {
+            Some(Ok(answer)) => {
+                // A caller that reads in a loop must still yield to other tasks.
+                tokio::task::consume_budget().await;
+                return Ok(Some(answer));
+            }
+            Some(Err(error)) => Some(error),
+            None => None,
+        };
+        // Boxed, so that a read within the process pays for none of its timers and state.
+        Box::pin(self.ask_in_turn(routes, holders, order, read, context, refusal)).await
+    }
+
+    /// Asks the first node by a function call. `None` if it is in another process, or has to wait.
+    fn ask_now(&self, order: Order<'_>, read: &Read, context: &Context<'_>) -> Option<KvResult<Answer>> {
+        let node = order.nth(0);
+        let shortcut = node.reads.shortcut()?;
+        let asked = Instant::now();
+        let reply = shortcut(&message(read, context.at, context.deadline, context.span.is_on()))?;
+        if let Some(kind) = order.second().and(kind_of(read))
+            && self.hedging.threshold(kind).is_some()
+        {
+            self.hedging.note(kind, false);
+        }
+        Some(Unanswered::new(node, read, context.at, asked).settle(context, Ok(reply)))
+    }
+
+    /// Asks the holders on their streams. `refusal`: the first one has already answered so.
+    async fn ask_in_turn(
+        &self,
+        routes: &Arc<Routes>,
+        holders: &Holders,
+        order: Order<'_>,
+        read: &Read,
+        context: &Context<'_>,
+        mut refusal: Option<KvError>,
+    ) -> KvResult<Option<Answer>> {
+        let (deadline, near) = (context.deadline, order.near);
+        let is_local = std::ptr::eq(near, &holders.near[..]);
         let mut backoff = self.retry.backoff();
         let mut attempt = 0;
         loop {
@@ -186,6 +224,10 @@ impl StorageNodes {
                 None => (is_last_resort && !holders.far.is_empty()).then_some(self.attempt),
             };
             let timely = match patience {
+                _ if refusal.is_some() => {
+                    tokio::task::consume_budget().await;
+                    refusal.take().map(Err)
+                }
                 Some(patience) => timeout(patience, &mut first).await.ok(),
                 None => Some(first.as_mut().await),
             };
@@ -336,16 +378,49 @@ async fn race_stand_ins<'a>(
 
 /// Notes a node's silence when a read ends without its answer, also by cancellation.
 struct Unanswered<'a> {
-    /// `None` once it has answered.
-    node: Option<&'a Node>,
+    node: &'a Node,
+    /// The read shows the node's progress, and has no answer yet.
+    is_owed: bool,
     at: Timestamp,
     asked: Instant,
 }
 
+impl<'a> Unanswered<'a> {
+    fn new(node: &'a Node, read: &Read, at: Timestamp, asked: Instant) -> Self {
+        Self {
+            node,
+            is_owed: shows_progress(read),
+            at,
+            asked,
+        }
+    }
+
+    /// Notes what a reply says about the node, and returns its answer.
+    fn settle(
+        mut self,
+        context: &Context<'_>,
+        reply: Result<StorageReadReply, CallError>,
+    ) -> KvResult<Answer> {
+        context.span.add(|| {
+            let trace = reply.as_ref().ok().and_then(|reply| reply.trace);
+            storage_hops(&self.node.name.0, self.asked.elapsed(), context.beside, trace)
+        });
+        let answer = answer_of(reply);
+        let is_missed = matches!(
+            answer,
+            Err(KvError::Unavailable { .. } | KvError::DeadlineExceeded { .. })
+        );
+        if !is_missed && std::mem::take(&mut self.is_owed) && answer.is_ok() {
+            self.node.note_answer(self.at);
+        }
+        answer
+    }
+}
+
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        if let Some(node) = self.node {
-            node.note_silence(self.at, self.asked);
+        if self.is_owed {
+            self.node.note_silence(self.at, self.asked);
         }
     }
 }
@@ -360,30 +435,10 @@ fn kind_of(read: &Read) -> Option<Kind> {
 }
 
 async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvResult<Answer> {
-    let asked = Instant::now();
+    let unanswered = Unanswered::new(node, read, context.at, Instant::now());
     let request = message(read, context.at, until, context.span.is_on());
-    let mut unanswered = Unanswered {
-        node: shows_progress(read).then_some(node),
-        at: context.at,
-        asked,
-    };
     let reply = node.reads.call(request, until).await;
-    context.span.add(|| {
-        let trace = reply.as_ref().ok().and_then(|reply| reply.trace);
-        storage_hops(&node.name.0, asked.elapsed(), context.beside, trace)
-    });
-    let answer = answer_of(reply);
-    let is_missed = matches!(
-        answer,
-        Err(KvError::Unavailable { .. } | KvError::DeadlineExceeded { .. })
-    );
-    if !is_missed
-        && let Some(node) = unanswered.node.take()
-        && answer.is_ok()
-    {
-        node.note_answer(context.at);
-    }
-    answer
+    unanswered.settle(context, reply)
 }
 
 /// Even a stalled node can tell up to when it is closed.

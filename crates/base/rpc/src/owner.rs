@@ -60,7 +60,8 @@ impl Owners {
             return Ok(owner);
         }
         let candidates = self.fittest_first(stream);
-        match search::find(&self.network, stream, &candidates).await {
+        // Boxed because the owner is nearly always known.
+        match Box::pin(search::find(&self.network, stream, &candidates)).await {
             Ok(found) => {
                 self.learn(stream, &found.node.0, found.epoch);
                 // Another call may have learned of a later owner meanwhile.

@@ -88,17 +88,18 @@ impl EarlierChecks {
         let mut checks: BTreeMap<Timestamp, EarlierCheck> = BTreeMap::new();
         let all = self.keys.iter().take_while(|_| keys.mirror.is_some());
         let mirrored = all.filter(|(key, _)| keys.mirrors(&key.0));
-        for (key, since) in mirrored.chain(self.keys.range::<[u8], _>(keys.own.bounds())) {
+        let known = mirrored.chain(self.keys.range::<[u8], _>(keys.own.bounds()));
+        for (key, since) in known.filter(|(_, since)| **since < start) {
             checks.entry(*since).or_default().keys.push(key.0.clone());
         }
-        for (range, since) in &self.ranges {
+        for (range, since) in self.ranges.iter().filter(|(_, since)| **since < start) {
             let whole = || keys.includes(range).then(|| range.clone());
             if let Some(part) = range.intersection(keys.own).or_else(whole) {
                 checks.entry(*since).or_default().ranges.push(part.into());
             }
         }
-        let earlier = checks.into_iter().take_while(|(since, _)| *since < start);
-        earlier
+        checks
+            .into_iter()
             .map(|(Timestamp(since), check)| EarlierCheck { since, ..check })
             .collect()
     }

@@ -85,7 +85,7 @@ impl Processor {
         self.env.network.activity().note();
         if request.seeks_deadlock
             && is_wait(request.action())
-            && let Some(cycle) = self.leave_deadlock(request, deadline).await
+            && let Some(cycle) = Box::pin(self.leave_deadlock(request, deadline)).await
         {
             return Ok(LockResponse {
                 cycle,

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_types::{Key, KeyRange, limits};
@@ -71,15 +72,13 @@ impl ReadSet {
             self.widen();
         }
         let KeyRange { mut start, mut end } = range;
-        let before = self.ranges.range(..=start.clone()).next_back();
-        let first = match before {
-            Some((other, other_end)) if reaches(other_end.as_ref(), &start) => other.clone(),
-            _ => start.clone(),
-        };
+        // The ranges are disjoint, so their ends ascend as their starts do.
+        let until = end.as_ref().map_or(Bound::Unbounded, Bound::Included);
         let touched: Vec<(Key, Option<Key>)> = self
             .ranges
-            .range(first..)
-            .take_while(|(other, _)| end.as_ref().is_none_or(|end| *other <= end))
+            .range::<Key, _>((Bound::Unbounded, until))
+            .rev()
+            .take_while(|(_, other_end)| reaches(other_end.as_ref(), &start))
             .map(|(other, other_end)| (other.clone(), other_end.clone()))
             .collect();
         let mut bytes = self.bytes;

@@ -119,8 +119,11 @@ fn extent(work: &CommitWork, skips_control: bool) -> Option<(&[u8], &[u8])> {
     });
     let written = work.written.iter();
     let written = written.filter(move |key| !(skips_control && is_control(key)));
-    let keys = written.map(AsRef::as_ref).chain(bounds);
-    keys.clone().min().zip(keys.max())
+    let mut keys = written.map(AsRef::as_ref).chain(bounds);
+    let first: &[u8] = keys.next()?;
+    Some(keys.fold((first, first), |(least, greatest), key| {
+        (least.min(key), greatest.max(key))
+    }))
 }
 
 fn sample(work: &CommitWork, region: &str, has_mirrors: bool) -> LoadSample {

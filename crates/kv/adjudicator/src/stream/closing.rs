@@ -164,8 +164,13 @@ impl Closing {
     }
 
     /// Measures how long the journal nodes take to know a commit.
-    pub(super) fn measure(&mut self, replication: &Replication, links: &[ReplicaLink], at: Instant) {
-        let now = self.ctx.now();
+    pub(super) fn measure(
+        &mut self,
+        replication: &Replication,
+        links: &[ReplicaLink],
+        at: Instant,
+        now: Interval,
+    ) {
         self.lead_meter.measure(replication, links, at, now);
         // The readers of a slow journal node must not make the commits of all others wait (R41).
         for node in self.ctx.env.network.links().slow_nodes() {
@@ -271,8 +276,8 @@ impl Closing {
         self.waiting_reads.clear();
     }
 
-    /// R15: closes the range when its interval has passed. Journal nodes through which no storage
-    /// node reads it receive closed timestamps less often.
+    /// R15: closes the range, once [`Self::next_at`] has come. Journal nodes through which no
+    /// storage node reads it receive closed timestamps less often.
     pub(super) fn close_periodically(
         &mut self,
         at: Instant,
@@ -280,9 +285,6 @@ impl Closing {
         replication: &Replication,
         adjudication: &mut Adjudication,
     ) {
-        if at < self.next_at {
-            return;
-        }
         let is_for_all = at >= self.next_for_all_at;
         if is_for_all {
             self.next_for_all_at = self.ctx.next_tick(self.ctx.config.closed_interval());
@@ -333,10 +335,9 @@ impl Closing {
         self.raises.forget_due(at);
         let now = self.ctx.now();
         let lead = self.lead(now).close;
-        let map = self.ctx.map.borrow().clone();
         let mut wanted = adjudication.wanted_raises(now, lead);
         wanted.retain(|(stream, _)| {
-            if let Some(retired) = map.reshaping.retired.get(stream) {
+            if let Some(retired) = self.ctx.map.borrow().reshaping.retired.get(stream) {
                 // It was merged or split in the meantime, and commits nothing any more.
                 adjudication.on_raised(*stream, Timestamp::MAX, retired.last);
                 self.is_released = true;

@@ -110,7 +110,7 @@ impl OwnerLog {
     }
 
     /// The voters and learners, each with the last entry that it is known to have persisted.
-    pub(super) fn acked(&self) -> impl Iterator<Item = (&NodeName, Lsn)> {
+    pub(super) fn acked(&self) -> impl ExactSizeIterator<Item = (&NodeName, Lsn)> {
         let names = self.names.iter();
         names.map(|(replica, name)| (name, self.replication.matched(*replica)))
     }

@@ -8,6 +8,7 @@ mod status;
 mod takeover;
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use meridian_rpc::dormant::Dormant;
 use meridian_types::{RangeMap, StreamId};
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::calls::CallResult;
 use super::idle_owner::IdleOwner;
@@ -85,6 +86,8 @@ pub(super) struct Task {
     slowness_changed: Dormant<'static>,
     /// Shutdown: when handing over must have ended.
     release_until: Option<Instant>,
+    /// Outlasts the events, because most of them leave the next deadline as it is.
+    timer: Option<Pin<Box<Sleep>>>,
     rng: StdRng,
 }
 
@@ -142,6 +145,7 @@ impl Task {
             handover: Handover::default(),
             placement: Placement::default(),
             release_until: None,
+            timer: None,
             rng,
         }
     }
@@ -180,7 +184,11 @@ impl Task {
 
     /// Not cancel safe: the owner would stay lent.
     async fn next_event(&mut self, shutdown: &mut Dormant<'_>) -> Event {
-        let wake = self.next_wake();
+        match (self.next_wake(), &mut self.timer) {
+            (Some(wake), Some(timer)) if timer.deadline() == wake => {}
+            (Some(wake), Some(timer)) => timer.as_mut().reset(wake),
+            (wake, timer) => *timer = wake.map(|wake| Box::pin(sleep_until(wake))),
+        }
         let takes_commits = self.takes_commits();
         let is_awaited = self.is_awaited();
         let Self {
@@ -193,6 +201,7 @@ impl Task {
             idle_owner,
             handover,
             slowness_changed,
+            timer,
             ..
         } = self;
         match std::mem::replace(role, Role::Standby) {
@@ -207,7 +216,7 @@ impl Task {
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),
             Ok(()) = map.changed() => Event::Map,
             () = slowness_changed => Event::Slowness,
-            () = sleep_until(wake) => Event::Timer,
+            () = elapsed(timer) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
             Some(message) = inbox.peer_messages.recv(), if !is_awaited => Event::Peer(message),
             result = idle_owner.next_result() => Event::CallResult(result),
@@ -489,9 +498,9 @@ async fn finished<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
     }
 }
 
-async fn sleep_until(wake: Option<Instant>) {
-    match wake {
-        Some(wake) => tokio::time::sleep_until(wake).await,
+async fn elapsed(timer: &mut Option<Pin<Box<Sleep>>>) {
+    match timer {
+        Some(timer) => timer.await,
         None => std::future::pending().await,
     }
 }

@@ -42,12 +42,17 @@ impl OwnerLog {
             if !self.replication.is_replica(replica) {
                 continue;
             }
-            let announces = std::mem::take(&mut link.is_announcement_due)
+            let is_due = std::mem::take(&mut link.is_announcement_due)
                 || self.replication.known_committed(replica) < self.watched
                 || !may_lag(replica);
+            let mut announces =
+                is_due && self.replication.known_committed(replica) < self.replication.last().lsn;
             while (announces || !self.replication.has_sent_all(replica))
                 && self.send_append(replica, link, now)
-            {}
+            {
+                // Every append announces all commits so far.
+                announces = false;
+            }
             link.send_closed_ts(now);
         }
     }

@@ -79,7 +79,7 @@ impl Owner {
 
     /// R15: closes the range periodically while it is in use.
     pub(in crate::stream) fn close_periodically(&mut self, at: Instant, links: &mut [ReplicaLink]) {
-        if self.closes_periodically(at) {
+        if at >= self.closing.next_at() && self.closes_periodically(at) {
             self.closing
                 .close_periodically(at, links, self.log.replication(), &mut self.adjudication);
         }

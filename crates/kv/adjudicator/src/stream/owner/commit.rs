@@ -43,8 +43,9 @@ impl Owner {
     /// another owner by now, so requests must not wait here for ever; what is in flight may still
     /// commit.
     fn is_stalled(&self) -> bool {
-        self.stalls_at().is_some_and(|at| at <= Instant::now())
+        self.log.oldest_sent_at().is_some()
             && !self.adjudication.is_deciding(self.ctx.now())
+            && self.stalls_at().is_some_and(|at| at <= Instant::now())
     }
 
     /// When the oldest record in flight will have waited for too long, and the lease will have run

@@ -23,7 +23,7 @@ impl Owner {
         let commit = self.log.last_commit_time();
         let is_near = |voter: usize| links.get(voter).is_some_and(|link| link.is_near(commit));
         self.are_journals_near = self.log.voters().all().all(is_near);
-        self.closing.measure(self.log.replication(), links, now);
+        self.closing.measure(self.log.replication(), links, now, time);
         self.log.trim_tail();
     }
 

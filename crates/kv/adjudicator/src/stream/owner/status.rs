@@ -58,19 +58,22 @@ impl Owner {
         shown.last_lsn = self.log.last().lsn.0;
         shown.committed_lsn = self.log.committed().0;
         shown.closed = self.closing.last().map_or(0, |closed_ts| closed_ts.closed);
-        if shown.replicas.len() != self.log.acked().count()
-            || self
+        // There are few replicas, so comparing their names costs less than hashing them.
+        let is_updated = shown.replicas.len() == self.log.acked().len()
+            && self.log.acked().all(|(node, lsn)| {
+                let mut replicas = shown.replicas.iter_mut();
+                let Some((_, acked)) = replicas.find(|(name, _)| **name == node.0) else {
+                    return false;
+                };
+                *acked = lsn.0;
+                true
+            });
+        if !is_updated {
+            shown.replicas = self
                 .log
                 .acked()
-                .any(|(node, _)| !shown.replicas.contains_key(&node.0))
-        {
-            shown.replicas.clear();
-        }
-        for (node, lsn) in self.log.acked() {
-            match shown.replicas.get_mut(&node.0) {
-                Some(shown) => *shown = lsn.0,
-                None => drop(shown.replicas.insert(node.0.clone(), lsn.0)),
-            }
+                .map(|(node, lsn)| (node.0.clone(), lsn.0))
+                .collect();
         }
     }
 }

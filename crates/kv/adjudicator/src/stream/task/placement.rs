@@ -53,9 +53,11 @@ impl Task {
         if !may_move || self.handover.goal().is_some() || self.release_until.is_some() {
             return None;
         }
-        if self.ctx.is_slow()
-            && let Some(fittest) = self.fittest_candidate()
-        {
+        let is_slow = self.ctx.is_slow();
+        if !is_slow && owner.candidates().first() == Some(&self.ctx.env.node) {
+            return None;
+        }
+        if is_slow && let Some(fittest) = self.fittest_candidate() {
             return Some(fittest);
         }
         let links = self.ctx.env.network.links();

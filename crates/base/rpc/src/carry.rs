@@ -38,6 +38,8 @@ use task::{Home, Primitives, Task, Work};
 const MAX_TIME: Duration = Duration::from_micros(200);
 /// The same in polls, for clocks that stand still while tasks run.
 const MAX_POLLS: usize = 32;
+/// The limit on tasks that [`send_replies`] looks at.
+const MAX_REPLY_POLLS: usize = 12;
 
 thread_local! {
     static CARRIER: RefCell<Carrier> = RefCell::default();
@@ -51,8 +53,19 @@ struct Carrier {
     queue: VecDeque<Arc<Task<Native>>>,
 }
 
+/// What a task does, which decides whether [`send_replies`] may poll it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Reads and writes the frames of an accepted connection. It never blocks.
+    Connection,
+    /// HTTP/2 has spawned it, as for the handler and the replies of one call.
+    Call,
+    Other,
+}
+
 /// The primitives of a task that runs on the threads of a runtime.
 struct Native {
+    kind: Kind,
     flags: AtomicU8,
     runtime: Id,
     home: AtomicWaker,
@@ -68,7 +81,41 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()
 /// its own, which ends and panics as the future alone would. After an abort, the future may still
 /// be polled until that task has ended.
 pub fn carried(future: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
-    run_at_home(future.boxed()).boxed()
+    run_at_home(Kind::Other, future.boxed()).boxed()
+}
+
+/// [`carried`] for the task of an accepted connection.
+pub(crate) fn connection(future: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    run_at_home(Kind::Connection, future.boxed()).boxed()
+}
+
+/// Runs `answer` on a thread outside the runtime, and writes the replies that it has queued to
+/// their sockets. The runtime would wake two threads for that.
+///
+/// Only connections are polled here, and the calls that `answer` itself has woken, whose handlers
+/// must not block. All other tasks go to the runtime. No carried task is woken there or polled
+/// before `answer` has returned, so it may hold a lock that they need.
+pub fn send_replies<R>(runtime: &Handle, answer: impl FnOnce() -> R) -> R {
+    // Unlike `enter`, this gives a budget: a connection whose input is always ready has to yield.
+    runtime.block_on(async {
+        let carrying = Carrying::begin(runtime.id());
+        let result = answer();
+        let answered: Vec<_> = CARRIER.with_borrow(|carrier| {
+            let calls = carrier.queue.iter().filter(|task| task.0.kind == Kind::Call);
+            calls.cloned().collect()
+        });
+        for _ in 0..MAX_REPLY_POLLS {
+            let Some(next) = carrying.next_if(coop::has_budget_remaining) else {
+                break;
+            };
+            if next.0.kind == Kind::Connection || answered.iter().any(|call| Arc::ptr_eq(call, &next)) {
+                next.poll();
+            } else {
+                next.wake_home();
+            }
+        }
+        result
+    })
 }
 
 /// Wakes the current task through the runtime, which also gets this thread's queue. A task that the
@@ -79,9 +126,10 @@ pub(crate) fn yield_to_runtime(cx: &Context<'_>) {
     cx.waker().wake_by_ref();
 }
 
-async fn run_at_home(future: BoxFuture<'static, ()>) {
+async fn run_at_home(kind: Kind, future: BoxFuture<'static, ()>) {
     let runtime = Handle::current().id();
     let home = Home::new(future, |flags, work| Native {
+        kind,
         flags: AtomicU8::new(flags),
         runtime,
         home: AtomicWaker::new(),
@@ -183,7 +231,7 @@ pub(crate) struct Executor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, future: F) {
-        spawn(future);
+        tokio::spawn(run_at_home(Kind::Call, future.boxed()).boxed());
     }
 }
 

@@ -118,7 +118,7 @@ async fn serve_incoming<T>(
             match accepted {
                 Ok(accepted) => {
                     let served = http2::serve(accepted, routes.clone(), policy.clone(), shutdown.clone());
-                    connections.spawn(carry::carried(served));
+                    connections.spawn(carry::connection(served));
                 }
                 Err(error) => tracing::debug!(%error, "a connection was not accepted"),
             }

@@ -17,6 +17,7 @@ mod complete;
 mod fetch;
 pub mod history;
 mod members;
+mod progress;
 pub(crate) mod slots;
 mod status;
 #[cfg(test)]
@@ -36,7 +37,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::disk_stall::StallDetector;
 use meridian_rpc::internal::{AppendReply, AppendReplyBatch, FenceResponse};
 use meridian_types::{Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -50,10 +51,12 @@ use crate::wal::{LogEnd, Segments};
 use checkpoints::Checkpoints;
 use closures::RecentClosures;
 use commits::CommittedStreams;
+use progress::Progress;
 
 pub use append::MAX_OWNER_BYTES;
 pub use commits::Seen;
 pub use fetch::{Detail, Fetched, ReadSpan};
+pub use progress::Change;
 pub use status::Figures;
 pub use trimming::TrimPlan;
 
@@ -72,8 +75,8 @@ pub struct Journal {
     /// Wakes the writer's thread, or its task.
     work: Condvar,
     work_task: Notify,
-    /// Changes whenever entries are committed or a closed timestamp arrives.
-    progress: watch::Sender<u64>,
+    /// Wakes feeds and watches.
+    pub progress: Progress,
     segments: Segments,
     /// Limits the bytes that wait for the disk.
     room: Arc<Semaphore>,
@@ -243,7 +246,7 @@ impl Journal {
             config,
             work: Condvar::new(),
             work_task: Notify::new(),
-            progress: watch::Sender::new(0),
+            progress: Progress::default(),
             segments,
             room: Arc::new(Semaphore::new(room)),
             refused: names::JOURNAL_REFUSED.counter(&[]),
@@ -273,11 +276,6 @@ impl Journal {
     /// When the node was started.
     pub fn started_at(&self) -> Instant {
         self.started_at
-    }
-
-    /// Notifies subscribers of progress.
-    pub fn progress(&self) -> watch::Receiver<u64> {
-        self.progress.subscribe()
     }
 
     /// Timestamps below this are at least `age` old, whatever the error of the clock.
@@ -375,12 +373,6 @@ impl Journal {
     fn wake_writer(&self) {
         self.work.notify_one();
         self.work_task.notify_one();
-    }
-
-    /// Notifies subscribers: more entries may be committed, or trimmed.
-    pub fn note_progress(&self) {
-        self.progress
-            .send_modify(|version| *version = version.wrapping_add(1));
     }
 }
 

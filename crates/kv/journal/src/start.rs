@@ -258,7 +258,8 @@ async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> 
         Writer::Task => writer.run_as_task().await,
         Writer::Thread => {
             let (sender, receiver) = oneshot::channel();
-            let body = move || drop(sender.send(writer.run_on_thread()));
+            let runtime = tokio::runtime::Handle::current();
+            let body = move || drop(sender.send(writer.run_on_thread(&runtime)));
             std::thread::Builder::new()
                 .name("journal-writer".to_owned())
                 .spawn(body)

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 use crate::config::Writer;
 use crate::files::{Files, is_full};
-use crate::journal::{Journal, TrimPlan};
+use crate::journal::{Change, Journal, TrimPlan};
 use crate::kept::replaced_bytes;
 use crate::stream::MovedEntry;
 use crate::trim_policy::TrimCandidates;
@@ -356,7 +356,7 @@ impl Trimmer {
         for (id, (base, moved)) in &copied.streams {
             self.journal.switch_to_base(*id, *base, moved, copied.last);
         }
-        self.journal.note_progress();
+        self.journal.progress.note(Change::Meta);
         Ok(())
     }
 

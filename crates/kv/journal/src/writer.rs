@@ -1,15 +1,17 @@
 //! Writes the queue to the write-ahead log, with one write and one sync for everything that is
 //! queued (group commit).
 //!
-//! The writer does not run the tasks that send its replies: they could delay the next sync. It
-//! writes through the page cache: the sync dominates, with or without `O_DIRECT`.
+//! While nothing is queued, the writer itself sends the replies to other processes. It runs no
+//! other task, which could delay the next sync. It writes through the page cache: the sync
+//! dominates, with or without `O_DIRECT`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_metrics::{Histogram, names};
-use meridian_rpc::Env;
+use meridian_rpc::{Env, carry};
 use meridian_types::mutation::PATHS;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::error::WriteError;
@@ -69,7 +71,7 @@ impl LogWriter {
     }
 
     /// Writes on the calling thread until the node is closed or fails.
-    pub fn run_on_thread(mut self) -> Result<(), String> {
+    pub fn run_on_thread(mut self, runtime: &Handle) -> Result<(), String> {
         let idle = self.idle_sync();
         let mut max_wait = idle;
         loop {
@@ -78,7 +80,16 @@ impl LogWriter {
                     self.journal.stall.begin();
                     let began = Instant::now();
                     let written = self.write(group);
-                    self.acknowledge(written)?;
+                    // The handler of a fence may read the log before it replies.
+                    let has_promise = written
+                        .records
+                        .iter()
+                        .any(|record| matches!(record, Body::Promise(..)));
+                    if has_promise || written.result.is_err() || self.journal.has_work() {
+                        self.acknowledge(written)?;
+                    } else {
+                        carry::send_replies(runtime, || self.acknowledge(written))?;
+                    }
                     self.busy.record(began.elapsed());
                     max_wait = idle;
                 }

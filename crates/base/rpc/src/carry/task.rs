@@ -39,7 +39,7 @@ pub(super) enum Work {
     Dropped,
 }
 
-pub(super) struct Task<P>(P);
+pub(super) struct Task<P>(pub(super) P);
 
 impl<P: Primitives> Task<P> {
     /// Polls the future if it was woken and no other thread polls it.

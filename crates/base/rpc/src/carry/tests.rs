@@ -13,13 +13,21 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Spawns a task that waits for a signal and then does `work`. Returns when it waits.
 async fn waiting(work: impl FnOnce() + Send + 'static) -> (oneshot::Sender<()>, JoinHandle<()>) {
+    waiting_as(Kind::Other, work).await
+}
+
+async fn waiting_as(
+    kind: Kind,
+    work: impl FnOnce() + Send + 'static,
+) -> (oneshot::Sender<()>, JoinHandle<()>) {
     let ((signal, signalled), (waits, is_waiting)) = (oneshot::channel(), oneshot::channel());
-    let task = spawn(async move {
+    let future = async move {
         waits.send(()).unwrap();
         if signalled.await.is_ok() {
             work();
         }
-    });
+    };
+    let task = tokio::spawn(run_at_home(kind, future.boxed()));
     is_waiting.await.unwrap();
     (signal, task)
 }
@@ -183,6 +191,35 @@ async fn no_wake_is_lost_between_threads() {
         }
         for _ in 0..TOKENS {
             assert_eq!(timeout(PATIENCE, arrivals.recv()).await, Ok(Some(())));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_thread_that_sends_replies_runs_only_their_calls_and_connections() {
+    use Kind::{Call, Connection, Other};
+    let cases = [
+        ([Call, Connection, Call], [true, true, false]),
+        ([Call, Other, Connection], [true, false, false]),
+        ([Other, Call, Connection], [false, false, false]),
+    ];
+    for (chain, expected) in cases {
+        let (threads, mut noted) = mpsc::unbounded_channel();
+        let (mut signal, _end) = oneshot::channel();
+        for kind in chain.into_iter().rev() {
+            let threads = threads.clone();
+            let pass_on = move || {
+                threads.send(thread::current().id()).unwrap();
+                signal.send(()).unwrap();
+            };
+            signal = waiting_as(kind, pass_on).await.0;
+        }
+        let runtime = Handle::current();
+        let sender = thread::spawn(move || send_replies(&runtime, || signal.send(()).unwrap()));
+        let outside = sender.thread().id();
+        sender.join().unwrap();
+        for runs_outside in expected {
+            assert_eq!(noted.recv().await.unwrap() == outside, runs_outside);
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::history::Clearance;
-use super::{Connection, Decision, Journal, JournalState, PendingMessage, PendingReply, ReplySlot};
+use super::{Change, Connection, Decision, Journal, JournalState, PendingMessage, PendingReply, ReplySlot};
 use crate::disk;
 use crate::stream::{Acked, OwnerInfo, Replicas, Stream, Undo};
 use crate::wal::format::Body;
@@ -80,7 +80,7 @@ impl Journal {
         for stream in &decided.committed {
             state.commits.note(*stream);
         }
-        let mut progress = !decided.committed.is_empty() || !batch.closures.is_empty();
+        let closed = (!batch.closures.is_empty()).then_some(Change::Closed);
         for closed_ts in batch.closures {
             if closed_ts.after.len() <= MAX_DEPENDENCIES {
                 state
@@ -89,7 +89,8 @@ impl Journal {
             }
         }
         let was_idle = state.pending.is_empty();
-        progress |= self.enqueue(state, decided, slot, room);
+        self.enqueue(state, decided, slot, room);
+        let change = state.commits.unannounced.take().or(closed);
         // A writer that has unfinished messages looks at the queue before it sleeps.
         let wakes_writer = was_idle && !state.pending.is_empty();
         // First, or the writer would wake up only to wait for the lock.
@@ -97,20 +98,20 @@ impl Journal {
         if wakes_writer {
             self.wake_writer();
         }
-        if progress {
-            self.note_progress();
+        if let Some(change) = change {
+            self.progress.note(change);
         }
         Ok(())
     }
 
-    /// Queues the records of a batch. Returns whether more entries became committed immediately.
+    /// Queues the records of a batch.
     fn enqueue(
         &self,
         state: &mut JournalState,
         decided: BatchDecision,
         slot: ReplySlot,
         room: OwnedSemaphorePermit,
-    ) -> bool {
+    ) {
         let BatchDecision {
             records,
             decisions,
@@ -118,16 +119,15 @@ impl Journal {
             ..
         } = decided;
         if replies.is_empty() {
-            return false;
+            return;
         }
         if records.is_empty() && state.pending.is_empty() {
             // There is nothing to write, and all earlier decisions are durable.
-            let mut progress = false;
             for decision in &decisions {
-                progress |= self.on_durable(state, decision);
+                self.on_durable(state, decision);
             }
             slot.send(Ok(AppendReplyBatch { replies }));
-            return progress;
+            return;
         }
         state.queue.push_back(records);
         state.pending.push_back(PendingMessage {
@@ -135,7 +135,6 @@ impl Journal {
             answer: PendingReply::Append(slot, replies),
             _room: Some(room),
         });
-        false
     }
 
     fn decide(

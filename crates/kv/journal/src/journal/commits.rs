@@ -8,7 +8,7 @@ use meridian_protocol::closing::Closure;
 use meridian_rpc::KvError;
 use meridian_types::{Lsn, Position, RangeId, StreamId};
 
-use super::Journal;
+use super::{Change, Journal};
 
 /// The limit on positions in one message.
 const MAX_POSITIONS: usize = 4_096;
@@ -21,11 +21,18 @@ pub struct CommittedStreams {
     by_number: BTreeMap<u64, StreamId>,
     numbers: BTreeMap<StreamId, u64>,
     learnt: u64,
+    /// The change for which subscribers were not woken yet.
+    pub unannounced: Option<Change>,
 }
 
 impl CommittedStreams {
     /// Records that the committed position of the stream rose.
     pub fn note(&mut self, stream: StreamId) {
+        let change = match stream {
+            StreamId::META => Change::Meta,
+            _ => Change::Committed,
+        };
+        self.unannounced = self.unannounced.max(Some(change));
         self.learnt += 1;
         if let Some(before) = self.numbers.insert(stream, self.learnt) {
             self.by_number.remove(&before);

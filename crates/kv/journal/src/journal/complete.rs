@@ -33,6 +33,11 @@ impl Journal {
         self.take_group(&mut state)
     }
 
+    /// Whether records wait for the writer.
+    pub fn has_work(&self) -> bool {
+        !self.lock().queue.is_empty()
+    }
+
     /// Waits until the writer's task is woken.
     pub async fn woken(&self) {
         self.work_task.notified().await;
@@ -86,10 +91,9 @@ impl Journal {
             log_durable(record);
             place(state, record, location, has_cuts, self.config.segment_bytes);
         }
-        let mut progress = false;
         for pending in done {
             for decision in &pending.decisions {
-                progress |= self.on_durable(state, decision);
+                self.on_durable(state, decision);
             }
             // Send under the lock, so that a later decision that needs no sync cannot be answered
             // first.
@@ -101,9 +105,10 @@ impl Journal {
                 PendingReply::Fence(sender, response) => drop(sender.send(Ok(response))),
             }
         }
+        let change = state.commits.unannounced.take();
         drop(guard);
-        if progress {
-            self.note_progress();
+        if let Some(change) = change {
+            self.progress.note(change);
         }
     }
 
@@ -114,22 +119,20 @@ impl Journal {
         state.is_roll_due = false;
     }
 
-    /// Handles a durable decision. Returns whether the committed lsn rose.
-    pub(super) fn on_durable(&self, state: &mut JournalState, decision: &Decision) -> bool {
+    /// Handles a durable decision.
+    pub(super) fn on_durable(&self, state: &mut JournalState, decision: &Decision) {
         let tail_bytes = self.config.tail_bytes_of(state.streams.len());
         let (Some((epoch, matched)), Some(stream)) =
             (decision.matched, state.streams.get_mut(&decision.stream))
         else {
-            return false;
+            return;
         };
         stream.log.on_persisted(epoch, matched);
         stream.persisted = (epoch, matched);
         stream.shrink_tail(tail_bytes);
-        let has_risen = self.learn_committed(decision.stream, stream);
-        if has_risen {
+        if self.learn_committed(decision.stream, stream) {
             state.commits.note(decision.stream);
         }
-        has_risen
     }
 
     /// Handles a full disk: undoes and refuses all decisions since the last sync.

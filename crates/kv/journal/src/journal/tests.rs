@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use meridian_clock::ManualClock;
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::entry::Kind;
-use meridian_rpc::internal::{AppendBatch, AppendRequest, Entry};
+use meridian_rpc::internal::{AppendBatch, AppendRequest, Entry, ReplicaPosition};
 use meridian_types::{ClusterId, DiskId, Lsn};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -229,7 +230,8 @@ fn replies_have_the_order_of_the_appends() {
     } = Bench::new();
     let journal = Arc::new(journal);
     let writer = crate::writer::LogWriter::new(journal.clone(), wal, Arc::new(()));
-    let thread = std::thread::spawn(move || writer.run_on_thread());
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let thread = std::thread::spawn(move || writer.run_on_thread(runtime.handle()));
     let (sender, mut replies) = mpsc::channel(4);
     for lsn in 1..=ROUNDS {
         let prev = (lsn > 1).then(|| Position::new(1, lsn - 1).into());
@@ -416,5 +418,36 @@ proptest! {
             prop_assert_eq!(&bench.read(), logs.back().unwrap());
             prop_assert_eq!(bench.journal.failure(), None);
         }
+    }
+}
+
+#[test]
+fn subscribers_are_woken_only_by_the_changes_that_they_need() {
+    let mut bench = Bench::new();
+    let (replies, _unread) = mpsc::channel(4);
+    for (stream, expected) in [(STREAM, [true, true, false]), (StreamId::META, [true; 3])] {
+        let opened = Entry {
+            epoch: 1,
+            lsn: 1,
+            kind: Kind::Opened.into(),
+            ..Entry::default()
+        };
+        let mut append = AppendRequest {
+            stream: stream.0,
+            epoch: 1,
+            entries: vec![opened],
+            ..AppendRequest::default()
+        };
+        bench.send(append.clone(), &replies);
+        assert!(bench.take());
+        bench.write();
+        let waits = [Change::Closed, Change::Committed, Change::Meta]
+            .map(|needed| bench.journal.progress.next(needed));
+        append.acked.push(ReplicaPosition {
+            node: "j2".into(),
+            lsn: 1,
+        });
+        bench.send(append, &replies);
+        assert_eq!(waits.map(|wait| wait.now_or_never().is_some()), expected);
     }
 }

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::push::{Next, QUEUE, Wait, push};
-use crate::journal::{Fetched, Journal, Seen};
+use crate::journal::{Change, Fetched, Journal, Seen};
 use filter::Filter;
 
 /// The approximate size of an event without its payload, in bytes.
@@ -33,6 +33,7 @@ const DEPENDENCY_BYTES: usize = 16;
 struct Subscriber {
     name: String,
     journal: Arc<Journal>,
+    needed: Change,
     gate: FeedGate,
     filter: Option<Filter>,
     /// The committed position of each of its streams.
@@ -63,7 +64,10 @@ pub fn serve(
     if request.filter.is_some() {
         tracing::trace!(target: PATHS, path = "filtered-feed");
     }
+    // A follower of the range map reads no keys, so it needs no closed timestamps.
+    let follows_map = !request.is_partial && request.filter.is_none() && starts.keys().eq([&StreamId::META]);
     let subscriber = Subscriber {
+        needed: if follows_map { Change::Meta } else { Change::Closed },
         name: request.subscriber.clone(),
         journal,
         filter: request.filter.as_ref().map(Filter::new),
@@ -84,7 +88,7 @@ pub fn serve(
 async fn send(mut subscriber: Subscriber, batches: mpsc::Sender<Result<FeedBatch, Status>>) {
     tracing::info!(subscriber = subscriber.name, "feed begins");
     let journal = subscriber.journal.clone();
-    push(&journal, batches, || {
+    push(&journal, subscriber.needed, batches, || {
         let batch = subscriber.next_batch()?;
         Ok(match batch.events.last().and_then(|last| last.event.as_ref()) {
             None => Next::Nothing(
@@ -136,7 +140,9 @@ impl Subscriber {
 
     /// Learns which streams have new entries, and gives new closed timestamps to the gate.
     fn note_changes(&mut self) -> Result<(), KvError> {
-        let wanted = |range| self.filter.as_ref().is_none_or(|filter| filter.has_range(range));
+        let wanted = |range| {
+            self.needed == Change::Closed && self.filter.as_ref().is_none_or(|filter| filter.has_range(range))
+        };
         let on_committed = |stream, lsn: Lsn| {
             let Some(known) = self.committed.get_mut(&stream) else {
                 return;

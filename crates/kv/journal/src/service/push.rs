@@ -5,11 +5,12 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::dormant::Dormant;
 use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::stopped_status;
-use crate::journal::Journal;
+use crate::journal::{Change, Journal};
 
 /// The limit on batches that wait for a slow caller.
 pub const QUEUE: usize = 2;
@@ -40,18 +41,18 @@ fn next_tick(origin: Instant, period: Duration, now: Instant) -> Instant {
     now + period - Duration::from_nanos(past as u64)
 }
 
-/// Sends what `next` returns, and waits for progress when there is nothing. Ends after the last
-/// message or an error, and when the caller or the node is gone.
+/// Sends what `next` returns, and waits for a `needed` change when there is nothing. Ends after the
+/// last message or an error, and when the caller or the node is gone.
 pub async fn push<T: Send>(
     journal: &Journal,
+    needed: Change,
     batches: mpsc::Sender<Result<T, Status>>,
     mut next: impl FnMut() -> Result<Next<T>, KvError>,
 ) {
-    let mut progress = journal.progress();
     let mut stopped = Dormant::new(journal.stopped().cancelled());
     let mut caller_gone = Dormant::new(batches.closed());
     loop {
-        progress.mark_unchanged();
+        let changed = journal.progress.next(needed);
         let (result, is_last) = match next() {
             Ok(Next::Message(message)) => (Ok(message), false),
             Ok(Next::Last(message)) => (Ok(message), true),
@@ -70,7 +71,7 @@ pub async fn push<T: Send>(
                         break;
                     }
                     () = &mut caller_gone => break,
-                    changed = progress.changed() => if changed.is_err() { break },
+                    () = changed => consume_budget().await,
                     () = due => {}
                 }
                 if !wait.gather.is_zero() {

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::push::{Next, QUEUE, Wait, push};
-use crate::journal::Journal;
+use crate::journal::{Change, Journal};
 
 /// Sends the committed positions of the requested streams: first all of them in at least one batch,
 /// then the changes.
@@ -38,7 +38,7 @@ async fn send(
 ) {
     let mut seen = 0;
     let mut is_first = true;
-    push(&journal, batches, || {
+    push(&journal, Change::Committed, batches, || {
         journal.check_serving()?;
         // Continue until a batch has wanted positions or all changes were examined: a batch without
         // wanted ones is not the end.

@@ -40,7 +40,6 @@ pub trait Definitions: Send + Sync {
 }
 
 /// What outlives a transaction.
-#[derive(Clone)]
 pub struct SessionScope {
     /// The store, for what happens outside of the transaction.
     pub store: Arc<dyn Store>,
@@ -164,7 +163,7 @@ pub struct ExecutionContext {
     /// What it reads and writes through.
     pub txn: Arc<dyn Transaction>,
     /// The state of its session.
-    pub session: SessionScope,
+    pub session: Arc<SessionScope>,
     /// The state of its transaction.
     pub transaction: Arc<TransactionScope>,
     pub(crate) statement: Arc<StatementScope>,
@@ -214,7 +213,7 @@ impl ExecutionContext {
     /// For a client's statement. `earlier`: what an earlier run of it has done.
     pub fn new(
         txn: Arc<dyn Transaction>,
-        session: SessionScope,
+        session: Arc<SessionScope>,
         transaction: Arc<TransactionScope>,
         memory: Memory,
         earlier: Effects,
@@ -259,7 +258,7 @@ impl ExecutionContext {
 
     fn within(
         txn: Arc<dyn Transaction>,
-        session: SessionScope,
+        session: Arc<SessionScope>,
         transaction: Arc<TransactionScope>,
         statement: Arc<StatementScope>,
         memory: Arc<Memory>,

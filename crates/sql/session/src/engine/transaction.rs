@@ -1,6 +1,6 @@
 //! The state of an open transaction.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use meridian_sql_executor::{
@@ -68,6 +68,8 @@ pub(super) struct TransactionState {
     pub(super) scope: Arc<TransactionScope>,
     pub(super) statistics: Arc<TransactionStatistics>,
     pub(super) host: Arc<RoutineRuntime>,
+    /// The scope of its first statement, which the later ones share.
+    session: OnceLock<Arc<SessionScope>>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) log: ReplayLog,
@@ -216,6 +218,7 @@ impl Engine {
             scope: Arc::new(TransactionScope::new(held)),
             statistics,
             host: Arc::new(host),
+            session: OnceLock::new(),
             discardable: None,
             log: ReplayLog::new(self.memory_in(&budget).hold()),
             budget,
@@ -235,6 +238,30 @@ impl Engine {
         })
     }
 
+    fn session_scope(&self, open: &TransactionState, state: &Arc<Mutex<SequenceState>>) -> Arc<SessionScope> {
+        let new = || {
+            Arc::new(SessionScope {
+                store: self.store.clone(),
+                sequences: self.sequences.clone(),
+                index_gaps: self.index_gaps.clone(),
+                sequence_state: state.clone(),
+                locks: open.locks.clone(),
+                clock: self.clock.clone(),
+                temp_space: self.options.temp_space.clone(),
+                definitions: &StoredDefinitions,
+                routines: open.host.clone(),
+                functions: meridian_sql_monitor::WAITING_FUNCTIONS,
+                monitor: self.monitor.clone(),
+            })
+        };
+        let first = open.session.get_or_init(new);
+        // A replay runs with a copy of the session's sequence values.
+        match Arc::ptr_eq(&first.sequence_state, state) {
+            true => first.clone(),
+            false => new(),
+        }
+    }
+
     /// The executor's state for one statement. `earlier`: what an earlier run of it has done.
     pub(super) fn new_run(
         &self,
@@ -244,22 +271,9 @@ impl Engine {
     ) -> ExecutionContext {
         open.log.sequences_before.get_or_init(|| state.lock().clone());
         open.show_catalogs();
-        let session = SessionScope {
-            store: self.store.clone(),
-            sequences: self.sequences.clone(),
-            index_gaps: self.index_gaps.clone(),
-            sequence_state: state.clone(),
-            locks: open.locks.clone(),
-            clock: self.clock.clone(),
-            temp_space: self.options.temp_space.clone(),
-            definitions: &StoredDefinitions,
-            routines: open.host.clone(),
-            functions: meridian_sql_monitor::WAITING_FUNCTIONS,
-            monitor: self.monitor.clone(),
-        };
         let mut run = ExecutionContext::new(
             open.txn.clone(),
-            session,
+            self.session_scope(open, state),
             open.scope.clone(),
             self.memory_in(&open.budget),
             earlier,

@@ -15,6 +15,7 @@ use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::random::Draws;
 use meridian_sql_types::session::Prepared;
+use meridian_sql_types::types::numeric::Small;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Context, Datum, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -258,6 +259,13 @@ impl Checksum {
             for value in row {
                 // The checksum must be complete. The next interrupt point repeats a failure.
                 let _ = meridian_sql_types::interrupt::spend(value.steps());
+                if let Datum::Numeric(number) = value
+                    && let Some(Small { digits, scale }) = Small::of(number)
+                {
+                    // The first byte tells it from NULL, and from the text of another number.
+                    (1_u8, digits, scale).hash(&mut self.hasher);
+                    continue;
+                }
                 match value {
                     Datum::Null => self.hasher.write_u8(0),
                     // Equal values of these types can look different, like 1.0 and 1.00.

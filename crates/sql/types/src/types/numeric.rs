@@ -196,6 +196,9 @@ pub fn apply_modifier(value: Numeric, modifier: i32) -> SqlResult<Numeric> {
     let Some((precision, scale)) = precision_and_scale(modifier) else {
         return Ok(value);
     };
+    if let Some(fitted) = Small::of(&value).and_then(|small| small.checked_fit(precision, scale)) {
+        return Ok(fitted.into());
+    }
     let error = |detail: String| {
         SqlError::out_of_range("numeric field overflow").detail(format!(
             "A field with precision {precision}, scale {scale} {detail}."
@@ -373,6 +376,9 @@ pub fn hash(value: &Numeric, state: &mut impl Hasher) {
 
 /// The nearest integer, halves away from zero. `name` is the name of its type, for the errors.
 pub fn to_integer(value: &Numeric, name: &str) -> SqlResult<i64> {
+    if let Some(rounded) = Small::of(value).and_then(|small| small.checked_round(0)) {
+        return Ok(rounded.digits);
+    }
     let cannot = |what| SqlError::no_feature(format!("cannot convert {what} to {name}"));
     match value {
         Numeric::NaN => Err(cannot("NaN")),

@@ -80,6 +80,25 @@ impl Small {
         Self::new(self.digits.checked_mul(other.digits)?, self.scale + other.scale)
     }
 
+    /// The nearest number with this scale, halves away from zero.
+    #[inline]
+    pub(super) fn checked_round(self, scale: u32) -> Option<Self> {
+        let factor = 10_i64.checked_pow(scale.abs_diff(self.scale))?;
+        let digits = match scale >= self.scale {
+            true => self.digits.checked_mul(factor)?,
+            false => self.digits.checked_add(factor / 2 * self.digits.signum())? / factor,
+        };
+        Self::new(digits, scale)
+    }
+
+    /// The number as a value of numeric(precision, scale). `None` also if it has too many digits.
+    #[inline]
+    pub(super) fn checked_fit(self, precision: i32, scale: i32) -> Option<Self> {
+        let rounded = self.checked_round(u32::try_from(scale).ok()?)?;
+        let limit = 10_u64.saturating_pow(precision.unsigned_abs());
+        (rounded.digits.unsigned_abs() < limit).then_some(rounded)
+    }
+
     /// Compares by value.
     #[inline]
     pub fn checked_cmp(self, other: Self) -> Option<Ordering> {
@@ -91,5 +110,39 @@ impl Small {
     pub fn to_f64(self) -> Option<f64> {
         let divisor = 10_i64.checked_pow(self.scale)?;
         (self.digits.unsigned_abs() < 1 << f64::MANTISSA_DIGITS).then(|| self.digits as f64 / divisor as f64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::numeric::round;
+
+    #[test]
+    fn small_numbers_round_like_large_ones() {
+        for digits in (-160_i64..160).chain([i64::MIN, i64::MAX]) {
+            for scale in 0..5_u32 {
+                let Some(found) = (Small { digits, scale: 2 }).checked_round(scale) else {
+                    assert!(digits.unsigned_abs() > 160);
+                    continue;
+                };
+                let expected = round(&BigDecimal::new(digits.into(), 2), scale.into());
+                let expected = Small::of(&Numeric::Finite(expected)).unwrap();
+                assert_eq!((found.digits, found.scale), (expected.digits, expected.scale));
+            }
+        }
+    }
+
+    #[test]
+    fn the_precision_limits_the_rounded_number() {
+        let fit = |digits: i64| {
+            Small { digits, scale: 3 }
+                .checked_fit(3, 2)
+                .map(|found| found.digits)
+        };
+        assert_eq!(
+            [9_994, 9_995, -9_994, -9_995].map(fit),
+            [Some(999), None, Some(-999), None]
+        );
     }
 }

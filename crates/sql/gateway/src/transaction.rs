@@ -87,10 +87,11 @@ impl ClientTransaction {
 
     /// Reads in large batches, and in smaller ones when an answer would be too large.
     async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-        let mut found = Vec::with_capacity(keys.len());
+        let mut found: Vec<Option<Bytes>> = Vec::new();
         let mut batch_size = BATCH;
         while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {
             match self.txn.batch_get(batch).await {
+                Ok(values) if found.is_empty() => found = values,
                 Ok(values) => found.extend(values),
                 Err(error) if exceeds_limit(&error) && batch.len() > SAFE_BATCH => {
                     batch_size = SAFE_BATCH.max(batch.len() / 4);

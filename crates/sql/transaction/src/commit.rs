@@ -96,7 +96,7 @@ impl Submission {
     pub fn send<'a>(&'a mut self, workspace: &'a Arc<Workspace>) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
             let commit = match self.0.take() {
-                Some(refused) => Some(*refused),
+                Some(refused) => Some(refused),
                 None => Commit::stage(workspace).await?,
             };
             match commit {
@@ -144,7 +144,7 @@ async fn commit_reads(workspace: &Workspace) -> SqlResult<()> {
 
 impl Commit {
     /// Collects the writes and checks, and stages a layer if they need one. `None`: no writes.
-    async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Self>> {
+    async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Box<Self>>> {
         let mut partitioned = PartitionedWrites::of(workspace).await?;
         if workspace.has_events.load(Relaxed) {
             Box::pin(partitioned.pack_events(workspace)).await?;
@@ -163,7 +163,7 @@ impl Commit {
             .collect();
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
         horizon.catalog.clone_from(&state.settings.catalog);
-        Ok(Some(Self {
+        Ok(Some(Box::new(Self {
             workspace: workspace.clone(),
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
@@ -178,11 +178,11 @@ impl Commit {
             waits: Waits::default(),
             refusals: Refusals::default(),
             pause_ms: None,
-        }))
+        })))
     }
 
     /// After an incidental refusal, the commit stays in `submission`.
-    async fn attempt(mut self, submission: &mut Submission) -> SqlResult<()> {
+    async fn attempt(mut self: Box<Self>, submission: &mut Submission) -> SqlResult<()> {
         if let Some(pause_ms) = self.pause_ms.take() {
             self.workspace.shared.store().sleep(pause_ms).await;
         }
@@ -203,7 +203,7 @@ impl Commit {
         {
             self.refusals.add(refusal);
             self.waits.was_refused = true;
-            submission.0 = Some(Box::new(self));
+            submission.0 = Some(self);
             return committed;
         }
         self.waits.end().await;

@@ -62,11 +62,8 @@ impl Index {
 
 impl Gaps {
     fn with_index<T>(&self, key: &Bytes, work: impl FnOnce(&mut Index) -> T) -> Option<T> {
-        let mut indexes = self.0.lock();
-        indexes
-            .iter_mut()
-            .find(|index| Some(index.id) == index_of(key))
-            .map(work)
+        let id = index_of(key)?;
+        self.0.lock().iter_mut().find(|index| index.id == id).map(work)
     }
 
     /// Counts the misses of a read.
@@ -106,6 +103,11 @@ impl Gaps {
             let end = next.first().map_or(end, |(next, _)| Bytes::copy_from_slice(next));
             self.with_index(key, |index| index.learn(key.clone()..end));
         }
-        Ok(self.with_index(key, |index| index.hit(key)) == Some(true))
+        Ok(self.hit(key))
+    }
+
+    /// Whether a key lies in a known gap, which then counts as useful.
+    pub(crate) fn hit(&self, key: &Bytes) -> bool {
+        self.with_index(key, |index| index.hit(key)) == Some(true)
     }
 }

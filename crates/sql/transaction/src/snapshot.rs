@@ -56,9 +56,10 @@ struct Cache {
 
 impl Cache {
     fn get(&self, key: &Bytes) -> Option<&Option<Bytes>> {
+        // Keys begin alike, so their ends tell most of them apart.
         self.entries
             .iter()
-            .find(|(known, _)| known == key)
+            .find(|(known, _)| known.last() == key.last() && known == key)
             .map(|(_, value)| value)
     }
 
@@ -164,6 +165,9 @@ impl Snapshot {
         };
         if let Some(known) = known {
             return Ok(known);
+        }
+        if matches!(keys.as_slice(), [key] if self.gaps.hit(key)) {
+            return Ok(vec![None]);
         }
         let may_be_known = keys
             .iter()

@@ -35,7 +35,9 @@ pub(super) struct Footprint {
 
 /// The storage of the one table in which all of these keys lie.
 fn table_of((start, end): &Checked) -> Option<u32> {
-    keys::storage(start).filter(|storage| end.as_ref().is_none_or(|end| *end <= keys::table(*storage).1))
+    let storage = keys::storage(start)?;
+    let is_within = |end: &Bytes| keys::storage(end) == Some(storage) || *end <= keys::table(storage).1;
+    end.as_ref().is_none_or(is_within).then_some(storage)
 }
 
 impl Footprint {

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Index, Table};
+use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlResult};
@@ -20,6 +20,7 @@ use super::key_types::KeyTypes;
 use super::referring::Search;
 use super::rows::row_key;
 use super::sort::HashKey;
+use super::tables::is_same_key;
 use super::write::Writer;
 
 /// A check that waits for the end of the statement or the transaction.
@@ -85,8 +86,16 @@ pub(super) fn values(row: &Row, positions: &[usize]) -> Row {
         .collect()
 }
 
+/// The values of the columns with these ids.
+fn values_of(table: &Table, ids: impl Iterator<Item = u32>, row: &[Datum]) -> Row {
+    let positions = ids.filter_map(|id| table.position(id));
+    positions
+        .map(|at| row.get(at).cloned().unwrap_or_default())
+        .collect()
+}
+
 pub(super) fn is_same(a: &Row, b: &Row) -> bool {
-    HashKey(a.clone()) == HashKey(b.clone())
+    a.len() == b.len() && is_same_key(a, b)
 }
 
 /// The referencing table, the foreign key and the referenced table, unless one was dropped.
@@ -108,18 +117,18 @@ impl Writer<'_> {
         self.check_deferrable(old, row);
         self.check_exclusions(old, row);
         for key in &self.table.foreign_keys {
-            let referring = positions(&self.table, &key.columns);
-            let new = values(row, &referring);
-            let is_unchanged = old.is_some_and(|old| is_same(&values(old, &referring), &new));
+            let referring = |row: &Row| values_of(&self.table, key.columns.iter().copied(), row);
+            let new = referring(row);
+            let is_unchanged = old.is_some_and(|old| is_same(&referring(old), &new));
             if is_unchanged || key.is_exempt(&new) || !self.enforces(key) {
                 continue;
             }
-            let primary = self.table.primary().map(Index::column_ids).unwrap_or_default();
+            let primary = self.table.primary().into_iter().flat_map(|index| &index.columns);
             self.checks.push(PendingCheck {
                 kind: CheckKind::Parent,
                 id: (self.table.oid, key.oid),
                 values: new,
-                row: values(row, &positions(&self.table, &primary)),
+                row: values_of(&self.table, primary.map(|part| part.column), row),
             });
         }
     }

@@ -87,10 +87,9 @@ pub const PREFIX: &[u8] = &[0xff, b'S'];
 
 fn key(kind: u8, numbers: &[u32]) -> Vec<u8> {
     let mut key = Vec::with_capacity(48);
-    key.put_slice(PREFIX);
-    key.put_u8(kind);
+    key.extend_from_slice(&[PREFIX[0], PREFIX[1], kind]);
     for number in numbers {
-        key.put_u32(*number);
+        key.extend_from_slice(&number.to_be_bytes());
     }
     key
 }
@@ -270,12 +269,14 @@ pub fn orders_schema_changes(key: &[u8]) -> bool {
 }
 
 /// The number after the kind of a key.
+#[inline]
 fn number(key: &[u8], kind: u8) -> Option<u32> {
-    let rest = key.strip_prefix(PREFIX)?.strip_prefix(&[kind])?;
-    Some(u32::from_be_bytes(rest.get(..4)?.try_into().ok()?))
+    let [first, second, third, number @ ..] = *key.first_chunk::<7>()?;
+    ([first, second, third] == [PREFIX[0], PREFIX[1], kind]).then_some(u32::from_be_bytes(number))
 }
 
 /// The storage id of the table to which this key belongs.
+#[inline]
 pub fn storage(key: &[u8]) -> Option<u32> {
     number(key, b't')
 }
@@ -297,7 +298,9 @@ pub fn sequence(oid: Oid) -> Bytes {
 
 /// The epoch of a sequence.
 pub fn sequence_epoch(oid: Oid) -> Bytes {
-    [&sequence(oid)[..], b"e"].concat().into()
+    let mut key = key(b's', &[oid.0]);
+    key.push(b'e');
+    key.into()
 }
 
 /// The last restart of a sequence.
@@ -480,6 +483,9 @@ pub fn fence(storage: u32) -> Bytes {
     key.into()
 }
 
+/// The length of the prefix that [`index`] returns.
+pub const INDEX_BYTES: usize = PREFIX.len() + 9;
+
 /// The prefix of all entries of an index.
 pub fn index(storage: u32, index: u32) -> Vec<u8> {
     key(b't', &[storage, index])
@@ -493,7 +499,7 @@ pub fn after_index(key: &[u8]) -> &[u8] {
     } else {
         0
     };
-    key.get(PREFIX.len() + database + 9..).unwrap_or_default()
+    key.get(INDEX_BYTES + database..).unwrap_or_default()
 }
 
 /// The range of all entries of an index.
@@ -582,9 +588,10 @@ pub fn all_share_markers(storage: u32) -> (Bytes, Bytes) {
 }
 
 /// The index to which a key of a table belongs.
+#[inline]
 pub fn index_of(key: &[u8]) -> Option<u32> {
-    let rest = key.strip_prefix(PREFIX)?.strip_prefix(b"t")?.get(4..)?;
-    Some(u32::from_be_bytes(*rest.first_chunk()?))
+    let index = key.first_chunk::<INDEX_BYTES>()?.last_chunk::<4>()?;
+    storage(key).map(|_| u32::from_be_bytes(*index))
 }
 
 /// The number of the database to which a key of the store belongs, and the key within it.

@@ -29,6 +29,10 @@ struct Claim {
 }
 
 impl Claims {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// A row had this entry, if it was there already.
     pub(super) fn leave(&mut self, entry: Entry) {
         self.0.entry(entry.key).or_default().leaving.push(entry.value);

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::logical::MergeAction;
-use meridian_sql_ir::plan::{JoinKind, Modify, Operation, Plan, WriteMode};
+use meridian_sql_ir::plan::{JoinKind, Modify, OnConflict, Operation, Plan, WriteMode};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
@@ -30,48 +31,63 @@ struct Modifier<'a> {
     modify: &'a Modify,
     writer: Writer<'a>,
     results: Results<'a>,
+    /// `None`: the statement returns no rows.
+    out: Option<Output>,
 }
 
 impl ExecutionContext {
     pub(crate) fn modify<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
-        produce(move |mut out| async move {
-            if let Some(published) = &modify.rules.published {
-                for command in events(&modify.operation).0 {
-                    published.require_identity(&modify.table, command)?;
-                }
+        produce(move |out| self.run_modify(modify, env, Some(out)))
+    }
+
+    /// Runs a plan for its effects. A plain write then needs no stream of rows.
+    pub async fn execute(&self, plan: &Plan, env: Arc<Env>) -> SqlResult<()> {
+        let Some(modify) = plain_write(plan).filter(|_| self.measures.is_none()) else {
+            return Self::drain(self.rows(plan, env)).await.map(drop);
+        };
+        let mut work: BoxFuture<'_, SqlResult<()>> = Box::pin(self.run_modify(modify, env, None));
+        std::future::poll_fn(|context| with_stack(|| work.as_mut().poll(context))).await
+    }
+
+    async fn run_modify(&self, modify: &Modify, env: Arc<Env>, out: Option<Output>) -> SqlResult<()> {
+        if let Some(published) = &modify.rules.published {
+            for command in events(&modify.operation).0 {
+                published.require_identity(&modify.table, command)?;
             }
-            let shown = env.context.progress.begin(activity(modify, &env));
-            if modify.mode != WriteMode::Chunks {
-                self.freeze()?;
+        }
+        let shown = env.context.progress.begin(activity(modify, &env));
+        if modify.mode != WriteMode::Chunks {
+            self.freeze()?;
+        }
+        let acting = self.acting_on(&modify.table, &env);
+        let mut modifier = Modifier {
+            modify,
+            writer: Writer::new(self, acting, modify.table.clone(), modify.rules.clone()).await?,
+            results: Results::of(modify, self),
+            out,
+        };
+        modifier.writer.is_row_by_row = modify.mode == WriteMode::RowByRow;
+        match modify.table.triggers.is_empty() {
+            true => modifier.write_all().await?,
+            false => Box::pin(modifier.write_with_triggers()).await?,
+        }
+        let has_rest = !modifier.writer.checks.is_empty()
+            || !modifier.writer.actions.is_empty()
+            || !self.after_events.is_empty();
+        if has_rest && let Some(writer) = self.snapshot.defer(modifier.writer) {
+            writer.finish().await?;
+            if !self.after_events.is_empty() {
+                Box::pin(self.fire_after(&env)).await?;
             }
-            let acting = self.acting_on(&modify.table, &env);
-            let mut writer = Writer::new(self, acting, modify.table.clone(), modify.rules.clone()).await?;
-            writer.is_row_by_row = modify.mode == WriteMode::RowByRow;
-            let mut modifier = Modifier {
-                modify,
-                writer,
-                results: Results::of(modify, self),
-            };
-            match modify.table.triggers.is_empty() {
-                true => modifier.write_all(&mut out).await?,
-                false => Box::pin(modifier.write_with_triggers(&mut out)).await?,
-            }
-            let Modifier { writer, results, .. } = modifier;
-            if let Some(writer) = self.snapshot.defer(writer) {
-                writer.finish().await?;
-                if !self.after_events.is_empty() {
-                    Box::pin(self.fire_after(&env)).await?;
-                }
-            }
-            if modify.sets_tag {
-                self.affected.store(results.count, Ordering::Relaxed);
-            }
-            drop(shown);
-            match results.returned {
-                Some(returned) => returned.send(&mut out).await,
-                None => Ok(()),
-            }
-        })
+        }
+        if modify.sets_tag {
+            self.affected.store(modifier.results.count, Ordering::Relaxed);
+        }
+        drop(shown);
+        match (modifier.results.returned, &mut modifier.out) {
+            (Some(returned), Some(out)) => returned.send(out).await,
+            _ => Ok(()),
+        }
     }
 
     /// The input of a statement. As in PostgreSQL, a row is changed once, although a join may find
@@ -88,6 +104,31 @@ impl ExecutionContext {
             _ => self.rows(&modify.input, env),
         }
     }
+}
+
+/// The write that a plan is, if it has neither WITH queries nor RETURNING.
+fn plain_write(mut plan: &Plan) -> Option<&Modify> {
+    loop {
+        match plan {
+            Plan::Project(input, _) => plan = input,
+            Plan::Modify(modify) if !modify.returns_rows => return Some(modify),
+            _ => return None,
+        }
+    }
+}
+
+/// If a plan computes one row: its projections from the top down, and then its VALUES.
+fn steps_of_row(mut plan: &Plan) -> Option<Vec<&[Expr]>> {
+    let mut steps = Vec::new();
+    while let Plan::Project(input, exprs) = plan {
+        steps.push(exprs.as_slice());
+        plan = input;
+    }
+    match plan {
+        Plan::Values(rows) if rows.len() == 1 => steps.push(rows.first()?.as_slice()),
+        _ => return None,
+    }
+    Some(steps)
 }
 
 /// How other sessions see the statement at its beginning.
@@ -177,7 +218,7 @@ fn may_repeat(mut plan: &Plan) -> bool {
 }
 
 impl Modifier<'_> {
-    async fn write_with_triggers(&mut self, out: &mut Output) -> SqlResult<()> {
+    async fn write_with_triggers(&mut self) -> SqlResult<()> {
         let (modify, run) = (self.modify, self.writer.run);
         let (events, assigned) = events(&modify.operation);
         let triggers = Triggers::arm(
@@ -192,8 +233,8 @@ impl Modifier<'_> {
         }
         self.writer.triggers.clone_from(&triggers);
         match modify.table.stands_for_view() {
-            true => self.write_view(out).await?,
-            false => self.write_all(out).await?,
+            true => self.write_view().await?,
+            false => self.write_all().await?,
         }
         match triggers {
             Some(triggers) => triggers.end(run).await,
@@ -202,7 +243,7 @@ impl Modifier<'_> {
     }
 
     /// Passes each row to the INSTEAD OF triggers.
-    async fn write_view(&mut self, out: &mut Output) -> SqlResult<()> {
+    async fn write_view(&mut self) -> SqlResult<()> {
         let (modify, writer) = (self.modify, &self.writer);
         let mut rows = Cursor::new(writer.run.rows(&modify.input, Arc::clone(&writer.env)));
         while let Some(row) = rows.next().await? {
@@ -228,7 +269,7 @@ impl Modifier<'_> {
                         .take(modify.others),
                 );
                 self.results.add(|| written, writer)?;
-                self.results.return_early(writer, out).await?;
+                self.results.return_early(writer, self.out.as_mut()).await?;
                 writer.run.flush_spilled().await?;
             } else if is_copied(&modify.input) {
                 // COPY counts every row that it hands to the triggers, as in PostgreSQL.
@@ -238,21 +279,29 @@ impl Modifier<'_> {
         Ok(())
     }
 
-    async fn write_all(&mut self, out: &mut Output) -> SqlResult<()> {
+    async fn write_all(&mut self) -> SqlResult<()> {
         let is_assuming = matches!(self.modify.operation, Operation::Insert(_))
             && self.writer.assume_epochs(&self.modify.input, &self.results);
-        let result = self.write_chunks(out).await;
+        let result = self.write_chunks().await;
         if is_assuming && self.writer.must_start_again().await? {
-            return Box::pin(self.write_chunks(out)).await;
+            return Box::pin(self.write_chunks()).await;
         }
         result
     }
 
-    async fn write_chunks(&mut self, out: &mut Output) -> SqlResult<()> {
-        let (modify, run, env) = (self.modify, self.writer.run, Arc::clone(&self.writer.env));
+    async fn write_chunks(&mut self) -> SqlResult<()> {
+        let (modify, run) = (self.modify, self.writer.run);
         if let Operation::Merge(clauses) = &modify.operation {
             return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
         }
+        if let Operation::Insert(conflict) = &modify.operation
+            && run.measures.is_none()
+            && !self.writer.is_row_by_row
+            && let Some(steps) = steps_of_row(&modify.input)
+        {
+            return self.insert_row(steps, conflict.as_ref()).await;
+        }
+        let env = Arc::clone(&self.writer.env);
         let mut chunks = self.writer.chunks(run.targets(modify, env));
         let mut is_first = true;
         loop {
@@ -274,23 +323,37 @@ impl Modifier<'_> {
             if is_last {
                 return self.writer.add_waiting().await;
             }
-            self.results.return_early(&self.writer, out).await?;
+            self.results.return_early(&self.writer, self.out.as_mut()).await?;
             is_first = false;
             pause().await;
         }
     }
 
+    /// Inserts the row of [`steps_of_row`]. Starting operators would cost more than computing it.
+    async fn insert_row(&mut self, mut steps: Vec<&[Expr]>, conflict: Option<&OnConflict>) -> SqlResult<()> {
+        let run = self.writer.run;
+        let (mut row, mut held) = (Row::new(), run.memory.hold());
+        while let Some(exprs) = steps.pop() {
+            row = run.eval_all(exprs, &row, &self.writer.env).await?;
+            held.set(size::owned_row(&row))?;
+        }
+        self.writer.insert(vec![row], conflict, &mut self.results).await
+    }
+
     async fn update(&mut self, rows: Vec<Row>, set: &[(usize, Expr)], is_last: bool) -> SqlResult<()> {
         let run = self.writer.run;
         run.expect_rows(rows.len());
-        let correlated = correlated_plans(set.iter().map(|(_, value)| value));
+        let correlated = match self.modify.set_can_wait {
+            true => correlated_plans(set.iter().map(|(_, value)| value)),
+            false => Vec::new(),
+        };
         let mut targets = self.unwritten(rows, |row| row).await?.into_iter();
         let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold());
         for position in 0.. {
             if position % BATCH == 0 {
                 let next = targets.as_slice().chunks(BATCH).next().unwrap_or_default();
                 for plan in &correlated {
-                    run.prefetch(plan, next, &self.writer.env).await?;
+                    Box::pin(run.prefetch(plan, next, &self.writer.env)).await?;
                 }
             }
             let Some(row) = targets.next() else { break };
@@ -300,7 +363,11 @@ impl Modifier<'_> {
                 Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
             }
-            let Some(new) = self.writer.assigned(&row, set, &self.results).await? else {
+            let new = match self.modify.set_can_wait {
+                true => self.writer.with_values(&row, set).await?,
+                false => self.writer.with_ready_values(&row, set)?,
+            };
+            let Some(new) = self.writer.updated_row(&row, new, Some(&self.results)).await? else {
                 continue;
             };
             // The new row, and later its entries.

@@ -86,7 +86,9 @@ impl<'r> Writer<'r> {
         run.transaction.written_tables.lock().insert(table.storage);
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
-        run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
+        if run.locking.locks_writes {
+            run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
+        }
         run.use_table(&table, LockMode::RowExclusive).await?;
         let writer = Self::unregistered(run, env, table, rules);
         if writer.rules.outdated_indexes.is_empty() {
@@ -239,6 +241,17 @@ impl<'r> Writer<'r> {
         Ok(new)
     }
 
+    /// The same if no value can wait.
+    pub(crate) fn with_ready_values(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
+        let mut new: Row = row.iter().take(self.table.columns.len()).cloned().collect();
+        for (position, value) in set {
+            if let Some(slot) = new.get_mut(*position) {
+                *slot = value.eval(row, &self.env)?;
+            }
+        }
+        Ok(new)
+    }
+
     /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
         Ok(row_key(
@@ -372,7 +385,10 @@ impl ExecutionContext {
             .transaction
             .locks
             .use_table(table.storage, mode, self.since());
-        if is_new && !self.transaction.written_tables.lock().contains(&table.storage) {
+        if is_new
+            && self.locking.locks_writes
+            && !self.transaction.written_tables.lock().contains(&table.storage)
+        {
             self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
         }
         if is_new && !is_broken(Rule::TableVersion) {

@@ -33,6 +33,12 @@ struct Difference {
     claims: Claims,
 }
 
+impl Difference {
+    fn is_empty(&self) -> bool {
+        self.removed.is_empty() && self.added.is_empty() && self.claims.is_empty()
+    }
+}
+
 /// The rows that get the added entries.
 #[derive(Clone, Copy)]
 enum NewRows<'a> {
@@ -133,9 +139,10 @@ impl Writer<'_> {
                 false => self.run.change_row(&old_key, LockMode::ForNoKeyUpdate),
             }
         }
-        let waiting = self
-            .apply(difference, NewRows::Changed(changes), may_wait)
-            .await?;
+        let waiting = match difference.is_empty() {
+            true => HashSet::new(),
+            false => Box::pin(self.apply(difference, NewRows::Changed(changes), may_wait)).await?,
+        };
         if let Some(unchanged) = unchanged {
             Box::pin(self.record_updates(changes, assigned, &unchanged, &waiting)).await?;
         }
@@ -143,7 +150,10 @@ impl Writer<'_> {
             self.check_parents(Some(old), new);
             self.after_row(Event::Update, Some(old), Some(new)).await?;
         }
-        self.children_of_updated(changes)?;
+        // Foreign keys refer only to the columns of an index.
+        if moves || !indexes.is_empty() {
+            self.children_of_updated(changes)?;
+        }
         self.end_chunk().await
     }
 

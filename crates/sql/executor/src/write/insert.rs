@@ -21,7 +21,7 @@ use crate::spill::{KeySet, Probe};
 use crate::{BATCH, Checks, PendingCheck, check_entry, pace};
 
 /// What the unique keys of the rows to insert hold, including the writes so far. A row may be
-/// left empty.
+/// left empty, and a free key may be left out.
 type Holders = HashMap<Bytes, Option<Bytes>>;
 
 impl Writer<'_> {
@@ -123,7 +123,10 @@ impl Writer<'_> {
             Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
         }
         let (mut inserted, mut is_stale) = (0, false);
+        let mut remaining = prepared.len();
+        holders.reserve(remaining.saturating_sub(1));
         for (row, entries) in rows.into_iter().zip(prepared) {
+            remaining -= 1;
             if is_stale {
                 holders.clear();
                 let unique = entries.iter().filter(|entry| entry.is_unique);
@@ -144,7 +147,8 @@ impl Writer<'_> {
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
-                    self.add_row(entries, update.is_some(), &mut holders).await?;
+                    let holders = (remaining > 0).then_some(&mut holders);
+                    self.add_row(entries, update.is_some(), holders).await?;
                     if self.table.indexes.iter().any(|index| index.is_inverted()) {
                         Box::pin(self.add_items(&row)).await?;
                     }
@@ -198,16 +202,17 @@ impl Writer<'_> {
         };
         run.sequence_calls()
             .check_epochs(found.get(..epochs).unwrap_or_default())?;
-        holders.extend(unique.into_iter().zip(found.into_iter().skip(epochs)));
+        let read = unique.into_iter().zip(found.into_iter().skip(epochs));
+        holders.extend(read.filter(|(_, holder)| holder.is_some()));
         Ok(())
     }
 
-    /// Writes the entries of a new row.
+    /// Writes the entries of a new row. `holders`: those of the later rows, if there are any.
     async fn add_row(
         &mut self,
         entries: Vec<Entry>,
         is_upsert: bool,
-        holders: &mut Holders,
+        mut holders: Option<&mut Holders>,
     ) -> SqlResult<()> {
         for mut entry in entries {
             if entry.index == 0 {
@@ -216,7 +221,9 @@ impl Writer<'_> {
                     self.note_upserted(&entry.key)?;
                 }
             }
-            if entry.is_unique {
+            if entry.is_unique
+                && let Some(holders) = &mut holders
+            {
                 holders.insert(entry.key.clone(), Some(entry.value.clone()));
             }
             self.put(entry, true).await?;

@@ -76,10 +76,16 @@ impl<'a> Results<'a> {
     }
 
     /// Row by row, RETURNING is computed before the next row is written.
-    pub(crate) async fn return_early(&mut self, writer: &Writer<'_>, out: &mut Output) -> SqlResult<()> {
-        match self.returned.as_mut().filter(|_| writer.is_row_by_row) {
-            Some(returned) => Box::pin(std::mem::replace(returned, Spool::new(writer.run)).send(out)).await,
-            None => Ok(()),
+    pub(crate) async fn return_early(
+        &mut self,
+        writer: &Writer<'_>,
+        out: Option<&mut Output>,
+    ) -> SqlResult<()> {
+        match (&mut self.returned, out) {
+            (Some(returned), Some(out)) if writer.is_row_by_row => {
+                Box::pin(std::mem::replace(returned, Spool::new(writer.run)).send(out)).await
+            }
+            _ => Ok(()),
         }
     }
 

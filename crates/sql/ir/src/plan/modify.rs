@@ -29,6 +29,8 @@ pub struct Modify {
     pub sets_tag: bool,
     /// What the routines of its statement need.
     pub mode: WriteMode,
+    /// Whether a value that an UPDATE assigns [can wait](Expr::can_wait).
+    pub set_can_wait: bool,
 }
 
 /// How rows are written, so that each routine sees those that it sees in PostgreSQL.

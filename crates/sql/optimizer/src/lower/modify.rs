@@ -25,6 +25,7 @@ impl Lowering<'_> {
             check_options.iter_mut().map(|check| &mut check.condition),
             &columns,
         )?;
+        let mut set_can_wait = false;
         let (input, operation) = match operation {
             logical::Operation::Insert {
                 mut values,
@@ -49,6 +50,7 @@ impl Lowering<'_> {
                 self.unread.extend(unread.iter().filter_map(|at| old.get(*at)));
                 let input = self.old_rows(input, old, above, &mut columns)?;
                 self.exprs(set.iter_mut().map(|(_, value)| value), &input.columns)?;
+                set_can_wait = set.iter().any(|(_, value)| value.can_wait());
                 (input.plan, Operation::Update(set))
             }
             logical::Operation::Delete { old } => {
@@ -74,6 +76,7 @@ impl Lowering<'_> {
             rules,
             input,
             others,
+            set_can_wait,
             operation,
             check_options,
             returns_rows,

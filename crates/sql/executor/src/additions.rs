@@ -7,6 +7,7 @@ use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::{Comparison, Volatility};
 use meridian_sql_ir::plan::{Modify, Plan};
+use meridian_sql_types::encoding::row::bytes_around;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::numeric::precision_and_scale;
 use meridian_sql_types::value::Numeric;
@@ -16,7 +17,7 @@ use meridian_types::{Addition, AtomicOperation, Key, NumberEncoding};
 use crate::eval::is_plain;
 use crate::large::LARGE_BYTES;
 use crate::point;
-use crate::rows::{encode, encode_value};
+use crate::rows::encode;
 use crate::write::Writer;
 
 /// A transaction with more of them is not an update of a few hot rows.
@@ -65,17 +66,15 @@ impl Writer<'_> {
         for (_, condition) in &self.rules.checks {
             bounds = narrowed(bounds, condition, position, scale, &self.env)?;
         }
-        // The header of the first column is one byte.
-        let length = encode_value(written).len() - 1;
         if self.run.has_met_large() || size::stored_row(new) >= LARGE_BYTES / 2 {
             // The stored row may differ from this one.
             return None;
         }
-        let end = encode(&self.table, new.get(..=position)?).len();
+        let (prefix, suffix) = bytes_around(&encode(&self.table, new), self.table.columns.get(position)?.id)?;
         Some(Addition {
             key: Key(self.key(new).ok()?),
-            prefix: end - length,
-            suffix: encode(&self.table, new).len() - end,
+            prefix,
+            suffix,
             encoding: match written {
                 Datum::Numeric(_) => NumberEncoding::Numeric,
                 _ => NumberEncoding::Integer,

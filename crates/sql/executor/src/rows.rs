@@ -49,6 +49,21 @@ pub(crate) fn primary_values(rules: &TableRules, row: &[Datum], env: &Env) -> Sq
     eval_all(columns.unwrap_or_default(), row, env)
 }
 
+/// The key under which a row is stored.
+pub(crate) fn key_of_row(table: &Table, rules: &TableRules, row: &[Datum], env: &Env) -> SqlResult<Bytes> {
+    let (Some(index), Some((exprs, _))) = (table.indexes.first(), rules.indexes.first()) else {
+        return Ok(row_key(table, &[]));
+    };
+    let mut key = keys::index(table.storage, index.id);
+    for (expr, column) in exprs.iter().zip(&index.columns) {
+        match expr.at_hand(row, env) {
+            Some(value) => column.append(value, &mut key),
+            None => column.append(&expr.eval(row, env)?, &mut key),
+        }
+    }
+    Ok(key.into())
+}
+
 /// The key of the row whose primary key has these values.
 pub fn row_key(table: &Table, values: &[Datum]) -> Bytes {
     index_key(table, 0, values)
@@ -110,7 +125,7 @@ pub(crate) fn ordered_entries(
     env: &Acting,
 ) -> SqlResult<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
-    let key = row_key(table, &primary_values(rules, values, env)?);
+    let key = key_of_row(table, rules, values, env)?;
     let rest = rest_of_key(&key);
     entries.push(Entry {
         index: 0,
@@ -131,7 +146,7 @@ pub(crate) fn has_hidden_key(table: &Table) -> bool {
 
 /// The part of a row's key that entries of other indexes hold.
 pub fn rest_of_key(key: &Bytes) -> Bytes {
-    key.slice(keys::index(0, 0).len().min(key.len())..)
+    key.slice(keys::INDEX_BYTES.min(key.len())..)
 }
 
 /// The entry for a row in an index that does not hold the rows. `None`: it lacks this row, or is
@@ -194,18 +209,22 @@ pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
         .any(|column| column.missing.is_some())
         .then_some((0, &next));
     let columns = table.columns.iter().map(|column| column.id).zip(values);
-    let columns: Vec<(u32, &Datum)> = known.into_iter().chain(columns).collect();
-    // Growing by doubling would take twice the memory of a large value.
+    // The usual lengths with their headers, so that the buffer rarely grows.
     let lengths = values.iter().map(|value| match value {
-        Datum::Text(text) | Datum::Json(text) => text.len(),
-        Datum::Bytea(bytes) => bytes.len(),
-        _ => 0,
+        Datum::Null => 0,
+        Datum::Bool(_) => 1,
+        Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) | Datum::Date(_) => 5,
+        Datum::Text(text) | Datum::Json(text) => text.len() + 3,
+        Datum::Bytea(bytes) => bytes.len() + 3,
+        Datum::Uuid(_) => 17,
+        _ => 9,
     });
-    let mut out = match lengths.sum() {
-        bytes @ LARGE_BYTES.. => Vec::with_capacity(bytes + 32 * columns.len()),
-        _ => Vec::new(),
-    };
-    row::encode(&columns, &mut out);
+    let mut out = Vec::with_capacity(match lengths.sum::<usize>() {
+        // Growing by doubling would take twice the memory of a large value.
+        bytes @ LARGE_BYTES.. => bytes + 32 * (values.len() + 1),
+        bytes => bytes + 4,
+    });
+    row::encode_columns(known.into_iter().chain(columns), &mut out);
     out.into()
 }
 

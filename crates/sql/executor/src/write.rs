@@ -20,7 +20,7 @@ pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
-use super::rows::{Entry, primary_values, row_key};
+use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
@@ -254,10 +254,7 @@ impl<'r> Writer<'r> {
 
     /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        Ok(row_key(
-            &self.table,
-            &primary_values(&self.rules, row, &self.env)?,
-        ))
+        key_of_row(&self.table, &self.rules, row, &self.env)
     }
 
     /// Computes the columns that users do not give, and checks the row.

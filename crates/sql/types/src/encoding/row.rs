@@ -57,6 +57,11 @@ const KINDS: u64 = 32;
 
 /// Appends a row. NULLs are left out. Columns in ascending order need the least space.
 pub fn encode(values: &[(u32, &Datum)], out: &mut Vec<u8>) {
+    encode_columns(values.iter().copied(), out);
+}
+
+/// The same for columns that are in no list.
+pub fn encode_columns<'a>(values: impl Iterator<Item = (u32, &'a Datum)>, out: &mut Vec<u8>) {
     let mut previous = 0u32;
     for (column, value) in values {
         if value.is_null() {
@@ -67,7 +72,20 @@ pub fn encode(values: &[(u32, &Datum)], out: &mut Vec<u8>) {
             out,
         );
         append_value(value, out);
-        previous = *column;
+        previous = column;
+    }
+}
+
+/// How many bytes of a row come before the value of a column, and how many after it.
+pub fn bytes_around(bytes: &[u8], column: u32) -> Option<(usize, usize)> {
+    let (mut rest, mut previous) = (bytes, 0);
+    loop {
+        let (next, value) = header(rest, previous)?;
+        let (found, kind) = next?;
+        (rest, previous) = (after_value(kind, value)?, found);
+        if found == column {
+            return Some((bytes.len() - value.len(), rest.len()));
+        }
     }
 }
 

@@ -125,3 +125,14 @@ fn labels_are_filled_in() {
     crate::types::text::write(&filled, Oid::RECORD.into(), &crate::Context::default(), &mut text);
     assert_eq!(text, "(\"{\"\"label 1\"\",NULL}\",\"label 2\",3)");
 }
+
+#[test]
+fn a_value_is_located_without_its_header() {
+    let (text, number, mut bytes) = (Datum::text("abc"), Datum::Int4(300), Vec::new());
+    encode(
+        &[(1, &text), (2, &Datum::Null), (300, &number), (301, &text)],
+        &mut bytes,
+    );
+    let found = [1, 2, 300, 301].map(|column| bytes_around(&bytes, column));
+    assert_eq!(found, [Some((1, 9)), None, Some((7, 5)), Some((10, 0))]);
+}

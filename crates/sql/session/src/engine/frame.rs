@@ -243,6 +243,13 @@ impl Frame {
         })
     }
 
+    /// Runs a plan that returns no rows.
+    pub(super) async fn execute(&self, planned: &StatementPlan) -> SqlResult<()> {
+        self.check_access_mode(&planned.properties)?;
+        let env = self.env_for(&planned.plan, &planned.properties).await?;
+        self.run.execute(&planned.plan, env).await
+    }
+
     /// Starts a plan whose result goes to a routine.
     pub(super) async fn open(&self, planned: &StatementPlan) -> SqlResult<Rows<'static>> {
         self.check_access_mode(&planned.properties)?;
@@ -262,16 +269,15 @@ impl Frame {
         let env = self.env_for(plan, properties).await?;
         let command = properties.command;
         if command != Command::Select && columns.is_empty() {
-            ExecutionContext::drain(self.run.rows(plan, env)).await?;
+            self.run.execute(plan, env).await?;
             return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
         }
-        let rows = self.stream(plan.clone(), env, Destination::Client);
         // All rows are written and locked before the first one is returned, however many the client
         // reads. The statement can run again until then.
         let rows = if properties.writes || properties.locks && self.run.locking.snapshot.is_some() {
-            self.run.buffered(rows, &self.env).await?
+            self.run.buffered(self.run.rows(plan, env), &self.env).await?
         } else {
-            rows
+            self.stream(plan.clone(), env, Destination::Client)
         };
         Ok(Outcome::Rows(rows, command))
     }

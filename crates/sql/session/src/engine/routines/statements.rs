@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::{ExecutionContext, Rows};
+use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::Dml;
@@ -210,20 +210,24 @@ impl Spi {
             false => NestedCall::begin(&frame, &statement.prepared.statement),
         };
         let is_kept = reading == Reading::Streaming;
-        let mut rows = frame.open(&planned.statement).await?;
-        if is_change && planned.columns.is_none() {
-            let done = ExecutionContext::drain(rows).await;
+        let rows: Rows<'static> = if is_change && planned.columns.is_none() {
+            let done = frame.execute(&planned.statement).await;
             self.follow_transaction();
             done?;
-            rows = stream::empty().boxed();
+            stream::empty().boxed()
         } else if is_change || !is_query || is_kept && self.control.is_some() {
             // The rows of a loop outlast a transaction that its body ends.
+            let rows = frame.open(&planned.statement).await?;
             let all = frame.run.buffered(rows, &frame.env).await;
             self.follow_transaction();
-            rows = all?;
-        } else if is_kept {
-            frame.run.freeze()?;
-        }
+            all?
+        } else {
+            let rows = frame.open(&planned.statement).await?;
+            if is_kept {
+                frame.run.freeze()?;
+            }
+            rows
+        };
         let opened = Opened {
             columns: planned.columns.clone(),
             rows,

@@ -20,7 +20,7 @@ pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
 use super::referential_actions::Actions;
-use super::rows::{Entry, primary_values, row_key};
+use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
@@ -86,7 +86,9 @@ impl<'r> Writer<'r> {
         run.transaction.written_tables.lock().insert(table.storage);
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
-        run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
+        if run.locking.locks_writes {
+            run.want_lock(&keys::table_version(table.storage), LockMode::RowExclusive);
+        }
         run.use_table(&table, LockMode::RowExclusive).await?;
         let writer = Self::unregistered(run, env, table, rules);
         if writer.rules.outdated_indexes.is_empty() {
@@ -239,12 +241,20 @@ impl<'r> Writer<'r> {
         Ok(new)
     }
 
+    /// The same if no value can wait.
+    pub(crate) fn with_ready_values(&self, row: &[Datum], set: &[(usize, Expr)]) -> SqlResult<Row> {
+        let mut new: Row = row.iter().take(self.table.columns.len()).cloned().collect();
+        for (position, value) in set {
+            if let Some(slot) = new.get_mut(*position) {
+                *slot = value.eval(row, &self.env)?;
+            }
+        }
+        Ok(new)
+    }
+
     /// The key of a row.
     pub(crate) fn key(&self, row: &[Datum]) -> SqlResult<Bytes> {
-        Ok(row_key(
-            &self.table,
-            &primary_values(&self.rules, row, &self.env)?,
-        ))
+        key_of_row(&self.table, &self.rules, row, &self.env)
     }
 
     /// Computes the columns that users do not give, and checks the row.
@@ -372,7 +382,10 @@ impl ExecutionContext {
             .transaction
             .locks
             .use_table(table.storage, mode, self.since());
-        if is_new && !self.transaction.written_tables.lock().contains(&table.storage) {
+        if is_new
+            && self.locking.locks_writes
+            && !self.transaction.written_tables.lock().contains(&table.storage)
+        {
             self.want_lock(&keys::table_version(table.storage), LockMode::RowShare);
         }
         if is_new && !is_broken(Rule::TableVersion) {

@@ -23,7 +23,7 @@ use super::lock_on;
 use crate::ExecutionContext;
 
 /// Each request repeats the unconfirmed locks, so one is awaited when they are so many.
-const MAX_UNCONFIRMED: usize = 128;
+const MAX_UNCONFIRMED: usize = 256;
 /// A statement with more locks awaits them.
 const MAX_LOCKS: usize = 2_048;
 const MAX_REFERENCES: usize = 4_096;

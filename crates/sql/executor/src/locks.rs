@@ -7,11 +7,13 @@
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `unawaited` | those of them that a statement need not await |
+//! | `group` | one request for those of several statements |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
 mod enforced;
 pub(crate) mod exports;
+mod group;
 mod held;
 mod rows;
 mod unawaited;
@@ -30,6 +32,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
+pub use self::group::NeededLocks;
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub use self::unawaited::{Premises, Reference};
@@ -79,6 +82,17 @@ fn table_locks(tables: &[(u32, &str)], mode: LockMode) -> (Vec<Lock>, Vec<KeyRan
         _ => None,
     });
     (locks.chain(gates).collect(), watched.collect())
+}
+
+/// Watches the fences of the locked rows, because a layer changes a row before its fold writes it.
+fn watch_fences<'a>(locks: impl Iterator<Item = &'a Lock>, watched: &mut Vec<KeyRange>) {
+    let rows = locks.filter(|lock| keys::index_of(&lock.key.0).is_some());
+    let tables: BTreeSet<u32> = rows.filter_map(|lock| keys::storage(&lock.key.0)).collect();
+    watched.extend(
+        tables
+            .into_iter()
+            .map(|storage| KeyRange::point(Key(keys::fence(storage)))),
+    );
 }
 
 pub(crate) fn span((start, end): (Bytes, Bytes)) -> KeyRange {
@@ -190,29 +204,31 @@ impl ExecutionContext {
         waiting: Waiting,
         is_awaited: bool,
     ) -> SqlResult<Option<Grant>> {
-        let Some(snapshot) = self.locking.snapshot else {
+        if self.locking.snapshot.is_none() {
             return Ok(None);
-        };
-        // A layer changes a row before its fold writes the key.
-        let rows = locks.iter().filter(|lock| keys::index_of(&lock.key.0).is_some());
-        let tables: BTreeSet<u32> = rows.filter_map(|lock| keys::storage(&lock.key.0)).collect();
-        watched.extend(
-            tables
-                .into_iter()
-                .map(|storage| KeyRange::point(Key(keys::fence(storage)))),
-        );
+        }
+        watch_fences(locks.iter(), &mut watched);
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
         let grant = match is_awaited {
             true => held.take(locks, watched, waiting).await?,
             false => held.take_unawaited(locks, watched, waiting).await?,
         };
-        if let Some(grant) = grant.as_ref().filter(|grant| grant.newest.0 > snapshot) {
+        Ok(grant.inspect(|grant| self.note_grant(grant, key)))
+    }
+
+    /// Notes whether a grant makes the statement outdated. `key`: the likeliest cause.
+    fn note_grant(&self, grant: &Grant, key: Option<Bytes>) {
+        if self
+            .locking
+            .snapshot
+            .is_some_and(|snapshot| grant.newest.0 > snapshot)
+        {
+            let held = &self.transaction.held;
             held.note_outdated(grant.newest.0);
             if let Some((observer, key)) = held.observer.as_ref().zip(key) {
                 observer.found_outdated(&key);
             }
         }
-        Ok(grant)
     }
 
     /// Locks tables in one mode. `tables`: their storage ids and names.

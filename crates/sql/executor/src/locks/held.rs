@@ -1,5 +1,6 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
+mod ahead;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,6 +101,11 @@ struct State {
     /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
     /// older than they are.
     unconfirmed: Vec<Lock>,
+    /// The locks that were granted for upcoming statements. While there are any, none is
+    /// unconfirmed.
+    ahead: BTreeSet<Lock>,
+    /// Locks that were tried for such statements, and that owners may have granted.
+    stray: Vec<Lock>,
 }
 
 #[derive(Clone, Copy)]
@@ -277,6 +283,7 @@ impl HeldLocks {
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;
+        self.release_ahead().await;
         self.release_if(|_, hold| hold.number >= mark).await;
     }
 
@@ -343,6 +350,8 @@ impl HeldLocks {
         let mut state = self.state.lock();
         state.held.clear();
         state.unconfirmed.clear();
+        state.ahead.clear();
+        state.stray.clear();
         state.locker.clone()
     }
 

@@ -21,7 +21,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::{Tenure, Waiting, lock_on, span, table_lock, wait_event};
+use super::{NeededLocks, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 
 /// A statement locks so many changed rows one by one.
@@ -57,6 +57,17 @@ struct Changed {
     rows: usize,
     /// Not all of them have locks.
     has_overflowed: bool,
+}
+
+/// Leaves the locks on tables that other sessions can write.
+fn retain_shared(locks: &mut Vec<Lock>, is_shared: impl Fn(u32) -> bool) {
+    let mut last = None;
+    locks.retain(|lock| {
+        let storage = keys::storage(&lock.key.0).unwrap_or_default();
+        let known = last.filter(|(known, _)| *known == storage);
+        last.insert(known.unwrap_or_else(|| (storage, is_shared(storage))))
+            .1
+    });
 }
 
 impl ExecutionContext {
@@ -190,6 +201,19 @@ impl ExecutionContext {
         Ok(!grant.taken.is_empty())
     }
 
+    /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.
+    pub fn needed_locks(&self, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
+        let noted = self.statement.write_locks.lock();
+        if noted.tables.iter().any(|table| table.has_overflowed) {
+            return None;
+        }
+        let mut locks = noted.locks.clone();
+        self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
+        retain_shared(&mut locks, is_shared);
+        let watched = noted.watched.clone();
+        Some(NeededLocks { locks, watched })
+    }
+
     /// Waits for the locks that were noted. `is_shared`: whether other sessions can write the table
     /// with this storage id. `plan`: that of the statement, if the commit can make up for a lock
     /// that was refused.
@@ -205,13 +229,7 @@ impl ExecutionContext {
             tables,
             ..
         } = std::mem::take(&mut *self.statement.write_locks.lock());
-        let mut last = None;
-        locks.retain(|lock| {
-            let storage = keys::storage(&lock.key.0).unwrap_or_default();
-            let known = last.filter(|(known, _)| *known == storage);
-            last.insert(known.unwrap_or_else(|| (storage, is_shared(storage))))
-                .1
-        });
+        retain_shared(&mut locks, &is_shared);
         let waiting = Waiting::of(&env.context);
         let may_wait = self.transaction.held.count() == 0;
         let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
@@ -232,6 +250,9 @@ impl ExecutionContext {
         }
         let held = &self.transaction.held;
         held.retain_uncovered(&mut locks, waiting.tenure);
+        if locks.is_empty() {
+            return Ok(());
+        }
         let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched));
         let _shown = env.context.backend.show_wait(wait_event(&locks));
         let grant = self.take(locks, watched, waiting, is_awaited).await?;

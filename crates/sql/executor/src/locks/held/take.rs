@@ -1,8 +1,9 @@
 //! Requests for locks, in an order that adds no deadlock to those of the application.
 //!
-//! Two kinds of locks can be held out of turn: the spare ones of a restarted statement, and the
-//! unconfirmed ones that follow a refused one. A transaction never waits while it has such locks.
-//! It first tries all that it needs, and after a refusal releases whatever comes later (R23b).
+//! Three kinds of locks can be held out of turn: the spare ones of a restarted statement, the
+//! unconfirmed ones that follow a refused one, and those taken ahead. A transaction never waits
+//! while it has such locks. It first tries all that it needs, and after a refusal releases whatever
+//! comes later (R23b).
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -18,7 +19,8 @@ use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
 
 impl State {
     /// What a request for these locks has to name, in order. Empty if it holds all of them.
-    fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+    pub(super) fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+        self.claim_ahead(&locks, tenure);
         let serving = |wanted: &Lock| self.held.get(wanted).copied().filter(|hold| hold.serves(tenure));
         if locks.iter().all(|wanted| serving(wanted).is_some()) {
             for wanted in &locks {
@@ -32,14 +34,18 @@ impl State {
         all.filter(|wanted| seen.insert(wanted.clone())).collect()
     }
 
-    fn may_hold_out_of_turn(&self) -> bool {
+    pub(super) fn may_hold_out_of_turn(&self) -> bool {
         let is_spare = |hold: &Hold| self.spare.contains(&hold.number);
-        !self.unconfirmed.is_empty() || !self.spare.is_empty() && self.held.values().any(is_spare)
+        !self.unconfirmed.is_empty()
+            || !self.ahead.is_empty()
+            || !self.spare.is_empty() && self.held.values().any(is_spare)
     }
 
-    /// Forgets the spare locks. Returns them, and those of `later` that it does not rely on.
+    /// Forgets the spare locks and those taken ahead. Returns them, and those of `later` that it
+    /// does not rely on.
     fn give_up(&mut self, later: &[Lock]) -> Vec<Lock> {
-        let mut released = Vec::new();
+        let mut released = Vec::from_iter(std::mem::take(&mut self.ahead));
+        released.retain(|lock| !self.held.contains_key(lock));
         self.held.retain(|held, hold| {
             let is_spare = self.spare.contains(&hold.number);
             released.extend(is_spare.then(|| held.clone()));
@@ -50,7 +56,7 @@ impl State {
     }
 
     /// Records a grant.
-    fn hold(&mut self, locks: Vec<Lock>, tenure: Tenure) {
+    pub(super) fn hold(&mut self, locks: Vec<Lock>, tenure: Tenure) {
         if !self.unconfirmed.is_empty() {
             let granted: BTreeSet<&Lock> = locks.iter().collect();
             for confirmed in self.unconfirmed.extract_if(.., |lock| granted.contains(&*lock)) {
@@ -58,6 +64,7 @@ impl State {
             }
         }
         for taken in locks {
+            self.ahead.remove(&taken);
             if !self.claim(&taken, tenure) {
                 let number = self.next;
                 self.held.entry(taken).or_insert(Hold { number, tenure }).tenure = tenure;
@@ -109,6 +116,9 @@ impl HeldLocks {
         waiting: Waiting,
     ) -> SqlResult<Option<Grant>> {
         let locks = self.state.lock().missing(locks, waiting.tenure);
+        if !locks.is_empty() {
+            self.release_ahead().await;
+        }
         let grant = self.request(&locks, watched, waiting, false).await?;
         let mut state = self.state.lock();
         match &grant {
@@ -138,11 +148,7 @@ impl HeldLocks {
             .request(locks, watched, Waiting { wait, ..waiting }, true)
             .await?;
         let Grant { taken, newest, .. } = tried.unwrap_or_default();
-        let mut free = taken
-            .iter()
-            .enumerate()
-            .take_while(|(at, taken)| at == *taken)
-            .count();
+        let mut free = free_prefix(&taken);
         let (locker, released) = {
             let mut state = self.state.lock();
             if free < locks.len() && waiting.wait == LockWait::Together {
@@ -161,7 +167,7 @@ impl HeldLocks {
     }
 
     /// Sends one request, and records nothing.
-    async fn request(
+    pub(super) async fn request(
         &self,
         locks: &[Lock],
         watched: Vec<KeyRange>,
@@ -212,6 +218,15 @@ impl HeldLocks {
             LockOutcome::Unsupported => Ok(None),
         }
     }
+}
+
+/// How many locks come before the first that a try has not taken.
+pub(super) fn free_prefix(taken: &[usize]) -> usize {
+    taken
+        .iter()
+        .enumerate()
+        .take_while(|(at, taken)| at == *taken)
+        .count()
 }
 
 fn deadlock(cycle: &[u64]) -> SqlError {

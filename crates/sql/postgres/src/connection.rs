@@ -5,6 +5,7 @@ mod extended;
 mod notifications;
 mod replication;
 mod simple;
+mod upcoming;
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use meridian_sql_types::session::{Execution, Portal, Prepared, Statement, is_mis
 use meridian_sql_types::{Oid, interrupt};
 
 use super::Connection;
+use super::upcoming::RestOfPipeline;
 use crate::channel::{Sent, is_commit};
 use crate::statements::{Bound, Progress, check_name};
 use crate::stop::Stop;
@@ -194,6 +195,10 @@ impl Connection {
                 let formats = bound.formats.clone();
                 if self.channel.io.is_sync_next() {
                     self.channel.session.expect_sync();
+                } else if self.channel.session.wants_upcoming(&prepared.statement)
+                    && let Some(rest) = RestOfPipeline::new(self.channel.io.unread(), self.named.unnamed())
+                {
+                    self.channel.session.expect_upcoming(Box::new(rest));
                 }
                 self.start(&prepared, parameters, &formats, limit).await?
             }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use meridian_sql_types::session::Statement;
+use meridian_sql_types::session::{Statement, StatementKind};
 
 use super::Connection;
+use super::upcoming::RestOfQuery;
 use crate::channel::is_commit;
 use crate::stop::Stop;
 
@@ -19,15 +20,26 @@ impl Connection {
         {
             return Ok(tag);
         }
-        let statements = self.parse_text(text)?;
+        let mut statements = self.parse_text(text)?;
         self.channel.send_notices();
         if statements.len() > 1 {
             self.channel.session.begin_implicit_block();
         }
         let mut last = None;
-        for statement in statements.iter().filter(|statement| !statement.is_empty()) {
+        let mut shared: Option<Arc<[Arc<Statement>]>> = None;
+        statements.retain(|statement| !statement.is_empty());
+        for (position, statement) in statements.iter().enumerate() {
             if let Some(tag) = last.take() {
                 self.channel.complete(tag);
+            }
+            let next = statements.get(position + 1);
+            if next.is_some_and(|next| next.kind == StatementKind::Other)
+                && self.channel.session.wants_upcoming(statement)
+            {
+                self.channel.session.expect_upcoming(Box::new(RestOfQuery {
+                    statements: shared.get_or_insert_with(|| statements.as_slice().into()).clone(),
+                    position: position + 1,
+                }));
             }
             last = Some(self.run_statement(statement).await?);
         }

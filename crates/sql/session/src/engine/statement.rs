@@ -16,6 +16,7 @@ use super::client::EngineSession;
 use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::{Frame, parameter_values};
+use super::group::is_plain;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
@@ -190,7 +191,9 @@ impl EngineSession {
         {
             return Ok(execution);
         }
-        Ok(self.run_planned(prepared, Plannable::Dml(dml), params).await?.1)
+        let (_, execution) = self.run_planned(prepared, Plannable::Dml(dml), params).await?;
+        self.leave_group().await;
+        Ok(execution)
     }
 
     /// Plans a statement and starts it, again if it is outdated. An autocommit statement that
@@ -210,7 +213,7 @@ impl EngineSession {
             }
             Box::pin(self.begin_transaction(expected)).await?;
         }
-        let (mut earlier, mut attempt, mut contender) = (Effects::default(), 0, Contender::default());
+        let (mut earlier, mut attempt, mut contender) = (self.block.group.values(), 0, Contender::default());
         let is_autocommit = self.block.is_autocommit();
         let held = self
             .open
@@ -229,6 +232,10 @@ impl EngineSession {
                 Err(error) if self.was_just_described(prepared) => return Err(changed_meanwhile(error)),
                 plan => plan?,
             };
+            // The schema may have changed since the rehearsal.
+            if self.block.group.is_running() && !is_plain(&plan) {
+                self.end_group().await;
+            }
             if !plan.properties.writes && !plan.properties.locks {
                 let outcome = frame.start(&plan).await?;
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
@@ -247,6 +254,7 @@ impl EngineSession {
             if let Some((held, mark)) = &held {
                 held.restart_statement(*mark);
             }
+            self.block.group.restart();
             earlier = frame.run.take_effects();
             self.context.take_requests();
             self.context.objects.take_notices();
@@ -290,7 +298,7 @@ impl EngineSession {
             }
             frame.start(plan).await
         };
-        let result = self.lock_changes(frame, &plan.plan, started).await;
+        let result = self.lock_changes(frame, plan, started).await;
         let restart = match (result.as_ref().err(), start) {
             (_, None) => None,
             (Some(error), _) if has_ended_wait(error) => None,
@@ -324,7 +332,7 @@ impl EngineSession {
     async fn lock_changes(
         &mut self,
         frame: &Frame,
-        plan: &Plan,
+        plan: &StatementPlan,
         started: SqlResult<Outcome>,
     ) -> SqlResult<Outcome> {
         let outcome = started?;
@@ -338,7 +346,12 @@ impl EngineSession {
                 Box::pin(self.engine.note_discards(open)).await?;
             }
         }
-        self.lock_writes_of(frame, Some(plan)).await.map(|()| outcome)
+        if let Some(upcoming) = self.block.group.upcoming.take() {
+            Box::pin(self.begin_group(frame, plan, upcoming)).await?;
+        }
+        self.lock_writes_of(frame, Some(&*plan.plan))
+            .await
+            .map(|()| outcome)
     }
 
     /// READ COMMITTED: waits for the locks on what a statement has written.

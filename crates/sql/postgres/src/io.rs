@@ -257,6 +257,11 @@ impl Io {
         request::is_sync(&self.input)
     }
 
+    /// What has arrived of the next messages.
+    pub(crate) fn unread(&self) -> &[u8] {
+        &self.input
+    }
+
     /// Takes the messages that execute the unnamed statement, if they come next and are short.
     pub(crate) fn take_execution(&mut self) -> Option<BytesMut> {
         let length = request::execution_length(&self.input).filter(|length| *length <= READ_BYTES)?;

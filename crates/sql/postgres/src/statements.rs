@@ -98,6 +98,10 @@ impl Named {
         }
     }
 
+    pub(crate) fn unnamed(&self) -> Option<Arc<Prepared>> {
+        self.unnamed.clone()
+    }
+
     pub(crate) fn statement_to_execute(&self, name: &str, context: &Context) -> Result<Arc<Prepared>, Stop> {
         match name {
             "" => self.statement(name, context),

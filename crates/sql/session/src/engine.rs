@@ -20,6 +20,7 @@
 //! | `compatible` | lets a commit pass compatible locks and schema changes |
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
+//! | `group` | locks once for statements that have arrived together |
 //! | `conflict_queue` | queues the losers of conflicts |
 //! | `conflict` | names the row of a conflict |
 //! | `contention_stats` | counts conflicts and waits by row and statement; traces commits |
@@ -67,6 +68,7 @@ mod discards;
 mod explain;
 mod frame;
 mod garbage;
+mod group;
 mod imported;
 mod inlining;
 mod jobs;

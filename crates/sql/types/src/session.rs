@@ -6,6 +6,7 @@ mod named_statement;
 mod objects;
 mod refusal;
 mod replication;
+mod upcoming;
 
 use std::any::Any;
 use std::ops::Range;
@@ -21,6 +22,7 @@ pub use self::named_statement::{NamedStatement, Reparse};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, SessionObjects};
 pub use self::refusal::Refusal;
 pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, WalSender};
+pub use self::upcoming::{Given, Invocation, Upcoming};
 use crate::error::ErrorNames;
 use crate::memory::Held;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
@@ -267,6 +269,14 @@ pub trait Session: Send {
     /// The next statement is the only one of its transaction, unless a block is open: Sync follows.
     /// [`Session::execute`] may then commit it, before the client gets any result.
     fn expect_sync(&mut self) {}
+
+    /// Whether it wants [`Session::expect_upcoming`] before it executes this statement.
+    fn wants_upcoming(&self, _statement: &Statement) -> bool {
+        false
+    }
+
+    /// These statements have arrived behind the next one, which may ask for their locks too.
+    fn expect_upcoming(&mut self, _upcoming: Box<dyn Upcoming>) {}
 
     /// A flag that is set while a statement's own commit is on its way, and after it has succeeded.
     /// Cancelling the statement then would tell the client that nothing has happened.

@@ -96,6 +96,8 @@ pub(super) struct Properties {
     pub(super) implied_reads: Vec<u32>,
     /// Whether it calls a volatile function or any routine, which may leave work for the commit.
     pub(super) may_have_effects: bool,
+    /// Whether it calls no routine, and no volatile or waiting function but `nextval`.
+    pub(super) is_foreseeable: bool,
     /// About the memory of one of its plans.
     pub(super) bytes: usize,
 }
@@ -190,7 +192,9 @@ impl Properties {
                 implied_reads.push(table.storage);
             }
         });
+        let mut is_foreseeable = true;
         plan.visit_exprs(&mut |node| {
+            is_foreseeable &= super::group::is_foreseeable(node);
             bytes += NODE_BYTES + node.as_constant().map_or(0, size::heap);
             may_have_effects |= node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. });
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
@@ -206,6 +210,7 @@ impl Properties {
             uses_user_objects,
             implied_reads,
             may_have_effects,
+            is_foreseeable,
             bytes,
         }
     }

@@ -13,7 +13,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
     Batch, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
-    TransactionStatus, misdescribed,
+    TransactionStatus, Upcoming, misdescribed,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 
@@ -155,6 +155,14 @@ impl Session for EngineSession {
         }
     }
 
+    fn wants_upcoming(&self, statement: &Statement) -> bool {
+        self.may_begin_group(statement)
+    }
+
+    fn expect_upcoming(&mut self, upcoming: Box<dyn Upcoming>) {
+        self.block.group.upcoming = Some(upcoming);
+    }
+
     fn commit_flag(&self) -> Arc<AtomicBool> {
         self.is_committing.clone()
     }
@@ -233,6 +241,7 @@ impl Session for EngineSession {
         async move {
             self.arrival = Arrival::Pipelined;
             self.sending.clear();
+            self.end_group().await;
             let mut result = Ok(());
             if !self.block.is_explicit() {
                 if !self.building.is_empty() {

@@ -73,7 +73,8 @@ fn single() -> Vec<Case> {
         ),
         case("ALTER TABLE", [1, 2], each(["ALTER TABLE review ADD c# int"])),
         case("update, ROLLBACK", [0, 1], rolled_back([update])),
-        case("update, ROLLBACK TO, insert", [1, 2], committed(undone)),
+        // Within a savepoint, an insert awaits its locks.
+        case("update, ROLLBACK TO, insert", [1, 3], committed(undone)),
         case("two updates of one row", [1, 2], committed([update, update])),
         case(
             "FOR UPDATE, update of that row",
@@ -99,6 +100,7 @@ fn sized(times: usize) -> Vec<Case> {
     // From about 10,000 keys on, a commit is large and takes several steps.
     let loaded = (1_000 * times).min(9_000);
     let together = Vec::from_iter((1..=few).map(update)).join("; ");
+    let pairs = Vec::from_iter((1..=few).flat_map(|id| [update(id), insert(id)])).join("; ");
     let copy = Step::Copy(
         "COPY sale (item) FROM STDIN".to_owned(),
         "1\n2\n".repeat(copied / 2),
@@ -118,6 +120,11 @@ fn sized(times: usize) -> Vec<Case> {
             format!("{few} updates in one message"),
             [1, 2],
             vec![Step::Simple(together.clone())],
+        ),
+        case(
+            format!("block of {few} updates, each with an insert, in one message"),
+            [1, 2],
+            vec![Step::Simple(format!("BEGIN; {pairs}; COMMIT"))],
         ),
         case(
             format!("{few} updates in a pipeline"),

@@ -42,8 +42,10 @@ impl ClusterVersion {
     pub const NODE_LIVENESS: Self = Self(10);
     /// Every SQL node deletes the guard key of the catalog when it changes a permanent object.
     pub const CATALOG_GUARD: Self = Self(11);
+    /// SQL nodes leave markers of strong table locks, and expect PostgreSQL's weaker lock modes.
+    pub const WEAK_LOCKS: Self = Self(12);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::CATALOG_GUARD;
+    pub const SUPPORTED: Self = Self::WEAK_LOCKS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

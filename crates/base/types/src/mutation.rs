@@ -306,11 +306,19 @@ pub enum Rule {
     LeaseRenewal,
     /// A later write of a key cancels its expiry.
     ExpiryOverwrite,
+    /// R23b: a reference whose lock was not awaited is checked again before the commit.
+    UnawaitedReference,
+    /// SQL: a writer passes a schema change only if its writes are valid under the new definition.
+    CompatibleChange,
+    /// SQL: the holder of FOR KEY SHARE conflicts with a change of any key of its row.
+    KeyShare,
+    /// SQL: `setval` and RESTART void the values of the sequence that were reserved ahead.
+    VoidReserved,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 133] = [
+    pub const ALL: [Self; 137] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -444,6 +452,10 @@ impl Rule {
         Self::LockGuard,
         Self::LeaseRenewal,
         Self::ExpiryOverwrite,
+        Self::UnawaitedReference,
+        Self::CompatibleChange,
+        Self::KeyShare,
+        Self::VoidReserved,
     ];
 
     /// Its name on the command line.
@@ -582,6 +594,10 @@ impl Rule {
             Self::LockGuard => "lock-guard",
             Self::LeaseRenewal => "lease-renewal",
             Self::ExpiryOverwrite => "expiry-overwrite",
+            Self::UnawaitedReference => "unawaited-reference",
+            Self::CompatibleChange => "compatible-change",
+            Self::KeyShare => "key-share",
+            Self::VoidReserved => "void-reserved",
         }
     }
 }

@@ -14,6 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
 use meridian_types::LockMode;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -70,12 +71,37 @@ impl TransactionState {
         });
     }
 
+    /// After its commit has taken a newer snapshot: checks the versions that no statement has. A
+    /// refused attempt may have been the first to use a table, and the checks for LOCK TABLE leave
+    /// out a table that the newer catalog lacks.
+    pub(super) fn check_versions(&self) {
+        for used in self.scope.locks.uses() {
+            let is_needed =
+                !used.lock.mode.excludes_checks() || used.compatibility == Compatibility::Incompatible;
+            if is_needed && !is_broken(Rule::TableVersion) {
+                let version = keys::table_version(used.lock.storage);
+                self.workspace.check_key_since(version, used.lock.since);
+            }
+        }
+    }
+
     /// Lets the commit pass the writes of its tables' versions up to the snapshot, whose catalog it
     /// has followed. The markers of table locks then show whether a conflicting lock has made one.
     /// Returns the new floors, or `None` after an incompatible schema change.
     pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
-        let now = self.workspace.snapshot()?;
-        let uses = self.scope.locks.uses();
+        // Without layers, an older node may write a version in place of guard keys, and no marker.
+        let now = self
+            .workspace
+            .snapshot()
+            .filter(|_| self.workspace.is_unlimited())?;
+        let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
+        for used in &mut uses {
+            if let Some(Some(granted)) = late_grants.get(&used.lock.storage)
+                && used.compatibility == Compatibility::Unchanged
+            {
+                used.lock.since = now.min(*granted).max(used.lock.since);
+            }
+        }
         let mut floors = BTreeMap::new();
         for used in &uses {
             let floor = match (used.compatibility, used.lock.mode) {
@@ -88,11 +114,18 @@ impl TransactionState {
             let known = floors.entry(used.lock.storage).or_insert(floor);
             *known = floor.min(*known);
         }
-        floors.retain(|storage, _| self.is_open_to_others(*storage));
+        floors.retain(|storage, _| {
+            // The refusal of such a table will show from when its markers count.
+            let is_undecided = self.is_redoable()
+                && self.has_skipped_grant(&keys::table_version(*storage))
+                && !late_grants.contains_key(storage);
+            self.is_open_to_others(*storage) && !is_undecided
+        });
+        for (storage, floor) in &floors {
+            self.workspace.set_floor(keys::table_version(*storage), *floor);
+        }
         for lock in uses.iter().map(|used| used.lock) {
-            if let Some(floor) = floors.get(&lock.storage).filter(|floor| **floor > lock.since) {
-                self.workspace
-                    .set_floor(keys::table_version(lock.storage), *floor);
+            if floors.get(&lock.storage).is_some_and(|floor| *floor > lock.since) {
                 for span in conflicting_markers(lock.storage, lock.mode) {
                     self.workspace.check_span_since(span, lock.since);
                 }
@@ -206,4 +239,7 @@ pub(super) struct Refined {
     pub(super) checks_markers_by_row: bool,
     /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
     pub(super) marks_locked_rows: bool,
+    /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
+    /// have done the same there, if the table is defined as before.
+    pub(super) late_grants: BTreeMap<u32, Option<u64>>,
 }

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | a row, exclusively or by changing it | the row | the row's markers |
 //! | a row, exclusively, beside a holder of SHARE | a marker of the row | the row and its markers |
-//! | a row, shared | a marker of the row | the row, or for FOR KEY SHARE its guard key |
+//! | a row, shared | a marker of the row | the row |
 //! | more rows than it can write | the version key and a marker | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
@@ -227,21 +227,6 @@ impl TransactionState {
         self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
     }
 
-    /// The key that must be unchanged for a shared lock on a row. Guard keys are written only while
-    /// a table is referenced, and only READ COMMITTED knows that of the time of its lock.
-    fn key_to_keep(&self, row: &LockedRow) -> Bytes {
-        let is_guarded = row.mode == LockMode::ForKeyShare
-            && self.is_read_committed()
-            && keys::storage(&row.key)
-                .and_then(|storage| self.shared_table(storage))
-                .is_some_and(|table| self.before.references_to(table.oid).next().is_some());
-        if is_guarded {
-            keys::guard(&row.key)
-        } else {
-            row.key.clone()
-        }
-    }
-
     /// Writes locked rows back as they are, or their markers, as long as they fit.
     async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
         let mut done = 0;
@@ -258,7 +243,7 @@ impl TransactionState {
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
-                    self.workspace.check_key_since(self.key_to_keep(row), *since);
+                    self.workspace.check_key_since(key.clone(), *since);
                     if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);

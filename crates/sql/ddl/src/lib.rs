@@ -165,7 +165,7 @@ impl<'a> Ddl<'a> {
         Box::pin(ddl.follow_types()).await?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
-        ddl.store(locks::may_spare_writers(tree)).await?;
+        ddl.store(ddl.may_spare_writers(tree)).await?;
         ddl.note_locks(tree, named?);
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,

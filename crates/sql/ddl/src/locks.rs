@@ -10,6 +10,7 @@ use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
 use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -18,6 +19,11 @@ use super::Ddl;
 impl Ddl<'_> {
     /// Tells the transaction which locks the statement needs. It has run already.
     pub(super) fn note_locks(&self, statement: &ast::Ddl, named: Vec<(Oid, LockMode)>) {
+        // On an older node, a new version also fails the holders of rows.
+        let for_version = match Feature::WeakLocks.is_enabled(&*self.run.txn) {
+            true => ShareRowExclusive,
+            false => Exclusive,
+        };
         let mut locks = BTreeMap::new();
         let mut need = |(relation, mode): (Oid, LockMode)| {
             let known = locks.entry(relation).or_insert(mode);
@@ -38,8 +44,8 @@ impl Ddl<'_> {
             }
         }
         for table in self.before.differing_tables(&self.catalog) {
-            if !(may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
-                need((table.oid, ShareRowExclusive));
+            if !(self.may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
+                need((table.oid, for_version));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {
@@ -52,14 +58,14 @@ impl Ddl<'_> {
         for table in self.catalog.differing_tables(&self.before) {
             for key in &table.foreign_keys {
                 if key_in(&self.before, table.oid, key).is_none() {
-                    need((key.to, ShareRowExclusive));
+                    need((key.to, for_version));
                 }
             }
         }
         if matches!(statement, ast::Ddl::Publication(_)) {
             self.republished_tables()
                 .iter()
-                .for_each(|table| need((table.oid, ShareRowExclusive)));
+                .for_each(|table| need((table.oid, for_version)));
         }
         self.add_locks(&locks);
     }
@@ -79,6 +85,18 @@ impl Ddl<'_> {
                 _ => LockMode::ForUpdate,
             };
             locks.add_schema_locks([SchemaLock::Descriptor(table.oid, mode)]);
+        }
+    }
+
+    /// Whether a statement may leave the version of a table as it is. Others may store an unchanged
+    /// descriptor in order to stop its writers, as ALTER DOMAIN does.
+    pub(super) fn may_spare_writers(&self, statement: &ast::Ddl) -> bool {
+        match statement {
+            _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
+            ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
+            ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
+            ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
+            _ => false,
         }
     }
 
@@ -138,17 +156,6 @@ impl Ddl<'_> {
         };
         // With IF EXISTS, the relation may be missing.
         Ok(Vec::from_iter(self.relation_named(name).map(|oid| (oid, mode))))
-    }
-}
-
-/// Whether a statement may leave the version of a table as it is. Others may store an unchanged
-/// descriptor in order to stop its writers, as ALTER DOMAIN does.
-pub(super) fn may_spare_writers(statement: &ast::Ddl) -> bool {
-    match statement {
-        ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
-        ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
-        ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
-        _ => false,
     }
 }
 

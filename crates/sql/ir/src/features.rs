@@ -52,6 +52,8 @@ pub enum Feature {
     NodeLiveness,
     /// Every change of a permanent object deletes the guard key of the catalog.
     CatalogGuard,
+    /// Every table lock leaves a marker of its mode, so compatible holders need not conflict.
+    WeakLocks,
 }
 
 impl Feature {
@@ -77,6 +79,7 @@ impl Feature {
             }
             Self::NodeLiveness => ClusterVersion::NODE_LIVENESS,
             Self::CatalogGuard => ClusterVersion::CATALOG_GUARD,
+            Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
         }
     }
 

@@ -104,10 +104,12 @@ impl TransactionState {
         Ok(())
     }
 
-    /// The strongest mode in which it holds a table, if that excludes the writers.
+    /// The mode in which it writes the version of a table, if it has locked out the writers.
     pub(super) fn strong_mode(&self, storage: u32) -> Option<LockMode> {
         let mut modes = LockMode::ALL.into_iter();
-        modes.rfind(|mode| mode.excludes_checks() && self.scope.held.has(&table_lock(storage, *mode)))
+        modes
+            .rfind(|mode| mode.excludes_checks() && self.scope.held.has(&table_lock(storage, *mode)))
+            .map(|mode| self.mode_for_cluster(mode))
     }
 
     /// Whether it has a token, and must not wait in its commit: that has one attempt, which stands

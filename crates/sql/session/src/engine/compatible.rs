@@ -44,7 +44,7 @@ impl TransactionState {
             return is_gate.then_some(CoarseCheck::Gate);
         }
         if *key == keys::table_version(storage) {
-            return Some(CoarseCheck::Version);
+            return self.workspace.has_weak_locks().then_some(CoarseCheck::Version);
         }
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
@@ -89,11 +89,11 @@ impl TransactionState {
     /// has followed. The markers of table locks then show whether a conflicting lock has made one.
     /// Returns the new floors, or `None` after an incompatible schema change.
     pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
-        // Without layers, an older node may write a version in place of guard keys, and no marker.
+        // The strong locks and migrations of an older node leave no markers.
         let now = self
             .workspace
             .snapshot()
-            .filter(|_| self.workspace.is_unlimited())?;
+            .filter(|_| self.workspace.has_weak_locks())?;
         let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
         for used in &mut uses {
             if let Some(Some(granted)) = late_grants.get(&used.lock.storage)

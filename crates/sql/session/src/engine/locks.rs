@@ -59,7 +59,7 @@ impl TransactionState {
         let mut covered = BTreeMap::new();
         for LockedTable { storage, mode, since } in self.enforce_table_locks(!rows.is_empty()).await? {
             if let Some(table) = self.shared_table(storage).filter(|_| !is_broken(Rule::TableLock)) {
-                for span in conflicting_markers(storage, mode)
+                for span in conflicting_markers(storage, self.mode_for_cluster(mode))
                     .into_iter()
                     .chain([rows_of(table)])
                 {
@@ -99,6 +99,15 @@ impl TransactionState {
         rows.retain(|row| !row.is_written);
         self.enforce_row_locks(&rows).await?;
         self.write_guards().await
+    }
+
+    /// What a mode that excludes writers amounts to. The markers of older nodes show no mode, and
+    /// their holders of rows fail on every new version of a table.
+    pub(super) fn mode_for_cluster(&self, mode: LockMode) -> LockMode {
+        match self.workspace.has_weak_locks() {
+            true => mode,
+            false => mode.max(LockMode::Exclusive),
+        }
     }
 
     /// Checks the markers of the rows of a table that it has written or locked exclusively.
@@ -229,6 +238,8 @@ impl TransactionState {
 
     /// Writes locked rows back as they are, or their markers, as long as they fit.
     async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
+        // Older nodes do not check the marker of an exclusive lock.
+        let may_mark = self.workspace.has_weak_locks();
         let mut done = 0;
         'fitting: for chunk in rows.chunks(CHUNK).filter(|_| !is_broken(Rule::RowLock)) {
             let keys = chunk.iter().map(|row| row.key.clone()).collect();
@@ -248,12 +259,16 @@ impl TransactionState {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);
                     }
-                } else if self.is_beside_share(storage) {
+                } else if may_mark && self.is_beside_share(storage) {
                     self.workspace.delete(keys::exclusive_marker(key)).await?;
                     self.workspace.check_key_since(key.clone(), *since);
                 } else {
                     // A holder of SHARE would take the row for changed, so its gate refuses this.
-                    if self.is_redoable() && self.locking_snapshot().is_some() && !self.has_written(storage) {
+                    if may_mark
+                        && self.is_redoable()
+                        && self.locking_snapshot().is_some()
+                        && !self.has_written(storage)
+                    {
                         self.workspace.check_key_since(share_gate(storage), *since);
                     }
                     // Without a value, this transaction or a later one has deleted the row.
@@ -309,7 +324,10 @@ impl TransactionState {
         };
         let mut locks = Vec::new();
         for storage in storages {
-            locks.push(table_lock(*storage, LockMode::ShareRowExclusive));
+            locks.push(table_lock(
+                *storage,
+                self.mode_for_cluster(LockMode::ShareRowExclusive),
+            ));
             let descriptor = self
                 .shared_table(*storage)
                 .map(|table| keys::descriptor(table.oid));

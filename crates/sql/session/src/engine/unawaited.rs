@@ -25,7 +25,10 @@ use super::transaction::TransactionState;
 impl TransactionState {
     /// Whether the commit has all means to make up for a refused lock.
     pub(super) fn may_skip_grants(&self) -> bool {
-        self.is_redoable() && self.log.obstacle().is_none() && !self.changes_schema()
+        self.workspace.has_weak_locks()
+            && self.is_redoable()
+            && self.log.obstacle().is_none()
+            && !self.changes_schema()
     }
 
     /// Whether a statement has gone on without the grant for this key.

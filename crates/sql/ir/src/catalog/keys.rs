@@ -66,6 +66,7 @@ mod replication;
 use bytes::{BufMut, Bytes};
 
 use meridian_sql_types::Oid;
+use meridian_types::LockMode;
 
 pub use replication::{
     outbox_database, slot, slot_lock, subscription, subscription_copies, subscription_copy,
@@ -526,6 +527,19 @@ pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
 }
 
+/// The lowest number for the markers of a mode. They follow the markers of rows, in an order that
+/// keeps those of conflicting modes together.
+pub fn first_marker(mode: LockMode) -> u64 {
+    let first_byte = match mode {
+        LockMode::RowShare => b't',
+        LockMode::Share => b'u',
+        LockMode::ShareRowExclusive => b'v',
+        LockMode::Exclusive | LockMode::AccessExclusive => b'w',
+        _ => b'x',
+    };
+    u64::from(first_byte) << 56
+}
+
 /// Whether a key lies among the guard keys of its table.
 pub fn is_guard(key: &[u8]) -> bool {
     index_of(key) == Some(0) && after_index(key).starts_with(b"g")
@@ -546,7 +560,7 @@ fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
 pub fn row_beside(key: &[u8], primary: u32) -> Option<Bytes> {
     let storage = storage(key)?;
     let (kind, rest) = key.strip_prefix(index(storage, 0).as_slice())?.split_first()?;
-    // The markers of table locks have eight random bytes.
+    // The markers of table locks have eight bytes.
     (matches!(kind, b'g' | b's') && rest.len() != 7).then(|| [&index(storage, primary), rest].concat().into())
 }
 
@@ -643,6 +657,28 @@ mod tests {
     use meridian_types::TableKey;
 
     use super::*;
+
+    #[test]
+    fn markers_are_those_of_release_0_1_23() {
+        for (mode, stored) in [
+            (LockMode::RowShare, b"t\0\0\0\0\0\0\0"),
+            (LockMode::Share, b"u\0\0\0\0\0\0\0"),
+            (LockMode::ShareRowExclusive, b"v\0\0\0\0\0\0\0"),
+            (LockMode::Exclusive, b"w\0\0\0\0\0\0\0"),
+            (LockMode::AccessExclusive, b"w\0\0\0\0\0\0\0"),
+            (LockMode::RowExclusive, b"x\0\0\0\0\0\0\0"),
+        ] {
+            assert_eq!(
+                lock_marker(7, first_marker(mode)),
+                [&index(7, 0)[..], stored].concat()
+            );
+        }
+        let row = [&index(7, 1)[..], b"k"].concat();
+        assert_eq!(
+            exclusive_marker(&row),
+            [&index(7, 0)[..], b"sk\0\0\0\0\0\0\0\0\0"].concat()
+        );
+    }
 
     #[test]
     fn the_store_recognises_the_control_keys_of_a_table_in_every_database() {

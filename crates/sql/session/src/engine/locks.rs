@@ -196,7 +196,7 @@ impl TransactionState {
         let number = match lock.mode {
             // Its holders conflict by writing the same marker.
             LockMode::ShareUpdateExclusive => 0,
-            mode => first_marker(mode) | (identifier() >> 8),
+            mode => keys::first_marker(mode) | (identifier() >> 8),
         };
         let marker = keys::lock_marker(lock.storage, number);
         self.workspace.write_since(marker, None, lock.since).await
@@ -359,23 +359,10 @@ fn exclusive(storage: u32, since: u64) -> LockedTable {
     LockedTable { storage, mode, since }
 }
 
-/// The lowest number for the markers of a mode. They follow the markers of rows, in an order that
-/// keeps those of conflicting modes together.
-fn first_marker(mode: LockMode) -> u64 {
-    let first_byte = match mode {
-        LockMode::RowShare => b't',
-        LockMode::Share => b'u',
-        LockMode::ShareRowExclusive => b'v',
-        LockMode::Exclusive | LockMode::AccessExclusive => b'w',
-        _ => b'x',
-    };
-    u64::from(first_byte) << 56
-}
-
 /// The markers of the locks that conflict with one on a table.
 pub(super) fn conflicting_markers(storage: u32, mode: LockMode) -> Vec<(Bytes, Bytes)> {
     use LockMode::{Exclusive, RowExclusive, RowShare, Share, ShareRowExclusive, ShareUpdateExclusive};
-    let first = |mode| keys::lock_marker(storage, first_marker(mode));
+    let first = |mode| keys::lock_marker(storage, keys::first_marker(mode));
     let (start, end) = keys::lock_markers(storage);
     let (of_rows, _) = keys::all_share_markers(storage);
     match mode {

@@ -86,6 +86,9 @@ const PATHS: &[(&str, u64)] = &[
     ("older-positions", 300),
     ("deadlock-across", 200),
     ("other-history", 300),
+    ("version-passed", 300),
+    ("keys-compared", 300),
+    ("late-grant", 300),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

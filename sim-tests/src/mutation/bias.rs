@@ -190,7 +190,15 @@ impl Mutation {
             Self::Rule(Rule::SharedMarker) => {
                 ("SQL clients that reserve desks, lost locks", sql::losing_desks)
             }
-            Self::Rule(Rule::GuardKey) => ("SQL clients with foreign keys, lost locks", sql::losing_parents),
+            Self::Rule(Rule::CompatibleChange) => (
+                "SQL clients, new indexes and constraints, no faults",
+                sql::constraining,
+            ),
+            Self::Rule(Rule::KeyShare) => ("SQL clients that share keys, no faults", sql::sharing_keys),
+            Self::Rule(Rule::VoidReserved) => ("SQL clients that set a sequence, no faults", sql::paying),
+            Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
+                ("SQL clients with foreign keys, lost locks", sql::losing_parents)
+            }
             Self::Rule(
                 Rule::LockedCommit
                 | Rule::LockQueue

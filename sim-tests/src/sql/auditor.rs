@@ -164,7 +164,7 @@ async fn abandoned(
 const fn rule(work: Work) -> &'static str {
     match work {
         Work::Transfers => "SQL: the sum of all accounts is constant",
-        Work::Names => "SQL: names are unique",
+        Work::Names => "SQL: names are unique and allowed",
         Work::Families => "SQL: every child has its parent",
         Work::Counters => "SQL: every increment counts once",
         Work::Forms => "SQL: rows fit the schema",

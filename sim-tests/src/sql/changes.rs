@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use super::session::Session;
-use super::{Process, Work, families, forms, payments};
+use super::{Process, Work, families, forms, names, payments};
 use crate::workload::Phase;
 
 /// How often the schema changes after the faults, when every client must make progress.
@@ -36,6 +36,12 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE person RENAME TO human; ALTER TABLE human RENAME TO person",
             "REINDEX INDEX person_name",
             "TRUNCATE person",
+            "ALTER TABLE person ALTER name SET DEFAULT 'nobody'",
+            "ALTER TABLE person ALTER name DROP DEFAULT",
+            "ALTER TABLE person DROP CONSTRAINT IF EXISTS allowed",
+            names::FORBID,
+            names::FORBID_NEW,
+            names::VALIDATE,
         ],
         Work::Families => &[
             "CREATE INDEX IF NOT EXISTS child_parent ON child (parent)",
@@ -45,6 +51,13 @@ const fn changes(work: Work) -> &'static [&'static str] {
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent",
             "ALTER TABLE child DROP CONSTRAINT family;
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent ON DELETE CASCADE",
+            "ALTER TABLE child DROP CONSTRAINT family;
+             ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent NOT VALID",
+            "ALTER TABLE child VALIDATE CONSTRAINT family",
+            "DROP INDEX IF EXISTS parent_name; CREATE INDEX parent_name ON parent (name)",
+            "DROP INDEX IF EXISTS pet_parent; CREATE INDEX pet_parent ON pet (parent)",
+            "ALTER TABLE pet ADD COLUMN IF NOT EXISTS legs int NOT NULL DEFAULT 4",
+            "ALTER TABLE pet DROP COLUMN IF EXISTS legs",
             // Rewrites the table.
             "ALTER TABLE parent ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
             "ALTER TABLE parent DROP COLUMN IF EXISTS token",
@@ -81,6 +94,8 @@ const fn changes(work: Work) -> &'static [&'static str] {
         Work::Desks => &[
             "CREATE INDEX IF NOT EXISTS reservation_desk ON reservation (desk)",
             "DROP INDEX IF EXISTS reservation_desk",
+            "CREATE TABLE IF NOT EXISTS lanyard (badge int REFERENCES badge)",
+            "DROP TABLE IF EXISTS lanyard",
             "ALTER TABLE desk ADD COLUMN IF NOT EXISTS token uuid DEFAULT gen_random_uuid()",
             "ALTER TABLE desk DROP COLUMN IF EXISTS token",
         ],
@@ -135,8 +150,13 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
         };
         if let Err(error) = result {
             let may_deadlock = process.may_deadlock(*work);
-            let expected = may_deadlock.then_some(state::DEADLOCK_DETECTED);
-            notes.judge(&session.name, &error, expected.as_slice());
+            let mut expected = match change.copied() {
+                Some(names::FORBID) => vec![state::CHECK_VIOLATION],
+                Some(names::VALIDATE) => vec![state::CHECK_VIOLATION, state::UNDEFINED_OBJECT],
+                _ => Vec::new(),
+            };
+            expected.extend(may_deadlock.then_some(state::DEADLOCK_DETECTED));
+            notes.judge(&session.name, &error, &expected);
         }
         session.leave().await;
         let mean = match control.phase.get() {

@@ -1,15 +1,17 @@
 //! Desks that are reserved under locks which exclude each other at every isolation level, and
-//! visited under shared locks while they are open.
+//! visited under shared locks while they are open. Permits copy the code of a badge under FOR KEY
+//! SHARE, without a foreign key.
 //!
 //! ```text
 //! in every snapshot: ∀ desk: |reservations of the desk| ≤ 1, and a closed desk has no visit
+//! in every snapshot: ∀ permit: permit.code = badge.code
 //! ```
 
 use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::session::{Session, integer};
+use super::session::{NO_REPLAY, Session, integer};
 
 /// The desk that is reserved under a lock on its row, or on its table.
 const BY_ROW: u32 = 0;
@@ -24,11 +26,14 @@ pub(super) const SETUP: &str = "
     CREATE TABLE desk (id int PRIMARY KEY, is_open boolean NOT NULL);
     INSERT INTO desk SELECT id, true FROM generate_series(0, 3) AS id;
     CREATE TABLE reservation (id bigint PRIMARY KEY, desk int NOT NULL);
-    CREATE TABLE visit (id bigint PRIMARY KEY);";
+    CREATE TABLE visit (id bigint PRIMARY KEY);
+    CREATE TABLE badge (id int PRIMARY KEY, code int NOT NULL UNIQUE, uses int NOT NULL);
+    INSERT INTO badge VALUES (0, 0, 0);
+    CREATE TABLE permit (id bigint PRIMARY KEY, code int NOT NULL);";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let row = |mode: &str| format!("SELECT id FROM desk WHERE id = {BY_ROW} FOR {mode}");
-    let (desk, lock) = match rng.random_range(0..16) {
+    let (desk, lock) = match rng.random_range(0..23) {
         0..4 => return visit(session, rng).await,
         4..7 => return open_or_close(session).await,
         7 | 8 => (BY_ROW, row("UPDATE")),
@@ -44,6 +49,13 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
             let lock = format!("SET LOCAL lock_timeout = 40; SELECT pg_advisory_xact_lock({BY_ADVICE})");
             (BY_ADVICE, lock)
         }
+        15..18 => return issue_permit(session, rng).await,
+        18 | 19 => {
+            return session
+                .write("UPDATE badge SET uses = uses + 1 WHERE id = 0")
+                .await;
+        }
+        20 | 21 => return change_code(session).await,
         _ => (
             BY_TABLE,
             "LOCK TABLE reservation IN SHARE ROW EXCLUSIVE MODE".to_owned(),
@@ -62,6 +74,30 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
         ),
     };
     session.run(&format!("{text}; COMMIT")).await.map(|_| ())
+}
+
+async fn issue_permit(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+    session.run("BEGIN").await?;
+    if rng.random_bool(0.7) {
+        // Its snapshot cannot advance to the grant, so only the commit finds a change of the code.
+        session.run(&format!("{NO_REPLAY}; SELECT id FROM badge")).await?;
+        session.think().await;
+    }
+    let code = integer(&session.run("SELECT code FROM badge FOR KEY SHARE").await?, 0);
+    session.think().await;
+    let id = rng.random::<u64>() >> 1;
+    let text = format!("INSERT INTO permit VALUES ({id}, {code}); COMMIT");
+    session.run(&text).await.map(drop)
+}
+
+/// Deletes only the permits with the present code, so that the auditor finds the others.
+async fn change_code(session: &mut Session) -> SqlResult<()> {
+    let text = "BEGIN; UPDATE badge SET code = code + 1 RETURNING code - 1";
+    let old = integer(&session.run(text).await?, 0);
+    session
+        .run(&format!("DELETE FROM permit WHERE code = {old}"))
+        .await?;
+    session.commit().await
 }
 
 async fn visit(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
@@ -95,6 +131,11 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
     let (desk, reservations) = (integer(&rows, 0), integer(&rows, 1));
     if reservations > 1 {
         return Ok(Some(format!("desk {desk} has {reservations} reservations")));
+    }
+    let text = "SELECT count(*) FROM permit, badge WHERE permit.code <> badge.code";
+    let permits = integer(&session.run(text).await?, 0);
+    if permits > 0 {
+        return Ok(Some(format!("{permits} permits have an old code")));
     }
     let text = "SELECT count(*) FROM visit, desk WHERE NOT is_open";
     let visits = integer(&session.run(text).await?, 0);

@@ -1,5 +1,5 @@
 //! Children who need a parent. Parents are deleted, get other keys and other names, while children
-//! are inserted.
+//! are inserted. Pets have generated keys, so their locks in other regions are not awaited (R23b).
 //!
 //! ```text
 //! in every snapshot: ∀ child: ∃ parent with child.parent = parent.id
@@ -18,7 +18,7 @@ pub(super) const SETUP: &str = "
     CREATE TABLE parent (id int PRIMARY KEY, name text);
     CREATE TABLE child (id bigint PRIMARY KEY, parent int NOT NULL,
         CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent);
-    CREATE TABLE pet (id bigint PRIMARY KEY, parent int NOT NULL REFERENCES parent ON DELETE CASCADE);";
+    CREATE TABLE pet (id bigserial PRIMARY KEY, parent int NOT NULL REFERENCES parent ON DELETE CASCADE);";
 
 /// A foreign key that the open transactions of others do not know.
 pub(super) const NEW_TABLE: &str = "
@@ -28,26 +28,31 @@ pub(super) const NEW_TABLE: &str = "
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let parent = rng.random_range(0..PARENTS);
     let id = rng.random::<u32>();
-    let text = match rng.random_range(0..11) {
+    let new_pet = format!("INSERT INTO pet (parent) VALUES ({parent})");
+    let text = match rng.random_range(0..13) {
         0 | 1 => format!("INSERT INTO parent VALUES ({parent}) ON CONFLICT DO NOTHING"),
         2 => format!("DELETE FROM parent WHERE id = {parent}"),
         3 | 4 => format!("INSERT INTO child VALUES ({id}, {parent})"),
-        5 => format!("INSERT INTO pet VALUES ({id}, {parent})"),
+        5 => new_pet,
         6 => format!("DELETE FROM child WHERE parent = {parent}"),
         7 => format!("UPDATE parent SET name = 'name {id}' WHERE id = {parent}"),
         8 => format!("UPDATE parent SET id = {} WHERE id = {parent}", id % PARENTS),
         9 => {
-            let text = format!("BEGIN; INSERT INTO pet VALUES ({id}, {parent})");
-            session.run(&text).await?;
+            session.run(&format!("BEGIN; {new_pet}")).await?;
             session.think().await;
-            format!("UPDATE parent SET name = 'owner of {id}' WHERE id = {parent}; COMMIT")
+            let text = format!("UPDATE parent SET name = 'owner of {id}' WHERE id = {parent}");
+            session.run(&text).await?;
+            return session.commit().await;
         }
+        10 | 11 => return session.write_slowly(&new_pet).await,
         // Both in one transaction, so that the parent can go.
-        _ => format!(
-            "BEGIN; DELETE FROM child WHERE parent = {parent}; DELETE FROM parent WHERE id = {parent}; COMMIT"
-        ),
+        _ => {
+            let text =
+                format!("DELETE FROM child WHERE parent = {parent}; DELETE FROM parent WHERE id = {parent}");
+            return session.write_slowly(&text).await;
+        }
     };
-    session.run(&text).await.map(|_| ())
+    session.write(&text).await
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {

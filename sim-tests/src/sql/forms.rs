@@ -28,7 +28,7 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
         rng.random::<u32>()
     );
     let version = integer(&session.run(&text).await?, 0);
-    let result = session.run("COMMIT").await.map(|_| ());
+    let result = session.commit().await;
     notes.forms.add(version, &result);
     result
 }

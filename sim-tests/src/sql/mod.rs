@@ -10,7 +10,7 @@
 //! | module | its invariant |
 //! |---|---|
 //! | `transfers` | the sum of all accounts is constant, and none is overdrawn |
-//! | `names` | no two people have the same name |
+//! | `names` | no two people have the same name, and none has a forbidden one |
 //! | `families` | every child has its parent |
 //! | `counters` | every increment counts once, and none has to be retried by its client |
 //! | `crowd` | a read sees every increment that was acknowledged before it |
@@ -18,7 +18,8 @@
 //! | `loads` | the rows of one COPY become visible atomically |
 //! | `piles` | a bulk load into an empty table loses no row of others |
 //! | `rooms` | holders of a lock never book a room beyond its capacity |
-//! | `payments` | migrations lose no row of others, and no sequence value is handed out twice |
+//! | `payments` | migrations lose no row of others, and no insert overwrites another |
+//! | `serials` | no sequence value is handed out twice, or after it has become void |
 //! | `jobs` | every job is done once |
 //! | `desks` | row, table and advisory locks exclude each other, shared ones too |
 //! | `gates` | no two committed transactions have held conflicting requested locks at once |
@@ -71,6 +72,7 @@ mod rooms;
 pub mod round_trips;
 pub mod runaways;
 mod seats;
+mod serials;
 mod session;
 mod stock;
 pub mod stored;
@@ -218,7 +220,8 @@ impl Work {
     const fn mistakes(self) -> &'static [&'static str] {
         match self {
             Self::Transfers | Self::Stock => &[state::CHECK_VIOLATION],
-            Self::Names => &[state::UNIQUE_VIOLATION],
+            Self::Names => &[state::UNIQUE_VIOLATION, state::CHECK_VIOLATION],
+            Self::Payments => &[state::UNIQUE_VIOLATION],
             Self::Families => &[state::FOREIGN_KEY_VIOLATION, state::UNIQUE_VIOLATION],
             Self::Seats => &[state::UNIQUE_VIOLATION, state::EXCLUSION_VIOLATION],
             _ => &[],

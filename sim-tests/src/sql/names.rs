@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! in every snapshot: p ≠ q ⇒ p.name ≠ q.name, by the table and by its index
+//! in every snapshot: no person violates a validated check
 //! ```
 
 use meridian_sql::SqlResult;
@@ -17,6 +18,16 @@ pub(super) const SETUP: &str = "
     CREATE TABLE person (id bigint PRIMARY KEY, name text NOT NULL);
     CREATE UNIQUE INDEX person_name ON person (name);";
 
+/// Forbids a name, unless someone has it.
+pub(super) const FORBID: &str = "
+    ALTER TABLE person DROP CONSTRAINT IF EXISTS allowed;
+    ALTER TABLE person ADD CONSTRAINT allowed CHECK (name <> 'name-0')";
+/// Forbids it for new rows.
+pub(super) const FORBID_NEW: &str = "
+    ALTER TABLE person DROP CONSTRAINT IF EXISTS allowed;
+    ALTER TABLE person ADD CONSTRAINT allowed CHECK (name <> 'name-0') NOT VALID";
+pub(super) const VALIDATE: &str = "ALTER TABLE person VALIDATE CONSTRAINT allowed";
+
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let name = format!("name-{}", rng.random_range(0..NAMES));
     let other = format!("name-{}", rng.random_range(0..NAMES));
@@ -26,11 +37,14 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
         2 => format!("INSERT INTO person VALUES ({id}, '{name}') ON CONFLICT (name) DO NOTHING"),
         3 => format!("UPDATE person SET name = '{other}' WHERE name = '{name}'"),
         4 => format!("DELETE FROM person WHERE name = '{name}'"),
-        _ => format!(
-            "BEGIN; DELETE FROM person WHERE name = '{name}'; INSERT INTO person VALUES ({id}, '{name}'); COMMIT"
-        ),
+        _ => {
+            let text = format!(
+                "DELETE FROM person WHERE name = '{name}'; INSERT INTO person VALUES ({id}, '{name}')"
+            );
+            return session.write_slowly(&text).await;
+        }
     };
-    session.run(&text).await.map(|_| ())
+    session.write(&text).await
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
@@ -40,6 +54,13 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
     let (people, names) = (integer(&rows, 0), integer(&rows, 1));
     if people != names {
         return Ok(Some(format!("{people} people share {names} names")));
+    }
+    let forbidden = "SELECT count(*) FROM person WHERE name = 'name-0'
+        AND EXISTS (SELECT FROM pg_constraint WHERE conname = 'allowed' AND convalidated)";
+    if integer(&session.run(forbidden).await?, 0) > 0 {
+        return Ok(Some(
+            "a person has a name that a validated check forbids".to_owned(),
+        ));
     }
     let mut found = 0;
     for name in 0..NAMES {

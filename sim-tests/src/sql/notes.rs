@@ -45,8 +45,9 @@ pub struct Notes {
     pub(super) listeners: Cell<usize>,
     /// The jobs that a session has locked.
     pub(super) granted_jobs: RefCell<BTreeSet<i64>>,
-    /// The results of `nextval` that sessions have seen.
-    pub(super) sequence_values: RefCell<BTreeSet<i64>>,
+    pub(super) serials: RefCell<super::serials::Serials>,
+    /// The key of the newest receipt, which may be uncommitted, and the next one of its node.
+    pub(super) contested_keys: Cell<[i64; 2]>,
     pub(super) gates: super::gates::Gates,
     violation: RefCell<Option<Violation>>,
 }

@@ -1,9 +1,10 @@
 //! Payments into a table that migrations copy, replace and empty. Each transaction also writes a
-//! receipt with a serial key into a table that no migration touches.
+//! receipt with a serial key into a table that no migration touches. Some name a key that another
+//! one generates, and some reset the sequence.
 //!
 //! ```text
 //! in every snapshot: the sum of all payments, also the settled ones = the sum of all receipts
-//! no value of the sequence is handed out twice, even after a rollback
+//! no value of the sequence is handed out twice, even after a rollback, and none that is void
 //! ```
 
 use meridian_sql::SqlResult;
@@ -38,6 +39,16 @@ pub(super) const UNLOCKED_COPY: &str = "
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let (id, amount) = (rng.random::<u64>() >> 1, rng.random_range(1..100));
+    let payment = format!("INSERT INTO payment (id, amount) VALUES ({id}, {amount})");
+    match rng.random_range(0..16) {
+        0 => return reset(session, rng, notes).await,
+        1..4 => {
+            let key = notes.contested_keys.get()[rng.random_range(0..2_usize)];
+            let text = format!("INSERT INTO receipt VALUES ({key}, {amount}); {payment}");
+            return session.write_slowly(&text).await;
+        }
+        _ => {}
+    }
     // An ordered call releases its node's blocks. Further calls use a block up within a few steps.
     let (setting, calls) = match rng.random_bool(0.05) {
         true => ("SET LOCAL meridian.ordered_sequences = on;", 0),
@@ -45,17 +56,35 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
     };
     let further = ", nextval('receipt_id_seq')".repeat(calls);
     let text = format!(
-        "BEGIN; {setting} INSERT INTO payment (id, amount) VALUES ({id}, {amount});
+        "BEGIN; {setting} {payment};
          INSERT INTO receipt (amount) VALUES ({amount}) RETURNING id{further}"
     );
+    let void_eras = match notes.may_miss_commits.get() {
+        true => 0,
+        false => notes.serials.borrow().void_eras(),
+    };
     let rows = session.run(&text).await?;
     for value in (0..=calls).map(|column| integer(&rows, column)) {
-        if !notes.sequence_values.borrow_mut().insert(value) {
-            let what = format!("{} gets {value}, which was handed out before", session.name);
-            notes.report("SQL: no sequence value is handed out twice", what);
+        if let Some(invariant) = notes.serials.borrow_mut().add(value, void_eras) {
+            notes.report(invariant, format!("{} gets {value}", session.name));
         }
     }
-    session.run("COMMIT").await.map(|_| ())
+    notes
+        .contested_keys
+        .set([integer(&rows, 0), integer(&rows, calls) + 1]);
+    session.commit().await
+}
+
+async fn reset(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
+    let reset = notes.serials.borrow_mut().begin_reset();
+    // The schema of a quiet run does not change.
+    let text = match notes.is_quiet.get() || rng.random_bool(0.5) {
+        true => format!("SELECT setval('receipt_id_seq', {})", reset.start),
+        false => format!("ALTER SEQUENCE receipt_id_seq RESTART {}", reset.start),
+    };
+    session.run(&text).await?;
+    notes.serials.borrow_mut().acknowledge(reset);
+    Ok(())
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {

@@ -27,6 +27,9 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum think time within a transaction.
 const THINK: Duration = Duration::from_millis(40);
 
+/// Rules out a replay of the transaction, which would hide what its commit decides.
+pub(super) const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
+
 /// The default isolation level of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
@@ -96,6 +99,29 @@ impl Session {
     /// Runs a statement that is prepared once, and stays so while the schema changes.
     pub(super) async fn repeat(&mut self, text: &'static str, values: Vec<Datum>) -> SqlResult<Vec<Row>> {
         self.request(text, Request::Prepared(&values)).await
+    }
+
+    /// Runs a statement, sometimes in a transaction block that stays open for a while.
+    pub(super) async fn write(&mut self, statement: &str) -> SqlResult<()> {
+        if self.rng.random_bool(0.6) {
+            return self.run(statement).await.map(drop);
+        }
+        self.write_slowly(statement).await
+    }
+
+    /// Runs statements in such a block.
+    pub(super) async fn write_slowly(&mut self, text: &str) -> SqlResult<()> {
+        self.run(&format!("BEGIN; {text}")).await?;
+        self.think().await;
+        self.commit().await
+    }
+
+    /// Commits the transaction block, often without the chance of a replay.
+    pub(super) async fn commit(&mut self) -> SqlResult<()> {
+        if self.rng.random_bool(0.5) {
+            self.run(NO_REPLAY).await?;
+        }
+        self.run("COMMIT").await.map(drop)
     }
 
     /// The payloads that have arrived. Fails if the connection has ended.

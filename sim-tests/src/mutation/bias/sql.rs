@@ -136,6 +136,23 @@ pub(super) fn seating(plan: &mut Plan) {
     optimistic(plan, Work::Seats);
 }
 
+pub(super) fn sharing_keys(plan: &mut Plan) {
+    optimistic(plan, Work::Desks);
+}
+
+pub(super) fn paying(plan: &mut Plan) {
+    optimistic(plan, Work::Payments);
+}
+
+/// The schema changes slowly enough for the auditor to see a damaged index before it is rebuilt.
+pub(super) fn constraining(plan: &mut Plan) {
+    optimistic(plan, Work::Names);
+    plan.is_quiet = false;
+    if let Some(sql) = &mut plan.sql {
+        sql.change_every = Some(Duration::from_millis(400));
+    }
+}
+
 /// Sessions with one snapshot for each transaction, which commit within milliseconds of each other.
 fn optimistic(plan: &mut Plan, work: Work) {
     plan.make_quiet(SqlClients {

@@ -23,6 +23,7 @@ use super::record::Record;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::{Oid, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 /// What a process has of one sequence.
 #[derive(Default)]
@@ -181,6 +182,13 @@ impl Sequences {
         let left = stock.current.as_ref().map_or(0, Block::left);
         stock.demand.count(now, left);
         let size = |demand: &Demand| demand.block_size(now, rows).max(usual_block(sequence));
+        if is_broken(Rule::VoidReserved)
+            && stock.current.is_some_and(|block| block.version != seen)
+            && let Some(mut block) = stock.ahead.take().await
+        {
+            block.version = seen;
+            stock.current = Some(block);
+        }
         if left == 0
             && let Some(block) = stock.ahead.take().await
         {

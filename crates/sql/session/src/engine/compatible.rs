@@ -14,7 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
 use meridian_types::LockMode;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -66,6 +66,7 @@ impl TransactionState {
                 return Compatibility::Unchanged;
             };
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
+            let writes = writes.filter(|_| !is_broken(Rule::CompatibleChange));
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             before.compatibility(latest, table, writes, is_checked)
         });
@@ -126,6 +127,7 @@ impl TransactionState {
         }
         for lock in uses.iter().map(|used| used.lock) {
             if floors.get(&lock.storage).is_some_and(|floor| *floor > lock.since) {
+                tracing::trace!(target: PATHS, path = "version-passed");
                 for span in conflicting_markers(lock.storage, lock.mode) {
                     self.workspace.check_span_since(span, lock.since);
                 }
@@ -178,8 +180,10 @@ impl Engine {
             by_snapshot.entry(since).or_default().push(key);
         }
         for (since, rows) in by_snapshot {
+            tracing::trace!(target: PATHS, path = "keys-compared");
             let compared = Box::pin(self.have_same_keys(open, &rows, since)).await;
-            if logged(compared, "compare the keys of locked rows") != Some(true) {
+            if logged(compared, "compare the keys of locked rows") != Some(true) && !is_broken(Rule::KeyShare)
+            {
                 return false;
             }
         }

@@ -18,6 +18,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::LockMode;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
 use super::transaction::TransactionState;
@@ -79,7 +80,7 @@ impl TransactionState {
         let Some(references) = self.references_behind(key, table) else {
             return Ok(false);
         };
-        if references.is_empty() {
+        if references.is_empty() || is_broken(Rule::UnawaitedReference) {
             return Ok(true);
         }
         let wanted: Vec<Bytes> = references.iter().map(|reference| reference.key.clone()).collect();
@@ -123,6 +124,7 @@ impl Engine {
         key: &Bytes,
         context: &Arc<Context>,
     ) -> SqlResult<bool> {
+        tracing::trace!(target: PATHS, path = "late-grant");
         let now = self.reopen(open).await?;
         let env = Env::new(context.clone(), now.before.clone());
         let tolerated = open.tolerates(key, &now, &env).await;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
@@ -40,6 +41,7 @@ pub struct Workspace {
     this: Weak<Self>,
     pub(crate) shared: Arc<Transactions>,
     pub(crate) begin: Begin,
+    has_weak_locks: bool,
     pub(crate) buffer: Arc<Buffer>,
     /// From the first bulk load on.
     pub(crate) chunks: futures::lock::Mutex<Option<Box<Chunks>>>,
@@ -151,6 +153,7 @@ impl Workspace {
             ..begin
         };
         let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
+        let has_weak_locks = begin.at.is_none() && Feature::WeakLocks.is_enabled(&*snapshot.txn);
         let mut state = State {
             first_snapshot: snapshot.timestamp.unwrap_or_default(),
             snapshot,
@@ -177,6 +180,7 @@ impl Workspace {
             this: this.clone(),
             shared: shared.clone(),
             begin,
+            has_weak_locks,
             buffer: Arc::new(Buffer::new(shared.clone(), budget)),
             chunks: futures::lock::Mutex::default(),
             has_events: AtomicBool::new(false),
@@ -211,6 +215,12 @@ impl Workspace {
     /// guard key. An imported snapshot may be older than the cluster version.
     pub fn has_catalog_guard(&self) -> bool {
         self.state().snapshot.has_catalog_guard && self.begin.at.is_none()
+    }
+
+    /// Whether every table lock since its first snapshot has left a marker of its mode. A cluster
+    /// version that rises later does not tell, and an imported snapshot may be older than it.
+    pub fn has_weak_locks(&self) -> bool {
+        self.has_weak_locks
     }
 
     /// The present snapshot without the transaction's own writes. Its reads do not join the read

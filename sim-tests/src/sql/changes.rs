@@ -54,8 +54,8 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "ALTER TABLE child DROP CONSTRAINT family;
              ALTER TABLE child ADD CONSTRAINT family FOREIGN KEY (parent) REFERENCES parent NOT VALID",
             "ALTER TABLE child VALIDATE CONSTRAINT family",
-            "DROP INDEX IF EXISTS parent_name; CREATE INDEX parent_name ON parent (name)",
-            "DROP INDEX IF EXISTS pet_parent; CREATE INDEX pet_parent ON pet (parent)",
+            "DROP INDEX IF EXISTS parent_name; CREATE INDEX IF NOT EXISTS parent_name ON parent (name)",
+            "DROP INDEX IF EXISTS pet_parent; CREATE INDEX IF NOT EXISTS pet_parent ON pet (parent)",
             "ALTER TABLE pet ADD COLUMN IF NOT EXISTS legs int NOT NULL DEFAULT 4",
             "ALTER TABLE pet DROP COLUMN IF EXISTS legs",
             // Rewrites the table.
@@ -151,7 +151,9 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
         if let Err(error) = result {
             let may_deadlock = process.may_deadlock(*work);
             let mut expected = match change.copied() {
-                Some(names::FORBID) => vec![state::CHECK_VIOLATION],
+                // After a lost lock, another session may add the check between the two statements.
+                Some(names::FORBID) => vec![state::CHECK_VIOLATION, state::DUPLICATE_OBJECT],
+                Some(names::FORBID_NEW) => vec![state::DUPLICATE_OBJECT],
                 Some(names::VALIDATE) => vec![state::CHECK_VIOLATION, state::UNDEFINED_OBJECT],
                 _ => Vec::new(),
             };

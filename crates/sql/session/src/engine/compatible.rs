@@ -14,6 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
 use meridian_types::LockMode;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -43,7 +44,7 @@ impl TransactionState {
             return is_gate.then_some(CoarseCheck::Gate);
         }
         if *key == keys::table_version(storage) {
-            return Some(CoarseCheck::Version);
+            return self.workspace.has_weak_locks().then_some(CoarseCheck::Version);
         }
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
@@ -65,17 +66,43 @@ impl TransactionState {
                 return Compatibility::Unchanged;
             };
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
+            let writes = writes.filter(|_| !is_broken(Rule::CompatibleChange));
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             before.compatibility(latest, table, writes, is_checked)
         });
+    }
+
+    /// After its commit has taken a newer snapshot: checks the versions that no statement has. A
+    /// refused attempt may have been the first to use a table, and the checks for LOCK TABLE leave
+    /// out a table that the newer catalog lacks.
+    pub(super) fn check_versions(&self) {
+        for used in self.scope.locks.uses() {
+            let is_needed =
+                !used.lock.mode.excludes_checks() || used.compatibility == Compatibility::Incompatible;
+            if is_needed && !is_broken(Rule::TableVersion) {
+                let version = keys::table_version(used.lock.storage);
+                self.workspace.check_key_since(version, used.lock.since);
+            }
+        }
     }
 
     /// Lets the commit pass the writes of its tables' versions up to the snapshot, whose catalog it
     /// has followed. The markers of table locks then show whether a conflicting lock has made one.
     /// Returns the new floors, or `None` after an incompatible schema change.
     pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
-        let now = self.workspace.snapshot()?;
-        let uses = self.scope.locks.uses();
+        // The strong locks and migrations of an older node leave no markers.
+        let now = self
+            .workspace
+            .snapshot()
+            .filter(|_| self.workspace.has_weak_locks())?;
+        let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
+        for used in &mut uses {
+            if let Some(Some(granted)) = late_grants.get(&used.lock.storage)
+                && used.compatibility == Compatibility::Unchanged
+            {
+                used.lock.since = now.min(*granted).max(used.lock.since);
+            }
+        }
         let mut floors = BTreeMap::new();
         for used in &uses {
             let floor = match (used.compatibility, used.lock.mode) {
@@ -88,11 +115,19 @@ impl TransactionState {
             let known = floors.entry(used.lock.storage).or_insert(floor);
             *known = floor.min(*known);
         }
-        floors.retain(|storage, _| self.is_open_to_others(*storage));
+        floors.retain(|storage, _| {
+            // The refusal of such a table will show from when its markers count.
+            let is_undecided = self.is_redoable()
+                && self.has_skipped_grant(&keys::table_version(*storage))
+                && !late_grants.contains_key(storage);
+            self.is_open_to_others(*storage) && !is_undecided
+        });
+        for (storage, floor) in &floors {
+            self.workspace.set_floor(keys::table_version(*storage), *floor);
+        }
         for lock in uses.iter().map(|used| used.lock) {
-            if let Some(floor) = floors.get(&lock.storage).filter(|floor| **floor > lock.since) {
-                self.workspace
-                    .set_floor(keys::table_version(lock.storage), *floor);
+            if floors.get(&lock.storage).is_some_and(|floor| *floor > lock.since) {
+                tracing::trace!(target: PATHS, path = "version-passed");
                 for span in conflicting_markers(lock.storage, lock.mode) {
                     self.workspace.check_span_since(span, lock.since);
                 }
@@ -145,8 +180,10 @@ impl Engine {
             by_snapshot.entry(since).or_default().push(key);
         }
         for (since, rows) in by_snapshot {
+            tracing::trace!(target: PATHS, path = "keys-compared");
             let compared = Box::pin(self.have_same_keys(open, &rows, since)).await;
-            if logged(compared, "compare the keys of locked rows") != Some(true) {
+            if logged(compared, "compare the keys of locked rows") != Some(true) && !is_broken(Rule::KeyShare)
+            {
                 return false;
             }
         }
@@ -206,4 +243,7 @@ pub(super) struct Refined {
     pub(super) checks_markers_by_row: bool,
     /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
     pub(super) marks_locked_rows: bool,
+    /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
+    /// have done the same there, if the table is defined as before.
+    pub(super) late_grants: BTreeMap<u32, Option<u64>>,
 }

@@ -102,7 +102,8 @@ impl Writer<'_> {
         let mut indexes = self.table.indexes.iter();
         scan.index == 0 && point::is_point(scan)
             && !indexes.any(|index| index.stored_columns().contains(&column.id))
-            && !modify.returns_rows
+            // The owner repeats an addition only if all other columns are unchanged.
+            && !modify.returns_assigned
             && self.triggers.is_none()
             // Its event has the sum.
             && !self.rules.publishes(Event::Update)

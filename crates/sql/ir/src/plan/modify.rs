@@ -25,6 +25,8 @@ pub struct Modify {
     pub check_options: Vec<CheckOption>,
     /// Whether it has RETURNING.
     pub returns_rows: bool,
+    /// Whether RETURNING uses a column that an UPDATE assigns.
+    pub returns_assigned: bool,
     /// Whether the command tag counts its rows. Not so in a WITH query.
     pub sets_tag: bool,
     /// What the routines of its statement need.

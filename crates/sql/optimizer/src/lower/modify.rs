@@ -69,6 +69,13 @@ impl Lowering<'_> {
             }
         };
         let others = columns.len().saturating_sub(table.columns.len());
+        let is_returned = |at: usize| {
+            columns
+                .get(at)
+                .is_none_or(|id| self.live_above(above).contains(id))
+        };
+        let returns_assigned = returns_rows
+            && matches!(&operation, Operation::Update(set) if set.iter().any(|(at, _)| is_returned(*at)));
         let modify = Modify {
             table,
             rules,
@@ -77,6 +84,7 @@ impl Lowering<'_> {
             operation,
             check_options,
             returns_rows,
+            returns_assigned,
             sets_tag: !self.is_in_cte,
             mode: self.write_mode,
         };

@@ -57,6 +57,12 @@ impl EngineSession {
             ..Facts::default()
         };
         let (coarse, is_read_committed) = (open.coarse_check(refusal), open.is_read_committed());
+        if rerun == Rerun::Replay
+            && contender.refusals.total == 0
+            && let Some(key) = refusal.key().filter(|_| usage.is_written)
+        {
+            self.note_lost_row(key).await;
+        }
         loop {
             let refined = coarse.filter(|check| match check {
                 CoarseCheck::Gate => true,

@@ -1,0 +1,44 @@
+//! The locks that an optimistic statement takes on the hot rows that it has changed.
+
+use bytes::Bytes;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::backends::WaitEvent;
+use meridian_types::{Lock, LockMode, LockWait};
+
+use super::{Tenure, Waiting, lock_on};
+use crate::ExecutionContext;
+
+/// Only the first rows of a statement are candidates.
+const MAX_CHANGED_ROWS: usize = 64;
+/// The holder of a firm lock may be waiting for this client, which expects no wait before COMMIT.
+const MAX_WAIT_MS: u64 = 5_000;
+
+impl ExecutionContext {
+    pub(super) fn note_changed_row(&self, key: &Bytes, mode: LockMode) {
+        if self.locking.notes_changed_rows {
+            let mut changed = self.statement.changed_rows.lock();
+            if changed.len() < MAX_CHANGED_ROWS {
+                changed.push(lock_on(key.clone(), mode));
+            }
+        }
+    }
+
+    /// The locks that would protect the rows that the statement has updated or deleted.
+    pub fn take_changed_rows(&self) -> Vec<Lock> {
+        std::mem::take(&mut *self.statement.changed_rows.lock())
+    }
+
+    /// Waits for these locks, which must include the tentative ones that the transaction wants to
+    /// keep. Returns whether one of their rows was written after the snapshot.
+    pub async fn lock_tentatively(&self, locks: Vec<Lock>, env: &Env) -> SqlResult<bool> {
+        let waiting = Waiting {
+            wait: LockWait::Together,
+            tenure: Tenure::Tentative,
+            timeout_ms: MAX_WAIT_MS,
+        };
+        let _shown = env.context.backend.show_wait(WaitEvent::Tuple);
+        let grant = self.take(locks, Vec::new(), waiting, true).await?;
+        Ok(grant.is_some_and(|grant| grant.newest.0 > self.since()))
+    }
+}

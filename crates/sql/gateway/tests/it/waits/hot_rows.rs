@@ -1,0 +1,147 @@
+//! Optimistic transactions lock the rows on which those of their node keep conflicting.
+
+use super::script::{Sessions, by_default};
+use crate::embedded::Layout;
+use crate::nodes::answer;
+use crate::server::Server;
+
+const UPDATE: &str = "UPDATE t SET n = n * 1 WHERE id = 1";
+const ADD: &str = "UPDATE t SET n = n + 1 WHERE id = 1";
+
+/// A script in which these sessions lose one conflict each, and are replayed.
+fn lose(losers: &str, change: &str) -> String {
+    let one = |loser| format!("{loser}: BEGIN; {change}\nb: {change}\n{loser}: COMMIT\n");
+    losers.chars().map(one).collect()
+}
+
+/// A script that checks whether a change locks the first row.
+fn locks(change: &str, is_locked: bool) -> String {
+    let answer = if is_locked { "error 55P03" } else { "1" };
+    format!(
+        "a: BEGIN; {change}
+        c: SELECT id FROM t WHERE id = 1 FOR UPDATE NOWAIT => {answer}
+        a: ROLLBACK\n"
+    )
+}
+
+async fn with_hot_row(script: &str) {
+    by_default(&(lose("aca", UPDATE) + script)).await;
+}
+
+#[tokio::test]
+async fn a_row_is_locked_from_its_third_conflict_until_it_is_calm() {
+    let script = [
+        lose("ac", UPDATE),
+        locks(UPDATE, false),
+        lose("a", UPDATE),
+        locks(UPDATE, true),
+        locks("DELETE FROM t WHERE u = 1", true),
+        format!("a: BEGIN; {UPDATE}; ROLLBACK\n").repeat(16),
+        locks(UPDATE, false),
+    ];
+    by_default(&script.concat()).await;
+}
+
+#[tokio::test]
+async fn the_update_of_a_hot_row_advances_the_snapshot_and_keeps_its_lock() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = n * 2 WHERE id = 2 RETURNING n => 40
+        b: UPDATE t SET n = 50 WHERE id = 1
+        a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 51
+        c: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
+        a: COMMIT
+        c resumes => 51
+        c: SELECT n FROM t WHERE id = 2 => 40";
+    with_hot_row(script).await;
+}
+
+#[tokio::test]
+async fn a_hot_row_that_was_read_before_loses_no_update_and_is_not_locked_again() {
+    let script = "
+        c: BEGIN; SELECT n FROM t WHERE id = 1 => 10
+        b: UPDATE t SET n = 50 WHERE id = 1
+        c: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 11
+        a: SELECT n FROM t WHERE id = 1 FOR UPDATE NOWAIT => 50
+        c: COMMIT => error 40001\n";
+    with_hot_row(&[script, &locks(UPDATE, false)].concat()).await;
+}
+
+#[tokio::test]
+async fn the_lock_of_an_idle_transaction_yields_and_is_not_taken_again() {
+    with_hot_row(&[lose("c", UPDATE), locks(UPDATE, false)].concat()).await;
+}
+
+#[tokio::test]
+async fn a_transaction_holds_no_hot_row_while_it_waits() {
+    for wait in [
+        "SELECT FROM t WHERE id = 2 FOR UPDATE",
+        "SELECT pg_advisory_lock(1)",
+        "UPDATE t SET n = 0 WHERE id = 2; COMMIT",
+    ] {
+        let mut sessions = Sessions::by_default().await;
+        sessions
+            .run(&lose("aca", "UPDATE t SET n = n * 1 WHERE id = 3"))
+            .await;
+        let script = format!(
+            "
+            b: BEGIN; SELECT pg_advisory_xact_lock(1) FROM t WHERE id = 2 FOR UPDATE
+            a: BEGIN; UPDATE t SET n = 0 WHERE id = 3
+            c: SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT => error 55P03
+            a: {wait} => waits
+            b: SELECT n FROM t WHERE id = 3 FOR UPDATE => 30
+            b: ROLLBACK
+            a resumes"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn the_limits_of_dsql_lock_no_hot_row() {
+    with_hot_row(&format!(
+        "a: SET meridian.limits = dsql\n{}",
+        locks(UPDATE, false)
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn additions_lock_a_hot_row_only_after_one_that_did_not_commute() {
+    let after_scan = format!("SELECT FROM child; {ADD}");
+    with_hot_row(&[locks(ADD, false), lose("c", &after_scan), locks(ADD, true)].concat()).await;
+}
+
+#[tokio::test]
+async fn an_addition_may_return_other_columns_if_they_stay_unchanged() {
+    let one_range = Layout {
+        cut_objects: 0,
+        ..Layout::TWO_NODES
+    };
+    let servers: [Server; 2] = Server::nodes(one_range).await;
+    let (a, b) = (servers[0].connect().await, servers[1].connect().await);
+    let table = "CREATE TABLE t (id int PRIMARY KEY, n int, m int); INSERT INTO t VALUES (1, 0, 0)";
+    a.batch_execute(table).await.unwrap();
+    for (own, other, end) in [
+        (format!("{ADD} RETURNING m"), ADD, ""),
+        (
+            format!("{ADD} RETURNING m"),
+            "UPDATE t SET m = m + 1 WHERE id = 1",
+            "error 40001",
+        ),
+        (format!("{ADD} RETURNING n"), ADD, "error 40001"),
+        (format!("{ADD} RETURNING t"), ADD, "error 40001"),
+        (format!("{ADD} RETURNING (SELECT n)"), ADD, "error 40001"),
+        (
+            format!("WITH u AS ({ADD} RETURNING *) SELECT n FROM u"),
+            ADD,
+            "error 40001",
+        ),
+    ] {
+        // ROLLBACK TO rules out a replay, so only the owner can save the commit.
+        let begin = format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {own}");
+        a.batch_execute(&begin).await.unwrap();
+        b.batch_execute(other).await.unwrap();
+        assert_eq!(answer(&a, "COMMIT").await, end, "{own} beside {other}");
+    }
+    assert_eq!(answer(&a, "SELECT n, m FROM t").await, "6|1");
+}

@@ -170,6 +170,9 @@ impl ExecutionContext {
             tenure: Tenure::Firm,
             ..Waiting::of(&env.context)
         };
+        if waits {
+            self.transaction.held.release_tentative(&[]).await;
+        }
         let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
         let granted = locks.queue(named, traces(named.name), waiting).await?;
         drop(shown);

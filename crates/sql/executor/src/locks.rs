@@ -7,6 +7,7 @@
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `unawaited` | those of them that a statement need not await |
+//! | `tentative` | the locks that optimistic statements take on hot rows |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
@@ -14,6 +15,7 @@ mod enforced;
 pub(crate) mod exports;
 mod held;
 mod rows;
+mod tentative;
 mod unawaited;
 pub(crate) mod view;
 mod writes;
@@ -45,6 +47,8 @@ pub struct Locking {
     pub since: u64,
     /// READ COMMITTED in a transaction block: it locks what it writes.
     pub locks_writes: bool,
+    /// It is optimistic, and the rows that it changes may be hot.
+    pub notes_changed_rows: bool,
     /// Its transaction has added foreign keys, so others may delete their rows without guard keys.
     pub has_new_parents: bool,
 }

@@ -10,7 +10,7 @@ use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
-use meridian_types::Addition;
+use meridian_types::{Addition, Lock};
 use parking_lot::Mutex;
 
 use crate::advisory::AdvisoryCall;
@@ -152,6 +152,7 @@ pub(crate) struct StatementScope {
     pub(crate) commands: Mutex<Calls<Command>>,
     pub(crate) statistics: Mutex<StatisticsSnapshot>,
     pub(crate) write_locks: Mutex<WriteLocks>,
+    pub(crate) changed_rows: Mutex<Vec<Lock>>,
     /// How many runs it has had.
     runs: AtomicU64,
     /// For the storage of each table that a nested run has written, the number of the newest one.
@@ -227,6 +228,7 @@ impl ExecutionContext {
             commands: Mutex::new(Calls::after(earlier.commands)),
             statistics: Mutex::default(),
             write_locks: Mutex::default(),
+            changed_rows: Mutex::default(),
             runs: AtomicU64::new(0),
             nested_writers: Mutex::default(),
             spill: OnceLock::new(),

@@ -21,6 +21,7 @@
 //! | `discards` | keeps a replay of TRUNCATE from discarding newer rows |
 //! | `snapshots` | newer snapshots, and restarts of statements |
 //! | `conflict_queue` | queues the losers of conflicts |
+//! | `hot_rows` | locks contended rows at the statement |
 //! | `conflict` | names the row of a conflict |
 //! | `contention_stats` | counts conflicts and waits by row and statement; traces commits |
 //! | `loaded` | bulk loads into empty tables; keeps their rows during a replay |
@@ -67,6 +68,7 @@ mod discards;
 mod explain;
 mod frame;
 mod garbage;
+mod hot_rows;
 mod imported;
 mod inlining;
 mod jobs;
@@ -204,6 +206,7 @@ pub struct Engine {
     numbers: Arc<meridian_sql_ddl::Numbers>,
     sequences: Arc<Sequences>,
     index_gaps: Arc<meridian_sql_executor::IndexGaps>,
+    hot_rows: meridian_sql_transaction::hot_rows::HotRows,
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
     sessions: AtomicUsize,
@@ -302,6 +305,7 @@ impl Engine {
             numbers: Arc::default(),
             sequences: Arc::new(Sequences::default()),
             index_gaps: Arc::default(),
+            hot_rows: Default::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),

@@ -18,6 +18,7 @@
 //! | `snapshot` | a snapshot of the store with its layers |
 //! | `commit` | validates and commits, also after the store's transaction has ended |
 //! | `retry` | decides the next step after a refused commit |
+//! | `hot_rows` | remembers the rows on which transactions keep conflicting |
 //! | `layer` | stages a large write set, and folds it into its tables |
 //! | `load` | bulk loads, whose rows no other transaction sees |
 //! | `lease` | numbers for keys that are garbage unless a commit keeps them |
@@ -31,6 +32,7 @@ mod buffer;
 mod checks;
 mod commit;
 mod gaps;
+pub mod hot_rows;
 mod layer;
 mod lease;
 mod load;

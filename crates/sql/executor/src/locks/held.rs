@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tenure {
+    /// It yields, and its holder gives it up before it waits for any other lock.
+    Tentative,
     /// It yields to others after a second.
     Yielding,
     /// It never yields, but a fault may end it unnoticed.
@@ -100,6 +102,8 @@ struct State {
     /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
     /// older than they are.
     unconfirmed: Vec<Lock>,
+    /// Whether it has ever held a tentative lock.
+    had_tentative: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -250,11 +254,12 @@ impl HeldLocks {
         state.next += 1;
     }
 
-    /// Releases those that its last attempt has not asked for.
+    /// Releases those that its last attempt has not asked for. Tentative ones are asked for once.
     pub async fn release_spare(&self) {
         let spare = std::mem::take(&mut self.state.lock().spare);
         if !spare.is_empty() {
-            self.release_if(|_, hold| spare.contains(&hold.number)).await;
+            self.release_if(|_, hold| spare.contains(&hold.number) && hold.tenure != Tenure::Tentative)
+                .await;
         }
     }
 
@@ -300,7 +305,7 @@ impl HeldLocks {
             let held = &self.state.lock().held;
             let yields = |wanted: &&Lock| {
                 held.get(wanted)
-                    .is_some_and(|hold| hold.tenure == Tenure::Yielding)
+                    .is_some_and(|hold| hold.tenure <= Tenure::Yielding)
             };
             locks.iter().filter(yields).cloned().collect()
         };

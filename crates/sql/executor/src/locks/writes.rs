@@ -142,6 +142,7 @@ impl ExecutionContext {
 
     /// Notes that the statement changes a row.
     pub(crate) fn change_row(&self, key: &Bytes, mode: LockMode) {
+        self.note_changed_row(key, mode);
         if self.locking.locks_writes {
             self.want_row_lock(lock_on(key.clone(), mode));
         } else if mode == LockMode::ForUpdate && self.transaction.locks.has_row(key) {

@@ -7,6 +7,7 @@ mod deadlocks;
 mod default_mode;
 mod exclusion;
 mod far_owners;
+mod hot_rows;
 mod lost;
 mod migrations;
 mod read_committed;

@@ -16,6 +16,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::cursor::CursorMark;
+use super::hot_rows::HotLocks;
 use super::limits;
 use super::replay::{NoReplay, Step};
 use super::routines::RoutineRuntime;
@@ -78,6 +79,7 @@ pub(super) struct Block {
     pub(super) pending_locks: Vec<Step>,
     /// The locks of a transaction that has yet to begin.
     pub(super) held: Option<Arc<HeldLocks>>,
+    pub(super) hot: HotLocks,
 }
 
 impl Block {

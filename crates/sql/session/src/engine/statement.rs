@@ -298,6 +298,10 @@ impl EngineSession {
                 let can_load = Box::pin(self.prepare_bulk_insert(body)).await?;
                 can_load.then_some(Attempted::RestartAsLoad)
             }
+            (None, Some(start)) if self.may_have_hot_rows(frame) => {
+                let restarts = Box::pin(self.lock_hot_rows(frame, start)).await?;
+                restarts.then_some(Attempted::Restart)
+            }
             // Any other error may be due to an outdated row.
             (_, Some(start)) => self.restarts(start).await?.then_some(Attempted::Restart),
         };

@@ -269,6 +269,7 @@ impl Engine {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),
             locks_writes: open.locks_writes(),
+            notes_changed_rows: open.concurrency == Concurrency::Optimistic && !self.hot_rows.is_empty(),
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
         };

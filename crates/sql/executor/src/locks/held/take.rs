@@ -1,10 +1,11 @@
 //! Requests for locks, in an order that adds no deadlock to those of the application.
 //!
-//! Two kinds of locks can be held out of turn: the spare ones of a restarted statement, and the
+//! Some locks are held out of turn: tentative ones, the spare ones of a restarted statement, and
 //! unconfirmed ones that follow a refused one. A transaction never waits while it has such locks.
 //! It first tries all that it needs, and after a refusal releases whatever comes later (R23b).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::pin::pin;
 
 use futures::future::{Either, select};
@@ -16,6 +17,12 @@ use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, 
 
 use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
 
+impl Hold {
+    fn is_out_of_turn(self, spare: &Range<usize>) -> bool {
+        self.tenure == Tenure::Tentative || spare.contains(&self.number)
+    }
+}
+
 impl State {
     /// What a request for these locks has to name, in order. Empty if it holds all of them.
     fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
@@ -26,24 +33,25 @@ impl State {
             }
             return Vec::new();
         }
-        locks.retain(|wanted| serving(wanted).is_none_or(|hold| self.spare.contains(&hold.number)));
+        locks.retain(|wanted| serving(wanted).is_none_or(|hold| hold.is_out_of_turn(&self.spare)));
         let mut seen = BTreeSet::new();
         let all = self.unconfirmed.iter().cloned().chain(locks);
         all.filter(|wanted| seen.insert(wanted.clone())).collect()
     }
 
     fn may_hold_out_of_turn(&self) -> bool {
-        let is_spare = |hold: &Hold| self.spare.contains(&hold.number);
-        !self.unconfirmed.is_empty() || !self.spare.is_empty() && self.held.values().any(is_spare)
+        !self.unconfirmed.is_empty()
+            || (self.had_tentative || !self.spare.is_empty())
+                && self.held.values().any(|hold| hold.is_out_of_turn(&self.spare))
     }
 
-    /// Forgets the spare locks. Returns them, and those of `later` that it does not rely on.
+    /// Forgets the locks out of turn. Returns them, and those of `later` that it does not rely on.
     fn give_up(&mut self, later: &[Lock]) -> Vec<Lock> {
         let mut released = Vec::new();
         self.held.retain(|held, hold| {
-            let is_spare = self.spare.contains(&hold.number);
-            released.extend(is_spare.then(|| held.clone()));
-            !is_spare
+            let ends = hold.is_out_of_turn(&self.spare);
+            released.extend(ends.then(|| held.clone()));
+            !ends
         });
         released.extend(later.iter().filter(|lock| !self.held.contains_key(lock)).cloned());
         released
@@ -57,6 +65,7 @@ impl State {
                 self.held.insert(confirmed, Hold { number: 0, tenure });
             }
         }
+        self.had_tentative |= tenure == Tenure::Tentative;
         for taken in locks {
             if !self.claim(&taken, tenure) {
                 let number = self.next;
@@ -120,6 +129,18 @@ impl HeldLocks {
             None => {}
         }
         Ok(grant)
+    }
+
+    /// Releases its tentative locks, and whatever a failed request for `asked` has left.
+    pub async fn release_tentative(&self, asked: &[Lock]) {
+        {
+            let held = &mut self.state.lock().held;
+            let (number, tenure) = (0, Tenure::Tentative);
+            for lock in asked {
+                held.entry(lock.clone()).or_insert(Hold { number, tenure });
+            }
+        }
+        self.release_if(|_, hold| hold.tenure == Tenure::Tentative).await;
     }
 
     /// Takes the locks up to the first that is not free, and leaves the others to wait for. Returns

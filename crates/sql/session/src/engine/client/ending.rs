@@ -136,6 +136,7 @@ impl EngineSession {
         }
         let mut committed = self.before_commit().await;
         if committed.is_ok() && self.open.is_some() {
+            self.settle_hot_locks().await;
             self.contention.begin_trace(&self.context);
             let retried = async { self.commit_open(Rerun::Replay, &mut Contender::default()).await };
             committed = Box::pin(retried).await.map(drop);

@@ -6,6 +6,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_types::{Lock, LockMode, LockWait};
 
+use super::held::expiry::TENTATIVE_MS;
 use super::{Tenure, Waiting, lock_on};
 use crate::ExecutionContext;
 
@@ -35,10 +36,17 @@ impl ExecutionContext {
         let waiting = Waiting {
             wait: LockWait::Together,
             tenure: Tenure::Tentative,
-            timeout_ms: MAX_WAIT_MS,
+            // It holds the locks of one range while it waits in the next. That must end before
+            // their waiters search for a deadlock, which they do after a second.
+            timeout_ms: if locks.len() > 1 {
+                TENTATIVE_MS
+            } else {
+                MAX_WAIT_MS
+            },
         };
         let _shown = env.context.backend.show_wait(WaitEvent::Tuple);
         let grant = self.take(locks, Vec::new(), waiting, true).await?;
+        self.transaction.held.expire_tentative();
         Ok(grant.is_some_and(|grant| grant.newest.0 > self.since()))
     }
 }

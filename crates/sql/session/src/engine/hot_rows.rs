@@ -24,7 +24,7 @@ const MAX_LOCKS: usize = 16;
 /// What a transaction has done about hot rows.
 #[derive(Default)]
 pub(super) struct HotLocks {
-    /// Those that it has asked for. A wait for another lock may have ended them.
+    /// Those that it has asked for. They may have expired, or ended with a wait for another lock.
     locks: Vec<Lock>,
     /// How many statements it has replayed for them.
     replayed: usize,
@@ -87,7 +87,8 @@ impl EngineSession {
                 .should_lock(&lock.key.0, change, (self.engine.clock)())
                 && !open.scope.held.has(lock)
         });
-        if changed.is_empty() || !self.can_lock_early(open) {
+        // A client's retry holds the rows of its last conflict, so its wait could close a cycle.
+        if changed.is_empty() || !self.can_lock_early(open) || !open.scope.held.has_only_tentative() {
             return Vec::new();
         }
         let room = MAX_LOCKS.saturating_sub(hot.locks.len());

@@ -1,11 +1,14 @@
 //! Optimistic transactions lock the rows on which those of their node keep conflicting.
 
+use std::time::{Duration, Instant};
+
 use super::script::{Sessions, by_default};
 use crate::embedded::Layout;
 use crate::nodes::answer;
 use crate::server::Server;
 
 const UPDATE: &str = "UPDATE t SET n = n * 1 WHERE id = 1";
+const READ: &str = "SELECT id FROM t WHERE id = 3";
 const ADD: &str = "UPDATE t SET n = n + 1 WHERE id = 1";
 
 /// A script in which these sessions lose one conflict each, and are replayed.
@@ -14,13 +17,17 @@ fn lose(losers: &str, change: &str) -> String {
     losers.chars().map(one).collect()
 }
 
-/// A script that checks whether a change locks the first row.
+/// A script that checks whether a change locks the first row. The lock soon expires, but the newer
+/// snapshot that it brings stays.
 fn locks(change: &str, is_locked: bool) -> String {
-    let answer = if is_locked { "error 55P03" } else { "1" };
+    let seen = u8::from(is_locked);
     format!(
-        "a: BEGIN; {change}
-        c: SELECT id FROM t WHERE id = 1 FOR UPDATE NOWAIT => {answer}
-        a: ROLLBACK\n"
+        "a: BEGIN; {READ} => 3
+        b: {UPDATE}; INSERT INTO child VALUES (1, NULL)
+        a: {change}
+        a: SELECT count(*) FROM child => {seen}
+        a: ROLLBACK
+        b: DELETE FROM child\n"
     )
 }
 
@@ -47,12 +54,21 @@ async fn the_update_of_a_hot_row_advances_the_snapshot_and_keeps_its_lock() {
     let script = "
         a: BEGIN; UPDATE t SET n = n * 2 WHERE id = 2 RETURNING n => 40
         b: UPDATE t SET n = 50 WHERE id = 1
-        a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 51
-        c: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
-        a: COMMIT
-        c resumes => 51
-        c: SELECT n FROM t WHERE id = 2 => 40";
-    with_hot_row(script).await;
+        a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 51";
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(&lose("aca", UPDATE)).await;
+    let began = Instant::now();
+    sessions.run(script).await;
+    let tried = answer(
+        sessions.client("c"),
+        "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT",
+    )
+    .await;
+    let may_have_expired = began.elapsed() >= Duration::from_millis(750);
+    assert!(tried == "error 55P03" || may_have_expired, "{tried}");
+    sessions
+        .run("a: COMMIT\nc: SELECT sum(n) FROM t WHERE id <= 2 => 91")
+        .await;
 }
 
 #[tokio::test]
@@ -72,6 +88,45 @@ async fn the_lock_of_an_idle_transaction_yields_and_is_not_taken_again() {
 }
 
 #[tokio::test]
+async fn an_idle_holder_neither_stops_a_patient_waiter_nor_passes_its_lock() {
+    let script = "
+        b: SET meridian.read_committed = on
+        a: BEGIN; UPDATE t SET n = n * 2 WHERE id = 1
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        a: COMMIT => waits
+        b: UPDATE t SET n = 11 WHERE id = 1; COMMIT
+        a resumes
+        c: SELECT n FROM t WHERE id = 1 => 22";
+    with_hot_row(script).await;
+}
+
+#[tokio::test]
+async fn a_hot_row_that_the_client_locks_too_does_not_expire() {
+    let script = format!(
+        "
+        b: SET meridian.read_committed = on
+        a: BEGIN; UPDATE t SET n = 0 WHERE id <= 2
+        a: SELECT n FROM t WHERE id = 1 FOR NO KEY UPDATE => 0
+        b: SELECT n FROM t WHERE id = 2 FOR UPDATE => 20
+        b: BEGIN; {UPDATE} => waits
+        a: ROLLBACK
+        b resumes"
+    );
+    with_hot_row(&(lose("aca", "UPDATE t SET n = n * 1 WHERE id = 2") + &script)).await;
+}
+
+#[tokio::test]
+async fn a_retry_that_holds_the_row_of_its_conflict_locks_no_hot_row() {
+    let failure = format!(
+        "a: BEGIN; {READ} => 3
+        a: UPDATE t SET n = n * 2 WHERE id = 2 RETURNING n => 40
+        b: UPDATE t SET n = 0 WHERE id = 2
+        a: COMMIT => error 40001\n"
+    );
+    with_hot_row(&[failure, locks(UPDATE, false), locks(UPDATE, true)].concat()).await;
+}
+
+#[tokio::test]
 async fn a_transaction_holds_no_hot_row_while_it_waits() {
     for wait in [
         "SELECT FROM t WHERE id = 2 FOR UPDATE",
@@ -86,9 +141,8 @@ async fn a_transaction_holds_no_hot_row_while_it_waits() {
             "
             b: BEGIN; SELECT pg_advisory_xact_lock(1) FROM t WHERE id = 2 FOR UPDATE
             a: BEGIN; UPDATE t SET n = 0 WHERE id = 3
-            c: SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT => error 55P03
             a: {wait} => waits
-            b: SELECT n FROM t WHERE id = 3 FOR UPDATE => 30
+            c: SELECT n FROM t WHERE id = 3 FOR UPDATE NOWAIT => 30
             b: ROLLBACK
             a resumes"
         );

@@ -1,5 +1,6 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
+pub(super) mod expiry;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures::channel::oneshot;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, Locker, Observer, Store, Transaction};
 use meridian_sql_types::error::state;
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tenure {
-    /// It yields, and its holder gives it up before it waits for any other lock.
+    /// Its holder gives it up within a second, and before it waits for any other lock.
     Tentative,
     /// It yields to others after a second.
     Yielding,
@@ -85,6 +87,8 @@ pub struct HeldLocks {
     /// That of a client's session.
     pub(crate) observer: Option<Arc<dyn Observer>>,
     state: Mutex<State>,
+    /// Locked while expired locks are released, which would also end a new grant of one of them.
+    expiring: futures::lock::Mutex<()>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
 }
@@ -104,6 +108,8 @@ struct State {
     unconfirmed: Vec<Lock>,
     /// Whether it has ever held a tentative lock.
     had_tentative: bool,
+    /// Dropping it stops the timer that ends the tentative locks.
+    expiry: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Clone, Copy)]
@@ -162,6 +168,7 @@ impl HeldLocks {
             id,
             observer,
             state: Mutex::default(),
+            expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
         }
     }

@@ -65,7 +65,9 @@ impl State {
                 self.held.insert(confirmed, Hold { number: 0, tenure });
             }
         }
-        self.had_tentative |= tenure == Tenure::Tentative;
+        if tenure == Tenure::Tentative && self.held.values().all(|hold| hold.tenure != tenure) {
+            (self.had_tentative, self.expiry) = (true, None);
+        }
         for taken in locks {
             if !self.claim(&taken, tenure) {
                 let number = self.next;
@@ -192,6 +194,7 @@ impl HeldLocks {
         if locks.is_empty() {
             return Ok(Some(Grant::default()));
         }
+        drop(self.expiring.lock().await);
         let locker = {
             let mut state = self.state.lock();
             if state.locker.is_none() {

@@ -1,6 +1,7 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
 mod ahead;
+pub(super) mod expiry;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures::channel::oneshot;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, Locker, Observer, Store, Transaction};
 use meridian_sql_types::error::state;
@@ -18,6 +20,8 @@ use parking_lot::Mutex;
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tenure {
+    /// Its holder gives it up within a second, and before it waits for any other lock.
+    Tentative,
     /// It yields to others after a second.
     Yielding,
     /// It never yields, but a fault may end it unnoticed.
@@ -84,6 +88,8 @@ pub struct HeldLocks {
     /// That of a client's session.
     pub(crate) observer: Option<Arc<dyn Observer>>,
     state: Mutex<State>,
+    /// Locked while expired locks are released, which would also end a new grant of one of them.
+    expiring: futures::lock::Mutex<()>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
 }
@@ -106,6 +112,10 @@ struct State {
     ahead: BTreeSet<Lock>,
     /// Locks that were tried for such statements, and that owners may have granted.
     stray: Vec<Lock>,
+    /// Whether it has ever held a tentative lock.
+    had_tentative: bool,
+    /// Dropping it stops the timer that ends the tentative locks.
+    expiry: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Clone, Copy)]
@@ -164,6 +174,7 @@ impl HeldLocks {
             id,
             observer,
             state: Mutex::default(),
+            expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
         }
     }
@@ -256,11 +267,12 @@ impl HeldLocks {
         state.next += 1;
     }
 
-    /// Releases those that its last attempt has not asked for.
+    /// Releases those that its last attempt has not asked for. Tentative ones are asked for once.
     pub async fn release_spare(&self) {
         let spare = std::mem::take(&mut self.state.lock().spare);
         if !spare.is_empty() {
-            self.release_if(|_, hold| spare.contains(&hold.number)).await;
+            self.release_if(|_, hold| spare.contains(&hold.number) && hold.tenure != Tenure::Tentative)
+                .await;
         }
     }
 
@@ -307,7 +319,7 @@ impl HeldLocks {
             let held = &self.state.lock().held;
             let yields = |wanted: &&Lock| {
                 held.get(wanted)
-                    .is_some_and(|hold| hold.tenure == Tenure::Yielding)
+                    .is_some_and(|hold| hold.tenure <= Tenure::Yielding)
             };
             locks.iter().filter(yields).cloned().collect()
         };

@@ -8,6 +8,7 @@ mod default_mode;
 mod exclusion;
 mod far_owners;
 mod groups;
+mod hot_rows;
 mod lost;
 mod migrations;
 mod read_committed;

@@ -17,6 +17,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::cursor::CursorMark;
 use super::group::Group;
+use super::hot_rows::HotLocks;
 use super::limits;
 use super::replay::{NoReplay, Step};
 use super::routines::RoutineRuntime;
@@ -80,6 +81,7 @@ pub(super) struct Block {
     /// The locks of a transaction that has yet to begin.
     pub(super) held: Option<Arc<HeldLocks>>,
     pub(super) group: Group,
+    pub(super) hot: HotLocks,
 }
 
 impl Block {

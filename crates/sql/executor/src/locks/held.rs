@@ -1,5 +1,7 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
+mod ahead;
+pub(super) mod expiry;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +9,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures::channel::oneshot;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, Locker, Observer, Store, Transaction};
 use meridian_sql_types::error::state;
@@ -17,6 +20,8 @@ use parking_lot::Mutex;
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tenure {
+    /// Its holder gives it up within a second, and before it waits for any other lock.
+    Tentative,
     /// It yields to others after a second.
     Yielding,
     /// It never yields, but a fault may end it unnoticed.
@@ -83,6 +88,8 @@ pub struct HeldLocks {
     /// That of a client's session.
     pub(crate) observer: Option<Arc<dyn Observer>>,
     state: Mutex<State>,
+    /// Locked while expired locks are released, which would also end a new grant of one of them.
+    expiring: futures::lock::Mutex<()>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
 }
@@ -100,6 +107,15 @@ struct State {
     /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
     /// older than they are.
     unconfirmed: Vec<Lock>,
+    /// The locks that were granted for upcoming statements. While there are any, none is
+    /// unconfirmed.
+    ahead: BTreeSet<Lock>,
+    /// Locks that were tried for such statements, and that owners may have granted.
+    stray: Vec<Lock>,
+    /// Whether it has ever held a tentative lock.
+    had_tentative: bool,
+    /// Dropping it stops the timer that ends the tentative locks.
+    expiry: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Clone, Copy)]
@@ -158,6 +174,7 @@ impl HeldLocks {
             id,
             observer,
             state: Mutex::default(),
+            expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
         }
     }
@@ -250,11 +267,12 @@ impl HeldLocks {
         state.next += 1;
     }
 
-    /// Releases those that its last attempt has not asked for.
+    /// Releases those that its last attempt has not asked for. Tentative ones are asked for once.
     pub async fn release_spare(&self) {
         let spare = std::mem::take(&mut self.state.lock().spare);
         if !spare.is_empty() {
-            self.release_if(|_, hold| spare.contains(&hold.number)).await;
+            self.release_if(|_, hold| spare.contains(&hold.number) && hold.tenure != Tenure::Tentative)
+                .await;
         }
     }
 
@@ -277,6 +295,7 @@ impl HeldLocks {
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;
+        self.release_ahead().await;
         self.release_if(|_, hold| hold.number >= mark).await;
     }
 
@@ -300,7 +319,7 @@ impl HeldLocks {
             let held = &self.state.lock().held;
             let yields = |wanted: &&Lock| {
                 held.get(wanted)
-                    .is_some_and(|hold| hold.tenure == Tenure::Yielding)
+                    .is_some_and(|hold| hold.tenure <= Tenure::Yielding)
             };
             locks.iter().filter(yields).cloned().collect()
         };
@@ -343,6 +362,8 @@ impl HeldLocks {
         let mut state = self.state.lock();
         state.held.clear();
         state.unconfirmed.clear();
+        state.ahead.clear();
+        state.stray.clear();
         state.locker.clone()
     }
 

@@ -14,7 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
 use meridian_types::LockMode;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -44,7 +44,7 @@ impl TransactionState {
             return is_gate.then_some(CoarseCheck::Gate);
         }
         if *key == keys::table_version(storage) {
-            return Some(CoarseCheck::Version);
+            return self.workspace.has_weak_locks().then_some(CoarseCheck::Version);
         }
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
@@ -66,6 +66,7 @@ impl TransactionState {
                 return Compatibility::Unchanged;
             };
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
+            let writes = writes.filter(|_| !is_broken(Rule::CompatibleChange));
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             before.compatibility(latest, table, writes, is_checked)
         });
@@ -89,11 +90,11 @@ impl TransactionState {
     /// has followed. The markers of table locks then show whether a conflicting lock has made one.
     /// Returns the new floors, or `None` after an incompatible schema change.
     pub(super) fn pass_versions(&self) -> Option<BTreeMap<u32, u64>> {
-        // Without layers, an older node may write a version in place of guard keys, and no marker.
+        // The strong locks and migrations of an older node leave no markers.
         let now = self
             .workspace
             .snapshot()
-            .filter(|_| self.workspace.is_unlimited())?;
+            .filter(|_| self.workspace.has_weak_locks())?;
         let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
         for used in &mut uses {
             if let Some(Some(granted)) = late_grants.get(&used.lock.storage)
@@ -126,6 +127,7 @@ impl TransactionState {
         }
         for lock in uses.iter().map(|used| used.lock) {
             if floors.get(&lock.storage).is_some_and(|floor| *floor > lock.since) {
+                tracing::trace!(target: PATHS, path = "version-passed");
                 for span in conflicting_markers(lock.storage, lock.mode) {
                     self.workspace.check_span_since(span, lock.since);
                 }
@@ -178,8 +180,10 @@ impl Engine {
             by_snapshot.entry(since).or_default().push(key);
         }
         for (since, rows) in by_snapshot {
+            tracing::trace!(target: PATHS, path = "keys-compared");
             let compared = Box::pin(self.have_same_keys(open, &rows, since)).await;
-            if logged(compared, "compare the keys of locked rows") != Some(true) {
+            if logged(compared, "compare the keys of locked rows") != Some(true) && !is_broken(Rule::KeyShare)
+            {
                 return false;
             }
         }

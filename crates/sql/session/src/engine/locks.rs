@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | a row, exclusively or by changing it | the row | the row's markers |
 //! | a row, exclusively, beside a holder of SHARE | a marker of the row | the row and its markers |
-//! | a row, shared | a marker of the row | the row, or for FOR KEY SHARE its guard key |
+//! | a row, shared | a marker of the row | the row |
 //! | more rows than it can write | the version key and a marker | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
@@ -59,7 +59,7 @@ impl TransactionState {
         let mut covered = BTreeMap::new();
         for LockedTable { storage, mode, since } in self.enforce_table_locks(!rows.is_empty()).await? {
             if let Some(table) = self.shared_table(storage).filter(|_| !is_broken(Rule::TableLock)) {
-                for span in conflicting_markers(storage, mode)
+                for span in conflicting_markers(storage, self.mode_for_cluster(mode))
                     .into_iter()
                     .chain([rows_of(table)])
                 {
@@ -99,6 +99,15 @@ impl TransactionState {
         rows.retain(|row| !row.is_written);
         self.enforce_row_locks(&rows).await?;
         self.write_guards().await
+    }
+
+    /// What a mode that excludes writers amounts to. The markers of older nodes show no mode, and
+    /// their holders of rows fail on every new version of a table.
+    pub(super) fn mode_for_cluster(&self, mode: LockMode) -> LockMode {
+        match self.workspace.has_weak_locks() {
+            true => mode,
+            false => mode.max(LockMode::Exclusive),
+        }
     }
 
     /// Checks the markers of the rows of a table that it has written or locked exclusively.
@@ -187,7 +196,7 @@ impl TransactionState {
         let number = match lock.mode {
             // Its holders conflict by writing the same marker.
             LockMode::ShareUpdateExclusive => 0,
-            mode => first_marker(mode) | (identifier() >> 8),
+            mode => keys::first_marker(mode) | (identifier() >> 8),
         };
         let marker = keys::lock_marker(lock.storage, number);
         self.workspace.write_since(marker, None, lock.since).await
@@ -227,23 +236,10 @@ impl TransactionState {
         self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
     }
 
-    /// The key that must be unchanged for a shared lock on a row. Guard keys are written only while
-    /// a table is referenced, and only READ COMMITTED knows that of the time of its lock.
-    fn key_to_keep(&self, row: &LockedRow) -> Bytes {
-        let is_guarded = row.mode == LockMode::ForKeyShare
-            && self.is_read_committed()
-            && keys::storage(&row.key)
-                .and_then(|storage| self.shared_table(storage))
-                .is_some_and(|table| self.before.references_to(table.oid).next().is_some());
-        if is_guarded {
-            keys::guard(&row.key)
-        } else {
-            row.key.clone()
-        }
-    }
-
     /// Writes locked rows back as they are, or their markers, as long as they fit.
     async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
+        // Older nodes do not check the marker of an exclusive lock.
+        let may_mark = self.workspace.has_weak_locks();
         let mut done = 0;
         'fitting: for chunk in rows.chunks(CHUNK).filter(|_| !is_broken(Rule::RowLock)) {
             let keys = chunk.iter().map(|row| row.key.clone()).collect();
@@ -258,17 +254,21 @@ impl TransactionState {
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
-                    self.workspace.check_key_since(self.key_to_keep(row), *since);
+                    self.workspace.check_key_since(key.clone(), *since);
                     if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);
                     }
-                } else if self.is_beside_share(storage) {
+                } else if may_mark && self.is_beside_share(storage) {
                     self.workspace.delete(keys::exclusive_marker(key)).await?;
                     self.workspace.check_key_since(key.clone(), *since);
                 } else {
                     // A holder of SHARE would take the row for changed, so its gate refuses this.
-                    if self.is_redoable() && self.locking_snapshot().is_some() && !self.has_written(storage) {
+                    if may_mark
+                        && self.is_redoable()
+                        && self.locking_snapshot().is_some()
+                        && !self.has_written(storage)
+                    {
                         self.workspace.check_key_since(share_gate(storage), *since);
                     }
                     // Without a value, this transaction or a later one has deleted the row.
@@ -324,7 +324,10 @@ impl TransactionState {
         };
         let mut locks = Vec::new();
         for storage in storages {
-            locks.push(table_lock(*storage, LockMode::ShareRowExclusive));
+            locks.push(table_lock(
+                *storage,
+                self.mode_for_cluster(LockMode::ShareRowExclusive),
+            ));
             let descriptor = self
                 .shared_table(*storage)
                 .map(|table| keys::descriptor(table.oid));
@@ -356,23 +359,10 @@ fn exclusive(storage: u32, since: u64) -> LockedTable {
     LockedTable { storage, mode, since }
 }
 
-/// The lowest number for the markers of a mode. They follow the markers of rows, in an order that
-/// keeps those of conflicting modes together.
-fn first_marker(mode: LockMode) -> u64 {
-    let first_byte = match mode {
-        LockMode::RowShare => b't',
-        LockMode::Share => b'u',
-        LockMode::ShareRowExclusive => b'v',
-        LockMode::Exclusive | LockMode::AccessExclusive => b'w',
-        _ => b'x',
-    };
-    u64::from(first_byte) << 56
-}
-
 /// The markers of the locks that conflict with one on a table.
 pub(super) fn conflicting_markers(storage: u32, mode: LockMode) -> Vec<(Bytes, Bytes)> {
     use LockMode::{Exclusive, RowExclusive, RowShare, Share, ShareRowExclusive, ShareUpdateExclusive};
-    let first = |mode| keys::lock_marker(storage, first_marker(mode));
+    let first = |mode| keys::lock_marker(storage, keys::first_marker(mode));
     let (start, end) = keys::lock_markers(storage);
     let (of_rows, _) = keys::all_share_markers(storage);
     match mode {

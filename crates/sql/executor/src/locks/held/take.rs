@@ -1,10 +1,12 @@
 //! Requests for locks, in an order that adds no deadlock to those of the application.
 //!
-//! Two kinds of locks can be held out of turn: the spare ones of a restarted statement, and the
-//! unconfirmed ones that follow a refused one. A transaction never waits while it has such locks.
-//! It first tries all that it needs, and after a refusal releases whatever comes later (R23b).
+//! Some locks are held out of turn: tentative ones, those taken ahead, the spare ones of a
+//! restarted statement, and unconfirmed ones that follow a refused one. A transaction never waits
+//! while it has such locks. It first tries all that it needs, and after a refusal releases whatever
+//! comes later (R23b).
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::pin::pin;
 
 use futures::future::{Either, select};
@@ -16,9 +18,16 @@ use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, 
 
 use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
 
+impl Hold {
+    fn is_out_of_turn(self, spare: &Range<usize>) -> bool {
+        self.tenure == Tenure::Tentative || spare.contains(&self.number)
+    }
+}
+
 impl State {
     /// What a request for these locks has to name, in order. Empty if it holds all of them.
-    fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+    pub(super) fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+        self.claim_ahead(&locks, tenure);
         let serving = |wanted: &Lock| self.held.get(wanted).copied().filter(|hold| hold.serves(tenure));
         if locks.iter().all(|wanted| serving(wanted).is_some()) {
             for wanted in &locks {
@@ -26,38 +35,45 @@ impl State {
             }
             return Vec::new();
         }
-        locks.retain(|wanted| serving(wanted).is_none_or(|hold| self.spare.contains(&hold.number)));
+        locks.retain(|wanted| serving(wanted).is_none_or(|hold| hold.is_out_of_turn(&self.spare)));
         let mut seen = BTreeSet::new();
         let all = self.unconfirmed.iter().cloned().chain(locks);
         all.filter(|wanted| seen.insert(wanted.clone())).collect()
     }
 
-    fn may_hold_out_of_turn(&self) -> bool {
-        let is_spare = |hold: &Hold| self.spare.contains(&hold.number);
-        !self.unconfirmed.is_empty() || !self.spare.is_empty() && self.held.values().any(is_spare)
+    pub(super) fn may_hold_out_of_turn(&self) -> bool {
+        !self.unconfirmed.is_empty()
+            || !self.ahead.is_empty()
+            || (self.had_tentative || !self.spare.is_empty())
+                && self.held.values().any(|hold| hold.is_out_of_turn(&self.spare))
     }
 
-    /// Forgets the spare locks. Returns them, and those of `later` that it does not rely on.
+    /// Forgets the locks out of turn. Returns them, and those of `later` that it does not rely on.
     fn give_up(&mut self, later: &[Lock]) -> Vec<Lock> {
-        let mut released = Vec::new();
+        let mut released = Vec::from_iter(std::mem::take(&mut self.ahead));
+        released.retain(|lock| !self.held.contains_key(lock));
         self.held.retain(|held, hold| {
-            let is_spare = self.spare.contains(&hold.number);
-            released.extend(is_spare.then(|| held.clone()));
-            !is_spare
+            let ends = hold.is_out_of_turn(&self.spare);
+            released.extend(ends.then(|| held.clone()));
+            !ends
         });
         released.extend(later.iter().filter(|lock| !self.held.contains_key(lock)).cloned());
         released
     }
 
     /// Records a grant.
-    fn hold(&mut self, locks: Vec<Lock>, tenure: Tenure) {
+    pub(super) fn hold(&mut self, locks: Vec<Lock>, tenure: Tenure) {
         if !self.unconfirmed.is_empty() {
             let granted: BTreeSet<&Lock> = locks.iter().collect();
             for confirmed in self.unconfirmed.extract_if(.., |lock| granted.contains(&*lock)) {
                 self.held.insert(confirmed, Hold { number: 0, tenure });
             }
         }
+        if tenure == Tenure::Tentative && self.held.values().all(|hold| hold.tenure != tenure) {
+            (self.had_tentative, self.expiry) = (true, None);
+        }
         for taken in locks {
+            self.ahead.remove(&taken);
             if !self.claim(&taken, tenure) {
                 let number = self.next;
                 self.held.entry(taken).or_insert(Hold { number, tenure }).tenure = tenure;
@@ -109,6 +125,9 @@ impl HeldLocks {
         waiting: Waiting,
     ) -> SqlResult<Option<Grant>> {
         let locks = self.state.lock().missing(locks, waiting.tenure);
+        if !locks.is_empty() {
+            self.release_ahead().await;
+        }
         let grant = self.request(&locks, watched, waiting, false).await?;
         let mut state = self.state.lock();
         match &grant {
@@ -120,6 +139,18 @@ impl HeldLocks {
             None => {}
         }
         Ok(grant)
+    }
+
+    /// Releases its tentative locks, and whatever a failed request for `asked` has left.
+    pub async fn release_tentative(&self, asked: &[Lock]) {
+        {
+            let held = &mut self.state.lock().held;
+            let (number, tenure) = (0, Tenure::Tentative);
+            for lock in asked {
+                held.entry(lock.clone()).or_insert(Hold { number, tenure });
+            }
+        }
+        self.release_if(|_, hold| hold.tenure == Tenure::Tentative).await;
     }
 
     /// Takes the locks up to the first that is not free, and leaves the others to wait for. Returns
@@ -138,11 +169,7 @@ impl HeldLocks {
             .request(locks, watched, Waiting { wait, ..waiting }, true)
             .await?;
         let Grant { taken, newest, .. } = tried.unwrap_or_default();
-        let mut free = taken
-            .iter()
-            .enumerate()
-            .take_while(|(at, taken)| at == *taken)
-            .count();
+        let mut free = free_prefix(&taken);
         let (locker, released) = {
             let mut state = self.state.lock();
             if free < locks.len() && waiting.wait == LockWait::Together {
@@ -161,7 +188,7 @@ impl HeldLocks {
     }
 
     /// Sends one request, and records nothing.
-    async fn request(
+    pub(super) async fn request(
         &self,
         locks: &[Lock],
         watched: Vec<KeyRange>,
@@ -171,6 +198,7 @@ impl HeldLocks {
         if locks.is_empty() {
             return Ok(Some(Grant::default()));
         }
+        drop(self.expiring.lock().await);
         let locker = {
             let mut state = self.state.lock();
             if state.locker.is_none() {
@@ -212,6 +240,15 @@ impl HeldLocks {
             LockOutcome::Unsupported => Ok(None),
         }
     }
+}
+
+/// How many locks come before the first that a try has not taken.
+pub(super) fn free_prefix(taken: &[usize]) -> usize {
+    taken
+        .iter()
+        .enumerate()
+        .take_while(|(at, taken)| at == *taken)
+        .count()
 }
 
 fn deadlock(cycle: &[u64]) -> SqlError {

@@ -1,24 +1,22 @@
 //! What a client sends once it has a session.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use meridian_sql_types::charset::{Charset, utf8};
-use meridian_sql_types::{Oid, SqlError, SqlResult};
-use pgwire::error::PgWireError;
-use pgwire::messages::PgWireFrontendMessage as Message;
-use pgwire::messages::extendedquery::{TARGET_TYPE_BYTE_PORTAL, TARGET_TYPE_BYTE_STATEMENT};
+use std::ffi::CStr;
 
-use super::{context, violation};
+use bytes::{Bytes, BytesMut};
+use meridian_sql_types::charset::Charset;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::violation;
 
 /// As in PostgreSQL: one gigabyte.
 const MAX_LENGTH: usize = 0x3fff_ffff;
-/// The longest message while a client logs in.
-const MAX_LOGIN_LENGTH: usize = 10_000;
+/// The longest message without statements or values, and while a client logs in.
+const MAX_SHORT_LENGTH: usize = 10_000;
 /// The type and the length.
 const HEADER: usize = 5;
 const KNOWN: &[u8] = b"QPBDECHSXFdcf";
 const EXTENDED: &[u8] = b"PBDECHS";
 const PASSWORD: u8 = b'p';
-const FUNCTION_CALL: u8 = b'F';
 
 /// A message of a client.
 #[derive(Debug, PartialEq, Eq)]
@@ -105,12 +103,12 @@ pub(crate) fn next(input: &mut BytesMut, charset: Charset) -> SqlResult<Option<R
     let Some(frame) = frame(input, [a, b, c, d], MAX_LENGTH)? else {
         return Ok(None);
     };
-    Ok(Some(decode(kind, frame, charset).unwrap_or_else(|error| {
-        Request::Malformed {
+    Ok(Some(decode(kind, &frame.freeze(), charset).unwrap_or_else(
+        |error| Request::Malformed {
             error,
             is_extended: EXTENDED.contains(&kind),
-        }
-    })))
+        },
+    )))
 }
 
 /// The length of the next message, with its header, as soon as that has arrived. `None` also if
@@ -170,7 +168,7 @@ pub(crate) fn next_of_login(input: &mut BytesMut) -> SqlResult<Option<BytesMut>>
             "expected SASL response, got message type {kind}"
         )));
     }
-    Ok(frame(input, [a, b, c, d], MAX_LOGIN_LENGTH)?.map(|mut frame| frame.split_off(HEADER)))
+    Ok(frame(input, [a, b, c, d], MAX_SHORT_LENGTH)?.map(|mut frame| frame.split_off(HEADER)))
 }
 
 fn frame(input: &mut BytesMut, length: [u8; 4], limit: usize) -> SqlResult<Option<BytesMut>> {
@@ -181,100 +179,114 @@ fn frame(input: &mut BytesMut, length: [u8; 4], limit: usize) -> SqlResult<Optio
     Ok((input.len() > length).then(|| input.split_to(length + 1)))
 }
 
-fn decode(kind: u8, mut frame: BytesMut, charset: Charset) -> SqlResult<Request> {
-    if kind == FUNCTION_CALL {
-        return Ok(Request::FunctionCall);
+fn decode(kind: u8, frame: &Bytes, charset: Charset) -> SqlResult<Request> {
+    if frame.len() > 1 + MAX_SHORT_LENGTH && !b"QPBFd".contains(&kind) {
+        return Err(violation("invalid message length"));
     }
-    match charset.is_plain() {
-        true => check_text(kind, frame.get(HEADER..).unwrap_or_default())?,
-        false => convert_text(kind, &mut frame, charset)?,
-    }
-    let message = Message::decode(&mut frame, &context()).map_err(|error| match error {
-        PgWireError::MessageTooLarge(..) => violation("invalid message length"),
-        _ => violation("insufficient data left in message"),
-    })?;
-    let message = message.ok_or_else(|| violation("insufficient data left in message"))?;
-    Ok(match message {
-        Message::Query(query) => Request::Query(query.query),
-        Message::Parse(parse) => Request::Parse {
-            name: parse.name.unwrap_or_default(),
-            text: parse.query,
-            types: parse.type_oids.into_iter().map(Oid).collect(),
+    let rest = frame.get(HEADER..).unwrap_or_default();
+    let mut fields = Fields { rest, charset };
+    Ok(match kind {
+        b'Q' => Request::Query(fields.text()?),
+        b'P' => Request::Parse {
+            name: fields.text()?,
+            text: fields.text()?,
+            types: fields.list(|item| item.array().map(u32::from_be_bytes).map(Oid))?,
         },
-        Message::Bind(bind) => Request::Bind(Bind {
-            portal: bind.portal_name.unwrap_or_default(),
-            statement: bind.statement_name.unwrap_or_default(),
-            parameter_formats: bind.parameter_format_codes,
-            parameters: bind.parameters,
-            result_formats: bind.result_column_format_codes,
+        b'B' => Request::Bind(Bind {
+            portal: fields.lossy_text()?,
+            statement: fields.lossy_text()?,
+            parameter_formats: fields.formats()?,
+            parameters: fields.list(|item| item.value(frame))?,
+            result_formats: fields.formats()?,
         }),
-        Message::Describe(describe) => {
-            Request::Describe(target("DESCRIBE", describe.target_type, describe.name)?)
-        }
-        Message::Close(close) => Request::Close(target("CLOSE", close.target_type, close.name)?),
-        Message::Execute(execute) => Request::Execute {
-            portal: execute.name.unwrap_or_default(),
-            limit: usize::try_from(execute.max_rows).unwrap_or(0),
+        b'D' => Request::Describe(fields.target("DESCRIBE")?),
+        b'C' => Request::Close(fields.target("CLOSE")?),
+        b'E' => Request::Execute {
+            portal: fields.lossy_text()?,
+            limit: usize::try_from(i32::from_be_bytes(fields.array()?)).unwrap_or(0),
         },
-        Message::Flush(_) => Request::Flush,
-        Message::Sync(_) => Request::Sync,
-        Message::Terminate(_) => Request::Terminate,
-        Message::CopyData(data) => Request::CopyData(data.data),
-        Message::CopyDone(_) => Request::CopyDone,
-        Message::CopyFail(fail) => Request::CopyFail(fail.message),
-        Message::SslNegotiation(_)
-        | Message::Startup(_)
-        | Message::CancelRequest(_)
-        | Message::PasswordMessageFamily(_)
-        | Message::PortalSuspended(_) => return Err(violation("unexpected message")),
+        b'H' => Request::Flush,
+        b'S' => Request::Sync,
+        b'X' => Request::Terminate,
+        b'F' => Request::FunctionCall,
+        b'd' => Request::CopyData(frame.slice_ref(rest)),
+        b'c' => Request::CopyDone,
+        b'f' => Request::CopyFail(fields.lossy_text()?),
+        _ => return Err(violation("unexpected message")),
     })
 }
 
-fn target(message: &str, kind: u8, name: Option<String>) -> SqlResult<Target> {
-    let name = name.unwrap_or_default();
-    match kind {
-        TARGET_TYPE_BYTE_STATEMENT => Ok(Target::Statement(name)),
-        TARGET_TYPE_BYTE_PORTAL => Ok(Target::Portal(name)),
-        other => Err(violation(format!("invalid {message} message subtype {other}"))),
-    }
+/// The unread part of a message.
+struct Fields<'a> {
+    rest: &'a [u8],
+    charset: Charset,
 }
 
-/// pgwire replaces malformed characters silently, which must not happen to statements.
-fn check_text(kind: u8, body: &[u8]) -> SqlResult<()> {
-    let strings = match kind {
-        b'Q' => 1,
-        // The name and the statement. The rest is binary.
-        b'P' => 2,
-        _ => 0,
-    };
-    for string in body.split(|byte| *byte == 0).take(strings) {
-        utf8(string)?;
+impl<'a> Fields<'a> {
+    fn array<const N: usize>(&mut self) -> SqlResult<[u8; N]> {
+        let (first, rest) = self.rest.split_first_chunk::<N>().ok_or_else(truncated)?;
+        self.rest = rest;
+        Ok(*first)
     }
-    Ok(())
-}
 
-/// Converts the strings with which a message begins to UTF-8.
-fn convert_text(kind: u8, frame: &mut BytesMut, charset: Charset) -> SqlResult<()> {
-    let strings = match kind {
-        // The letter before the name in Describe and Close is the same in all encodings.
-        b'Q' | b'D' | b'C' | b'E' | b'f' => 1,
-        b'P' | b'B' => 2,
-        _ => return Ok(()),
-    };
-    let body = frame.split_off(HEADER);
-    let mut converted = Vec::with_capacity(body.len());
-    for (position, part) in body.splitn(strings + 1, |byte| *byte == 0).enumerate() {
-        converted.extend((position > 0).then_some(0));
-        match position < strings {
-            true => converted.extend_from_slice(charset.decode(part)?.as_bytes()),
-            false => converted.extend_from_slice(part),
+    /// A string without a terminator counts as empty.
+    fn string(&mut self) -> &'a [u8] {
+        let string = CStr::from_bytes_until_nul(self.rest).map(CStr::to_bytes);
+        let Ok(string) = string else { return &[] };
+        self.rest = self.rest.get(string.len() + 1..).unwrap_or_default();
+        string
+    }
+
+    fn text(&mut self) -> SqlResult<String> {
+        let string = self.string();
+        Ok(self.charset.decode(string)?.into_owned())
+    }
+
+    /// Replaces malformed UTF-8, which must not happen to statements.
+    fn lossy_text(&mut self) -> SqlResult<String> {
+        if !self.charset.is_plain() {
+            return self.text();
+        }
+        Ok(match self.string() {
+            [] => String::new(),
+            string => String::from_utf8_lossy(string).into_owned(),
+        })
+    }
+
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> SqlResult<T>) -> SqlResult<Vec<T>> {
+        let count = usize::from(u16::from_be_bytes(self.array()?));
+        let mut items = Vec::with_capacity(count.min(self.rest.len()));
+        for _ in 0..count {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    fn formats(&mut self) -> SqlResult<Vec<i16>> {
+        self.list(|item| item.array().map(i16::from_be_bytes))
+    }
+
+    /// A parameter, which shares the memory of its message. `None`: NULL.
+    fn value(&mut self, frame: &Bytes) -> SqlResult<Option<Bytes>> {
+        let Ok(length) = usize::try_from(i32::from_be_bytes(self.array()?)) else {
+            return Ok(None);
+        };
+        let (value, rest) = self.rest.split_at_checked(length).ok_or_else(truncated)?;
+        self.rest = rest;
+        Ok(Some(frame.slice_ref(value)))
+    }
+
+    fn target(&mut self, message: &str) -> SqlResult<Target> {
+        match self.array::<1>()? {
+            [b'S'] => self.lossy_text().map(Target::Statement),
+            [b'P'] => self.lossy_text().map(Target::Portal),
+            [other] => Err(violation(format!("invalid {message} message subtype {other}"))),
         }
     }
-    let length = i32::try_from(converted.len() + 4).map_err(|_| violation("invalid message length"))?;
-    frame.truncate(1);
-    frame.put_i32(length);
-    frame.put_slice(&converted);
-    Ok(())
+}
+
+fn truncated() -> SqlError {
+    violation("insufficient data left in message")
 }
 
 #[cfg(test)]
@@ -316,6 +328,26 @@ mod tests {
         ));
         for fatal in [&b"p\0\0\0\x04"[..], b"S\0\0\0\x03", b"Q\x7f\0\0\0"] {
             assert_eq!(next(&mut BytesMut::from(fatal)).unwrap_err().code, "08P01");
+        }
+    }
+
+    #[test]
+    fn a_bind_message_needs_all_its_fields() {
+        let read = |body: &[u8]| {
+            let frame = Bytes::from([&[0_u8; HEADER][..], body].concat());
+            decode(b'B', &frame, Charset::named("LATIN1").unwrap())
+        };
+        let body = b"\xe4\0s\0\0\x01\0\x01\0\x03\0\0\0\x02\xe4\0\xff\xff\xff\xff\0\0\0\0\0\x02\0\0\0\x01";
+        let bind = Bind {
+            portal: "ä".to_owned(),
+            statement: "s".to_owned(),
+            parameter_formats: vec![1],
+            parameters: vec![Some(Bytes::from_static(b"\xe4\0")), None, Some(Bytes::new())],
+            result_formats: vec![0, 1],
+        };
+        assert_eq!(read(&body[..]), Ok(Request::Bind(bind)));
+        for length in 0..body.len() {
+            assert_eq!(read(&body[..length]), Err(truncated()));
         }
     }
 }

@@ -150,7 +150,9 @@ impl Channel {
                 self.rows
                     .write(row, columns, formats, self.session.context(), responses)
                     .map_err(Stop::Refused)?;
-                self.io.flush_if_full().await?;
+                if self.io.is_full() {
+                    self.io.flush().await?;
+                }
             }
             rows += batch.rows.len();
             let done = batch.done;

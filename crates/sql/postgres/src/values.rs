@@ -1,6 +1,7 @@
 //! Values in the formats that the client chose.
 
 use bytes::{Bytes, BytesMut};
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
@@ -111,7 +112,7 @@ fn is_plain(oid: Oid) -> bool {
     matches!(oid, Oid::TEXT | Oid::VARCHAR | Oid::UNKNOWN)
 }
 
-/// Larger buffers are freed after their value.
+/// Larger buffers are freed after their row.
 const KEPT_BYTES: usize = 1 << 20;
 
 /// Writes rows. Reuses its buffers from row to row.
@@ -136,19 +137,22 @@ impl RowWriter {
                 "a row does not have the columns of its result",
             ));
         }
-        responses.row(columns.len(), |out| {
-            for (index, (value, column)) in row.iter().zip(columns).enumerate() {
-                let format = formats.get(index).copied().unwrap_or_default();
-                let written = interrupt::catch(|| self.value(value, column.ty, format, context, out));
-                if self.text.capacity() + self.binary.capacity() > KEPT_BYTES {
-                    *self = Self::default();
+        let written = responses.row(columns.len(), |out| {
+            interrupt::catch(|| {
+                for (index, (value, column)) in row.iter().zip(columns).enumerate() {
+                    let format = formats.get(index).copied().unwrap_or_default();
+                    self.value(value, column.ty, format, context, out)?;
                 }
-                written?;
-            }
-            Ok(())
-        })
+                Ok(())
+            })
+        });
+        if self.text.capacity() + self.binary.capacity() > KEPT_BYTES {
+            *self = Self::default();
+        }
+        written
     }
 
+    #[inline]
     fn value(
         &mut self,
         value: &Datum,
@@ -163,11 +167,11 @@ impl RowWriter {
                 put_null(out);
                 Ok(())
             }
-            (Datum::Text(text), _) if is_plain(ty.oid) => put_value(out, &charset.encode(text)?),
+            (Datum::Text(text), _) if is_plain(ty.oid) => put_text(out, text, charset),
             (_, Format::Text) => {
                 self.text.clear();
                 text::write(value, ty, context, &mut self.text);
-                put_value(out, &charset.encode(&self.text)?)
+                put_text(out, &self.text, charset)
             }
             (_, Format::Binary) => {
                 self.binary.clear();
@@ -175,6 +179,14 @@ impl RowWriter {
                 put_value(out, &self.binary)
             }
         }
+    }
+}
+
+#[inline]
+fn put_text(out: &mut BytesMut, text: &str, charset: Charset) -> SqlResult<()> {
+    match charset.is_plain() {
+        true => put_value(out, text.as_bytes()),
+        false => put_value(out, &charset.encode(text)?),
     }
 }
 

@@ -7,7 +7,7 @@ use meridian_sql_types::session::{CopyFormat, Notice, Notification, ResultColumn
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyBothResponse, CopyData, CopyDone, CopyInResponse, CopyOutResponse};
-use pgwire::messages::data::{DataRow, FieldDescription, NoData, ParameterDescription, RowDescription};
+use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
 use pgwire::messages::response::{
     CommandComplete, EmptyQueryResponse, ErrorResponse, NoticeResponse, NotificationResponse, ReadyForQuery,
@@ -21,8 +21,6 @@ use crate::values::Format;
 
 /// Beyond this size, buffers are freed after a large message.
 const KEPT_BYTES: usize = 1 << 20;
-/// What follows the name of a column in its description.
-const FIELD_BYTES: usize = 18;
 
 /// Messages that the socket has not taken yet.
 #[derive(Default)]
@@ -30,7 +28,6 @@ pub(crate) struct Responses {
     pub(crate) bytes: BytesMut,
     /// The encoding of the client, for both directions.
     pub(crate) charset: Charset,
-    row: DataRow,
     /// The settings as the client knows them.
     reported: Vec<(String, String)>,
 }
@@ -41,8 +38,33 @@ impl Responses {
         let before = self.bytes.len();
         message.encode(&mut self.bytes).map_err(|_| {
             self.bytes.truncate(before);
-            SqlError::over_limit("the result is too long for a message")
+            too_long()
         })
+    }
+
+    /// Adds a message with a field for each column, which `write` appends in place. After an error
+    /// it adds nothing.
+    fn put_fields(
+        &mut self,
+        kind: u8,
+        columns: usize,
+        write: impl FnOnce(&mut BytesMut) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let start = self.bytes.len();
+        let [high, low] = column_count(columns)?.to_be_bytes();
+        self.bytes.extend_from_slice(&[kind, 0, 0, 0, 0, high, low]);
+        let error = match write(&mut self.bytes) {
+            Ok(()) => match i32::try_from(self.bytes.len() - start - 1) {
+                Ok(length) => {
+                    self.bytes[start + 1..start + 5].copy_from_slice(&length.to_be_bytes());
+                    return Ok(());
+                }
+                Err(_) => too_long(),
+            },
+            Err(error) => error,
+        };
+        self.bytes.truncate(start);
+        Err(error)
     }
 
     /// Adds a message that is short by its nature.
@@ -52,15 +74,9 @@ impl Responses {
         }
     }
 
-    /// Adds a message with strings, in the client's encoding. Its body has `before` other bytes,
-    /// and `after` ones after each string. A character without an equivalent is sent as `?`, and
-    /// its error is returned in `Ok`.
-    fn put_texts(
-        &mut self,
-        message: &impl Message,
-        before: usize,
-        after: usize,
-    ) -> SqlResult<Option<SqlError>> {
+    /// Adds a message with strings after `before` other bytes, in the client's encoding. A
+    /// character without an equivalent is sent as `?`, and its error is returned in `Ok`.
+    fn put_texts(&mut self, message: &impl Message, before: usize) -> SqlResult<Option<SqlError>> {
         let start = self.bytes.len();
         self.put(message)?;
         if self.charset.is_plain() {
@@ -75,9 +91,8 @@ impl Responses {
             let text = utf8(text).unwrap_or_default();
             lost = lost.or(self.charset.encode(text).err());
             body.extend(self.charset.encode_lossy(text));
-            let (others, next) = others.split_at((1 + after).min(others.len()));
-            body.extend_from_slice(others);
-            rest = next;
+            body.push(0);
+            rest = others.get(1..).unwrap_or_default();
         }
         self.bytes
             .put_i32(i32::try_from(body.len() + 4).unwrap_or(i32::MAX));
@@ -87,7 +102,7 @@ impl Responses {
 
     /// Adds a message that has only strings, and that must not fail.
     fn put_strings(&mut self, message: &impl Message) {
-        if let Err(error) = self.put_texts(message, 0, 0) {
+        if let Err(error) = self.put_texts(message, 0) {
             tracing::warn!(%error, "a message to a client was left out");
         }
     }
@@ -179,23 +194,22 @@ impl Responses {
 
     /// RowDescription: the columns of a result.
     pub(crate) fn columns(&mut self, columns: &[ResultColumn], formats: &[Format]) -> SqlResult<()> {
-        let field = |(index, column): (usize, &ResultColumn)| {
-            let (table, number) = column.source;
-            FieldDescription::new(
-                column.name.clone(),
-                table.0.cast_signed(),
-                number,
-                column.ty.oid.0,
-                length(column.ty.oid),
-                column.ty.modifier,
-                formats.get(index).copied().unwrap_or_default().code(),
-            )
-        };
-        let description = RowDescription::new(columns.iter().enumerate().map(field).collect());
-        let start = self.bytes.len();
-        let lost = self.put_texts(&description, 2, FIELD_BYTES)?;
-        lost.map_or(Ok(()), Err)
-            .inspect_err(|_| self.bytes.truncate(start))
+        let charset = self.charset;
+        self.put_fields(b'T', columns.len(), |out| {
+            for (index, column) in columns.iter().enumerate() {
+                let (table, number) = column.source;
+                let format = formats.get(index).copied().unwrap_or_default();
+                out.extend_from_slice(&charset.encode(&column.name)?);
+                out.extend_from_slice(&[0]);
+                out.extend_from_slice(&table.0.to_be_bytes());
+                out.extend_from_slice(&number.to_be_bytes());
+                out.extend_from_slice(&column.ty.oid.0.to_be_bytes());
+                out.extend_from_slice(&length(column.ty.oid).to_be_bytes());
+                out.extend_from_slice(&column.ty.modifier.to_be_bytes());
+                out.extend_from_slice(&format.code().to_be_bytes());
+            }
+            Ok(())
+        })
     }
 
     /// DataRow. `write` appends its values, each after its length.
@@ -204,15 +218,7 @@ impl Responses {
         columns: usize,
         write: impl FnOnce(&mut BytesMut) -> SqlResult<()>,
     ) -> SqlResult<()> {
-        let mut row = std::mem::take(&mut self.row);
-        row.data.clear();
-        row.field_count = column_count(columns)?;
-        write(&mut row.data)?;
-        self.put(&row)?;
-        if row.data.capacity() <= KEPT_BYTES {
-            self.row = row;
-        }
-        Ok(())
+        self.put_fields(b'D', columns, write)
     }
 
     /// CommandComplete, or EmptyQueryResponse for an empty tag.
@@ -270,7 +276,7 @@ impl Responses {
             channel,
             payload,
         } = notification.clone();
-        let sent = self.put_texts(&NotificationResponse::new(pid, channel, payload), 4, 0);
+        let sent = self.put_texts(&NotificationResponse::new(pid, channel, payload), 4);
         if let Ok(Some(error)) | Err(error) = sent {
             self.notice(&Notice::warning(error));
         }
@@ -284,18 +290,23 @@ impl Responses {
     }
 }
 
-/// Appends a value of a row: its length, and what `write` appends.
+/// Appends a value of a row: its length, and its bytes.
+#[inline]
 pub(crate) fn put_value(row: &mut BytesMut, value: &[u8]) -> SqlResult<()> {
     let length = i32::try_from(value.len())
         .map_err(|_| SqlError::over_limit("the value is too long for a message"))?;
-    row.put_i32(length);
-    row.put_slice(value);
+    row.extend_from_slice(&length.to_be_bytes());
+    row.extend_from_slice(value);
     Ok(())
 }
 
 /// Appends a NULL to a row.
 pub(crate) fn put_null(row: &mut BytesMut) {
     row.put_i32(-1);
+}
+
+fn too_long() -> SqlError {
+    SqlError::over_limit("the result is too long for a message")
 }
 
 fn column_count(columns: usize) -> SqlResult<i16> {
@@ -385,9 +396,22 @@ mod tests {
         let mut responses = Responses::default();
         responses.parsed();
         let before = responses.bytes.clone();
-        let failed = responses.row(1, |_| Err(SqlError::internal("x")));
+        let failed = responses.row(1, |out| put_value(out, b"half").and(Err(SqlError::internal("x"))));
         assert_eq!(failed, Err(SqlError::internal("x")));
         responses.complete("x".repeat(100_000));
         assert_eq!(responses.bytes, before);
+    }
+
+    #[test]
+    fn a_row_has_its_own_length() {
+        let mut responses = Responses::default();
+        responses.parsed();
+        let write = |out: &mut BytesMut| {
+            put_null(out);
+            put_value(out, b"xy")
+        };
+        responses.row(2, write).unwrap();
+        let expected = b"D\0\0\0\x10\0\x02\xff\xff\xff\xff\0\0\0\x02xy";
+        assert_eq!(responses.bytes.get(5..), Some(&expected[..]));
     }
 }

@@ -167,9 +167,9 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
     match value {
         Datum::Null => {}
         Datum::Bool(value) => out.push(if *value { 't' } else { 'f' }),
-        Datum::Int2(value) => write_display(value, out),
-        Datum::Int4(value) => write_display(value, out),
-        Datum::Int8(value) => write_display(value, out),
+        Datum::Int2(value) => write_integer(i64::from(*value), out),
+        Datum::Int4(value) => write_integer(i64::from(*value), out),
+        Datum::Int8(value) => write_integer(*value, out),
         Datum::Float4(value) => float::write_f32(*value, context.extra_float_digits, out),
         Datum::Float8(value) => float::write_f64(*value, context.extra_float_digits, out),
         Datum::Numeric(value) => numeric::write(value, out),
@@ -206,6 +206,21 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
         Datum::Array(array) => array::write(array, context, out),
         Datum::Record(values) => array::write_record(values, context, out),
         Datum::Range(value) => range::write(value, context, out),
+    }
+}
+
+/// Most results have integers, whose digits cost less than setting up a formatter.
+fn write_integer(value: i64, out: &mut String) {
+    let (mut digits, mut count, mut rest) = ([0_u8; 19], 0, value.unsigned_abs());
+    while rest > 0 || count == 0 {
+        digits[count] = b'0' + (rest % 10) as u8;
+        (count, rest) = (count + 1, rest / 10);
+    }
+    if value < 0 {
+        out.push('-');
+    }
+    for digit in digits[..count].iter().rev() {
+        out.push(char::from(*digit));
     }
 }
 

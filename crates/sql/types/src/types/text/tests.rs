@@ -266,3 +266,12 @@ fn records() {
     write(&record, Oid::RECORD.into(), &Context::default(), &mut out);
     assert_eq!(out, "(1,,\"a b\",\"\",\"x\"\"\\\\\")");
 }
+
+#[test]
+fn integers_keep_their_sign_and_all_digits() {
+    for value in [0, 9, 10, -1, -100, i64::MAX, i64::MIN] {
+        let mut text = String::new();
+        write_integer(value, &mut text);
+        assert_eq!(text, value.to_string());
+    }
+}

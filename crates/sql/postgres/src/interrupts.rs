@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -139,36 +138,41 @@ impl Interrupts {
     }
 
     /// Runs a part of a statement until it is ready or interrupted.
-    pub(crate) async fn guard<T>(
+    pub(crate) fn guard<T>(
         &self,
         timeout_ms: u64,
         work: impl Future<Output = Result<T, Stop>>,
-    ) -> Result<T, Stop> {
-        let _armed = self.arm(timeout_ms);
-        let mut work = pin!(work);
-        let timeout = async {
-            after(timeout_ms).await;
-            self.job.fail(cancelled("statement timeout"));
-            pending().await
-        };
-        tokio::select! {
-            biased;
-            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
-            never = timeout => never,
-            done = self.unless_failed(&mut work, false) => done,
+    ) -> impl Future<Output = Result<T, Stop>> {
+        // An `async fn` would hold `work` twice, in a future that is moved for every message.
+        let work = Box::pin(work);
+        async move {
+            let _armed = self.arm(timeout_ms);
+            let timeout = async {
+                after(timeout_ms).await;
+                self.job.fail(cancelled("statement timeout"));
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
+                never = timeout => never,
+                done = self.unless_failed(work, false) => done,
+            }
         }
     }
 
     /// Runs a commit. As in PostgreSQL, it has no timeout, but the client can cancel it while it
     /// checks and prepares.
-    pub(crate) async fn guard_commit<T>(
+    pub(crate) fn guard_commit<T>(
         &self,
         work: impl Future<Output = Result<T, Stop>>,
-    ) -> Result<T, Stop> {
-        let _armed = self.causes.arm(Part::Commit, self.transaction_deadline);
-        let mut work = pin!(work);
-        // A request that came too late for an autocommit statement must not fail its Sync.
-        self.unless_failed(&mut work, true).await
+    ) -> impl Future<Output = Result<T, Stop>> {
+        let work = Box::pin(work);
+        async move {
+            let _armed = self.causes.arm(Part::Commit, self.transaction_deadline);
+            // A request that came too late for an autocommit statement must not fail its Sync.
+            self.unless_failed(work, true).await
+        }
     }
 
     /// Ends a statement that has failed, but only after its commit has an outcome, and not after a
@@ -232,6 +236,6 @@ impl Interrupts {
 async fn after(ms: u64) {
     match ms {
         0 => pending().await,
-        _ => sleep(Duration::from_millis(ms)).await,
+        _ => Box::pin(sleep(Duration::from_millis(ms))).await,
     }
 }

@@ -65,7 +65,8 @@ pub(crate) enum Progress {
 #[derive(Default)]
 pub(crate) struct Named {
     unnamed: Option<Arc<Prepared>>,
-    portals: BTreeMap<String, (Bound, Option<CursorName>)>,
+    unnamed_portal: Option<Bound>,
+    portals: BTreeMap<String, (Bound, CursorName)>,
 }
 
 impl Named {
@@ -138,18 +139,25 @@ impl Named {
                     .map_err(Stop::Refused)?,
             )
         };
-        if self.portals.len() >= MAX_PORTALS {
+        if self.portals.len() + usize::from(self.unnamed_portal.is_some()) >= MAX_PORTALS {
             return Err(Stop::refused(
                 state::PROGRAM_LIMIT_EXCEEDED,
                 "the session has too many portals",
             ));
         }
-        self.portals.insert(name, (bound, registered));
+        match registered {
+            Some(registered) => drop(self.portals.insert(name, (bound, registered))),
+            None => self.unnamed_portal = Some(bound),
+        }
         Ok(())
     }
 
     pub(crate) fn portal(&mut self, name: &str) -> Result<&mut Bound, Stop> {
-        self.portals.get_mut(name).map(|(bound, _)| bound).ok_or_else(|| {
+        let found = match name {
+            "" => self.unnamed_portal.as_mut(),
+            _ => self.portals.get_mut(name).map(|(bound, _)| bound),
+        };
+        found.ok_or_else(|| {
             Stop::refused(
                 state::INVALID_CURSOR_NAME,
                 format!("portal \"{name}\" does not exist"),
@@ -158,15 +166,20 @@ impl Named {
     }
 
     pub(crate) fn remove_portal(&mut self, name: &str, session: &mut dyn Session) {
-        if let Some((bound, _)) = self.portals.remove(name) {
+        let removed = match name {
+            "" => self.unnamed_portal.take(),
+            _ => self.portals.remove(name).map(|(bound, _)| bound),
+        };
+        if let Some(bound) = removed {
             close(&bound, session);
         }
     }
 
     /// Forgets all portals: they live no longer than their transaction.
     pub(crate) fn remove_portals(&mut self, session: &mut dyn Session) {
-        for (bound, _) in std::mem::take(&mut self.portals).values() {
-            close(bound, session);
+        self.remove_portal("", session);
+        while let Some((_, (bound, _))) = self.portals.pop_first() {
+            close(&bound, session);
         }
     }
 }

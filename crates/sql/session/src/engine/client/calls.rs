@@ -53,7 +53,8 @@ impl EngineSession {
         self.filter_notices();
         if let Err(error) = &result {
             self.end_running(Some(error.code));
-            self.fail().await;
+            // Boxed, so that the futures of calls that succeed stay small.
+            Box::pin(self.fail()).await;
         }
         result
     }

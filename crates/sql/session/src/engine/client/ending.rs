@@ -142,7 +142,7 @@ impl EngineSession {
         }
         if let Err(error) = committed {
             // After an unknown outcome the flag stays set: a cancellation would claim a rollback.
-            self.undo().await;
+            Box::pin(self.undo()).await;
             return Err(error);
         }
         // What the statement does next, such as building an index, can be cancelled.
@@ -162,7 +162,10 @@ impl EngineSession {
         if self.has_unread_result() {
             self.forbid_replay(NoReplay::UnreadResult);
         }
-        self.portals.clear();
+        // Clearing an empty map would free the node that the next statement needs.
+        if !self.portals.is_empty() {
+            self.portals.clear();
+        }
         self.copies.clear();
         let Some(open) = &mut self.open else { return Ok(()) };
         // What the commit itself writes is not refused.

@@ -30,7 +30,9 @@ pub(super) trait Made {
 impl Made for Row {
     fn retained_bytes(&self, decoded: &mut Row) -> usize {
         // So that this row is the only owner of the values that it shares with the other.
-        decoded.fill(Datum::Null);
+        for value in decoded.iter_mut().filter(|value| !value.is_null()) {
+            *value = Datum::Null;
+        }
         size::owned_row(self)
     }
 }

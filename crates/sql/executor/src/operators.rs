@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_ir::expr::{Env, Expr, Kind, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use crate::eval::{is_plain, is_volatile};
 use crate::prefetch::correlated_plans;
@@ -26,6 +26,31 @@ fn position(expr: &Expr) -> Option<usize> {
         Kind::Column(position) => Some(position),
         _ => None,
     }
+}
+
+/// Whether a projection only picks columns, each at most once, so that it can move their values.
+pub(crate) fn picks_columns(exprs: &[Expr]) -> bool {
+    let mut picked = 0_u128;
+    exprs.iter().all(|expr| match position(expr) {
+        Some(column @ 0..128) if (picked >> column) & 1 == 0 => {
+            picked |= 1_u128 << column;
+            true
+        }
+        _ => false,
+    })
+}
+
+/// The result of a projection that [`picks_columns`]. Their values become NULL in `row`.
+#[inline]
+pub(crate) fn take_columns(exprs: &[Expr], row: &mut [Datum]) -> SqlResult<Row> {
+    let mut taken = Row::with_capacity(exprs.len());
+    for column in exprs.iter().filter_map(position) {
+        match row.get_mut(column) {
+            Some(value) => taken.push(std::mem::take(value)),
+            None => return Err(SqlError::internal("a projected column is not in its row")),
+        }
+    }
+    Ok(taken)
 }
 
 impl ExecutionContext {
@@ -142,7 +167,11 @@ impl ExecutionContext {
         if let Some(scan) = self.fusible(input)
             && exprs.iter().all(is_plain)
         {
-            return self.map_scan(scan, env, false, |row, env| eval_all(exprs, row, env));
+            let can_move = picks_columns(exprs);
+            return self.map_scan(scan, env, false, move |row, env| match can_move {
+                true => take_columns(exprs, row),
+                false => eval_all(exprs, row, env),
+            });
         }
         // EXPLAIN ANALYZE needs the rows of the join.
         if let (Plan::Join(join), None) = (input, &self.measures)

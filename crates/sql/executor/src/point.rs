@@ -3,10 +3,13 @@
 //! A plan is evaluated on the values of one snapshot. If it needs further keys, all are read again
 //! in a new snapshot, and the evaluation starts over. So no result mixes two snapshots.
 
+use std::borrow::Cow;
+use std::ptr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
+use meridian_sql_ir::catalog::{Catalog, FIRST_OID};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
 use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
 use meridian_sql_types::{Datum, SqlResult};
@@ -16,8 +19,9 @@ use crate::BATCH;
 use crate::counts::Reads;
 use crate::eval::{is_plain, passes};
 use crate::lookup_join::has_equal_keys;
+use crate::operators::{picks_columns, take_columns};
 use crate::rows::{has_hidden_key, row_key, row_keys_of};
-use crate::scan::{Span, spans};
+use crate::scan::single_keys;
 
 /// Each read may have to wait for its snapshot, so a transaction is faster for longer chains.
 const MAX_READS: usize = 4;
@@ -32,10 +36,85 @@ pub enum Evaluated {
     Needs(Vec<Bytes>),
 }
 
-/// How many sequential reads a plan needs at most, if it is such a query.
-pub fn reads(plan: &Plan) -> Option<usize> {
-    // Without a table it still reads the version of the catalog.
-    given_row(plan).map(|_| 1).or_else(|| table_reads(plan))
+/// The plan of a point query, with what all its executions have in common.
+pub struct PointQuery {
+    plan: Arc<Plan>,
+    reads: usize,
+    /// By the address of their scan. A scan with a user-defined type has none, because the labels
+    /// and fields of its values come from the catalog of each execution.
+    decoders: Vec<(usize, RowDecoder)>,
+}
+
+impl PointQuery {
+    /// `None`: the plan needs a transaction.
+    pub fn new(plan: &Arc<Plan>, catalog: &Catalog) -> Option<Self> {
+        let mut scans = Vec::new();
+        // Without a table it still reads the version of the catalog.
+        let reads = given_row(plan)
+            .map(|_| 1)
+            .or_else(|| table_reads(plan, &mut scans))?;
+        let decoders = scans
+            .into_iter()
+            .filter(|scan| {
+                scan.table
+                    .columns
+                    .iter()
+                    .all(|column| column.ty.oid.0 < FIRST_OID)
+            })
+            .map(|scan| (ptr::from_ref(scan).addr(), RowDecoder::new(scan, catalog)));
+        Some(Self {
+            plan: plan.clone(),
+            reads,
+            decoders: decoders.collect(),
+        })
+    }
+
+    /// How many sequential reads it needs at most.
+    pub fn reads(&self) -> usize {
+        self.reads
+    }
+
+    /// Evaluates it on the values that these keys have in one snapshot. `first` of them are its
+    /// [`first_keys`]. `None`: it needs a transaction, which also reads large values and reports
+    /// any error.
+    pub fn evaluate(
+        &self,
+        keys: &[Bytes],
+        first: usize,
+        values: &[Option<Bytes>],
+        env: &Env,
+    ) -> Option<Evaluated> {
+        if let Some(exprs) = given_row(&self.plan) {
+            return Some(Evaluated::Rows(vec![eval_all(exprs, &[], env).ok()?]));
+        }
+        let (first_keys, keys) = keys.split_at_checked(first)?;
+        let (first_values, values) = values.split_at_checked(first)?;
+        let mut evaluation = Evaluation {
+            query: self,
+            first: Some((first_keys, first_values)),
+            keys,
+            values,
+            used: Vec::new(),
+            unknown: 0,
+            counted: [None; MAX_READS],
+        };
+        let rows = evaluation.rows(&self.plan, env)?;
+        if evaluation.unknown > 0 {
+            return Some(Evaluated::Needs(evaluation.used));
+        }
+        for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
+            Reads::of(env).scan(scan, searches.max(1), found, found);
+        }
+        Some(Evaluated::Rows(rows))
+    }
+
+    fn decoder(&self, scan: &TableScan, env: &Env) -> Cow<'_, RowDecoder> {
+        let address = ptr::from_ref(scan).addr();
+        match self.decoders.iter().find(|(known, _)| *known == address) {
+            Some((_, decoder)) => Cow::Borrowed(decoder),
+            None => Cow::Owned(RowDecoder::new(scan, &env.catalog)),
+        }
+    }
 }
 
 /// The result of a query such as `SELECT 1, $1`. One that computes needs the executor's limits.
@@ -49,21 +128,23 @@ fn given_row(plan: &Plan) -> Option<&[Expr]> {
     exprs.iter().all(is_given).then_some(exprs.as_slice())
 }
 
-fn table_reads(plan: &Plan) -> Option<usize> {
+/// Counts the sequential reads of a point query, and collects its scans.
+fn table_reads<'a>(plan: &'a Plan, scans: &mut Vec<&'a TableScan>) -> Option<usize> {
     let count = match plan {
         Plan::Scan(scan) => {
+            scans.push(scan);
             let is_simple = scan.offset.is_none() && scan.pushdown.is_none() && scan.union.is_empty();
             (is_simple && is_point(scan) && scan.filter.iter().all(is_plain))
                 .then(|| 1 + usize::from(scan.fetches_rows()))?
         }
         Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
-            table_reads(input)?
+            table_reads(input, scans)?
         }
-        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table_reads(input)?,
+        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table_reads(input, scans)?,
         Plan::Join(join) => {
-            let right = table_reads(right_of(join)?)?;
+            let right = table_reads(right_of(join)?, scans)?;
             let keys = join.keys.iter().flat_map(|(left, right)| [left, right]);
-            keys.chain(&join.condition).all(is_plain).then_some(right)? + table_reads(&join.left)?
+            keys.chain(&join.condition).all(is_plain).then_some(right)? + table_reads(&join.left, scans)?
         }
         _ => return None,
     };
@@ -84,7 +165,7 @@ fn right_of(join: &Join) -> Option<&Plan> {
 /// The keys that any plan reads before all others, if it begins with single rows.
 pub fn first_keys(plan: &Plan, env: &Env) -> Option<Vec<Bytes>> {
     match plan {
-        Plan::Scan(scan) if is_point(scan) => keys(scan, env),
+        Plan::Scan(scan) if is_point(scan) => Some(keys(scan, env)?.into_iter().map(Bytes::from).collect()),
         Plan::Values(_) => Some(Vec::new()),
         Plan::Filter(input, _)
         | Plan::OneTimeFilter(input, _)
@@ -137,44 +218,15 @@ pub(crate) fn is_point(scan: &TableScan) -> bool {
     scan.reads_single_keys() && scan.bounds().all(is_plain)
 }
 
-fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Bytes>> {
-    let key = |span| match span {
-        Span::Key(key) => Some(key),
-        Span::Range(..) => None,
-    };
-    let spans = spans(scan, env).ok().filter(|spans| spans.len() <= BATCH)?;
-    spans.into_iter().map(key).collect()
-}
-
-/// Evaluates a plan for which [`reads`] is known, on the values that its [`first_keys`] and then
-/// these keys have in one snapshot. `None`: it needs a transaction, which also reads large values
-/// and reports any error.
-pub fn evaluate(plan: &Plan, keys: &[Bytes], values: &[Option<Bytes>], env: &Env) -> Option<Evaluated> {
-    if let Some(exprs) = given_row(plan) {
-        return Some(Evaluated::Rows(vec![eval_all(exprs, &[], env).ok()?]));
-    }
-    let (first, values) = values.split_at(values.len().checked_sub(keys.len())?);
-    let mut evaluation = Evaluation {
-        first: Some(first),
-        keys,
-        values,
-        used: Vec::new(),
-        unknown: 0,
-        counted: [None; MAX_READS],
-    };
-    let rows = evaluation.rows(plan, env)?;
-    if evaluation.unknown > 0 {
-        return Some(Evaluated::Needs(evaluation.used));
-    }
-    for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
-        Reads::of(env).scan(scan, searches.max(1), found, found);
-    }
-    Some(Evaluated::Rows(rows))
+fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Vec<u8>>> {
+    let keys = single_keys(scan, env).ok()?;
+    (scan.range.is_none() && keys.len() <= BATCH).then_some(keys)
 }
 
 struct Evaluation<'a> {
-    /// The values of the first keys, until the first scan takes them.
-    first: Option<&'a [Option<Bytes>]>,
+    query: &'a PointQuery,
+    /// The first keys and their values, until the first scan takes them.
+    first: Option<(&'a [Bytes], &'a [Option<Bytes>])>,
     keys: &'a [Bytes],
     values: &'a [Option<Bytes>],
     used: Vec<Bytes>,
@@ -190,8 +242,14 @@ impl<'a> Evaluation<'a> {
             Plan::Scan(scan) => self.scan(scan, env),
             Plan::Filter(input, condition) => keep(self.rows(input, env)?, condition, env).ok(),
             Plan::Project(input, exprs) => {
-                let rows = self.rows(input, env)?;
-                rows.iter().map(|row| eval_all(exprs, row, env).ok()).collect()
+                let (mut rows, can_move) = (self.rows(input, env)?, picks_columns(exprs));
+                for row in &mut rows {
+                    *row = match can_move {
+                        true => take_columns(exprs, row).ok()?,
+                        false => eval_all(exprs, row, env).ok()?,
+                    };
+                }
+                Some(rows)
             }
             Plan::OneTimeFilter(input, condition) if condition.holds(&[], env).ok()? => self.rows(input, env),
             Plan::OneTimeFilter(..) => Some(Vec::new()),
@@ -200,16 +258,22 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn get(&mut self, key: &Bytes) -> Option<&'a Bytes> {
-        self.used.push(key.clone());
-        let position = self.keys.iter().position(|known| known == key);
-        self.unknown += usize::from(position.is_none());
-        self.values.get(position?)?.as_ref()
+    /// A key with its value, if it was read and has one.
+    fn get(&mut self, key: impl AsRef<[u8]> + Into<Bytes>) -> Option<(&'a Bytes, &'a Bytes)> {
+        let wanted: &[u8] = key.as_ref();
+        let mut entries = self.keys.iter().zip(self.values);
+        let Some((known, value)) = entries.find(|(known, _)| known[..] == *wanted) else {
+            self.used.push(key.into());
+            self.unknown += 1;
+            return None;
+        };
+        self.used.push(known.clone());
+        Some((known, value.as_ref()?))
     }
 
     fn count(&mut self, scan: &'a TableScan, searches: usize, found: usize) {
         let mut slots = self.counted.iter_mut();
-        if let Some(slot) = slots.find(|slot| slot.is_none_or(|(known, ..)| std::ptr::eq(known, scan))) {
+        if let Some(slot) = slots.find(|slot| slot.is_none_or(|(known, ..)| ptr::eq(known, scan))) {
             let (_, all_searches, all_found) = slot.get_or_insert((scan, 0, 0));
             *all_searches += searches;
             *all_found += found;
@@ -217,36 +281,33 @@ impl<'a> Evaluation<'a> {
     }
 
     fn scan(&mut self, scan: &'a TableScan, env: &Env) -> Option<Vec<Row>> {
-        let (mut rows, mut decoder) = (Vec::new(), None);
+        let (query, mut rows, mut decoder) = (self.query, Vec::new(), None);
         let first = self.first.take();
-        // The first scan has its values by position, so it needs its keys only to decode them.
-        let wanted = if first.is_none() || scan.is_index_only {
-            keys(scan, env)?
-        } else {
-            Vec::new()
+        let mut wanted = match first {
+            Some(_) => Vec::new().into_iter(),
+            None => keys(scan, env)?.into_iter(),
         };
-        let searches = first.map_or(wanted.len(), <[_]>::len);
+        let searches = first.map_or(wanted.len(), |(keys, _)| keys.len());
         for position in 0..searches {
             if self.used.len() >= MAX_KEYS {
                 return None;
             }
-            let key = wanted.get(position);
-            let value = match first {
-                Some(values) => values.get(position)?.as_ref(),
-                None => self.get(key?),
+            let entry = match first {
+                Some((keys, values)) => keys.get(position).zip(values.get(position)?.as_ref()),
+                None => self.get(wanted.next()?),
             };
-            let Some(mut value) = value else { continue };
+            let Some((key, mut value)) = entry else { continue };
             if scan.fetches_rows() {
                 let row_key = row_keys_of(&scan.table, scan.index, std::slice::from_ref(value)).pop()?;
-                match self.get(&row_key) {
-                    Some(row) => value = row,
+                match self.get(row_key) {
+                    Some((_, row)) => value = row,
                     None if self.unknown > 0 => continue,
                     None => return None,
                 }
             }
-            let decoder = decoder.get_or_insert_with(|| RowDecoder::new(scan, &env.catalog));
+            let decoder = decoder.get_or_insert_with(|| query.decoder(scan, env));
             let mut row = Row::new();
-            decoder.decode(key.map_or(&[], |key| key), value, &mut row).ok()?;
+            decoder.decode(key, value, &mut row).ok()?;
             rows.push(row);
         }
         self.count(scan, searches, rows.len());
@@ -262,11 +323,17 @@ impl<'a> Evaluation<'a> {
             let (left, unknown) = (Arc::new(left), self.unknown);
             let mut is_matched = false;
             for right in self.rows(right_of(join)?, &env.inside(left.clone()))? {
-                let both = [left.as_slice(), &right].concat();
-                let holds = has_equal_keys(&join.keys, &left, &right, env).ok()?
-                    && passes(join.condition.as_ref(), &both, env).ok()?;
+                if !has_equal_keys(&join.keys, &left, &right, env).ok()? {
+                    continue;
+                }
+                let mut both = Row::with_capacity(left.len() + right.len());
+                both.extend_from_slice(&left);
+                both.extend(right);
+                let holds = passes(join.condition.as_ref(), &both, env).ok()?;
                 is_matched |= holds;
-                joined.extend((holds && join.kind.returns_right()).then_some(both));
+                if holds && join.kind.returns_right() {
+                    joined.push(both);
+                }
             }
             let is_alone = matches!(
                 (join.kind, is_matched),

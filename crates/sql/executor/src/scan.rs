@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 
 use self::entries::Reader;
-pub(crate) use self::spans::{Span, merged, spans, under};
+pub(crate) use self::spans::{Span, merged, single_keys, spans, under};
 use super::batches::Made;
 use super::eval::passes;
 use super::{ExecutionContext, Rows, produce};

@@ -30,16 +30,8 @@ impl Span {
 /// The parts of the index within the bounds, in the order of the scan. All are of one kind. They
 /// are in the order of their keys, or in the reverse one, unless the scan moves NULLs.
 pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
-    let index = scan
-        .table
-        .indexes
-        .get(scan.index)
-        .ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
     let encoder = Encoder { scan, env };
-    let mut prefixes = vec![keys::index(scan.table.storage, index.id)];
-    for (position, wanted) in scan.prefix.iter().enumerate() {
-        encoder.extend(&mut prefixes, position, wanted)?;
-    }
+    let prefixes = encoder.prefixes()?;
     let (mut spans, is_single) = (Vec::with_capacity(prefixes.len()), scan.reads_single_keys());
     for prefix in prefixes {
         match &scan.range {
@@ -53,6 +45,15 @@ pub(crate) fn spans(scan: &TableScan, env: &Env) -> SqlResult<Vec<Span>> {
         spans.reverse();
     }
     Ok(spans)
+}
+
+/// The keys of a scan that reads single keys and has no range, in the order of the scan.
+pub(crate) fn single_keys(scan: &TableScan, env: &Env) -> SqlResult<Vec<Vec<u8>>> {
+    let mut all = Encoder { scan, env }.prefixes()?;
+    if scan.is_reverse {
+        all.reverse();
+    }
+    Ok(all)
 }
 
 /// The same entries as disjoint spans in the order of their keys.
@@ -85,6 +86,20 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
+    /// The encoded values of the first keys, in ascending order.
+    fn prefixes(&self) -> SqlResult<Vec<Vec<u8>>> {
+        let table = &self.scan.table;
+        let index = table
+            .indexes
+            .get(self.scan.index)
+            .ok_or_else(|| SqlError::internal("a scan of an index that does not exist"))?;
+        let mut prefixes = vec![keys::index(table.storage, index.id)];
+        for (position, wanted) in self.scan.prefix.iter().enumerate() {
+            self.extend(&mut prefixes, position, wanted)?;
+        }
+        Ok(prefixes)
+    }
+
     fn part(&self, position: usize) -> Option<&IndexColumn> {
         let indexes = &self.scan.table.indexes;
         let own = &indexes.get(self.scan.index)?.columns;

@@ -11,9 +11,10 @@ mod literals;
 mod presumed;
 mod templates;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use meridian_sql_binder::Binder;
+use meridian_sql_executor::point::PointQuery;
 use meridian_sql_executor::{Definitions, is_lock_function};
 use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table, View};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
@@ -73,6 +74,8 @@ pub(super) struct StatementPlan {
     pub(super) properties: Properties,
     pub(super) assumptions: Assumptions,
     pub(super) parameters: optimizer::Assumptions,
+    /// Set when it is first tried as a point query.
+    pub(super) point: OnceLock<Option<PointQuery>>,
     /// `None`: it is not in a session's cache.
     validity: Option<Validity>,
 }
@@ -327,6 +330,7 @@ impl Frame {
         };
         Ok(StatementPlan {
             plan: Arc::new(plan),
+            point: OnceLock::new(),
             validity: None,
             parameters,
             columns,

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::point::{self, Evaluated};
+use meridian_sql_executor::point::{self, Evaluated, PointQuery};
 use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
@@ -23,6 +23,14 @@ use super::client::EngineSession;
 use super::frame::parameter_values;
 use super::plans::{StatementPlan, note_plan};
 use crate::session::{Execution, Prepared};
+
+impl StatementPlan {
+    fn as_point_query(&self, catalog: &Catalog) -> Option<&PointQuery> {
+        self.point
+            .get_or_init(|| PointQuery::new(&self.plan, catalog))
+            .as_ref()
+    }
+}
 
 impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
@@ -77,13 +85,15 @@ impl EngineSession {
         params: &[Datum],
     ) -> Option<(Arc<StatementPlan>, Env)> {
         let catalog = Some(self.engine.known_catalog()).filter(|known| known.version > 0)?;
-        let is_point = |planned: &StatementPlan| point::reads(&planned.plan).is_some();
+        let is_point = |planned: &StatementPlan| planned.as_point_query(&catalog).is_some();
         let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;
         let env = self.guessed_env(catalog, prepared, params)?;
         if !planned.parameters.hold(&env) {
-            let serves = |other: &StatementPlan| is_point(other) && other.parameters.hold(&env);
+            let serves = |other: &StatementPlan| {
+                other.as_point_query(&env.catalog).is_some() && other.parameters.hold(&env)
+            };
             planned = self.cached_plan(prepared, &env.catalog, serves)?;
         }
         Some((planned, env))
@@ -99,27 +109,32 @@ impl EngineSession {
             return Ok(None);
         };
         note_plan(prepared, &planned);
-        let reads = point::reads(&planned.plan).unwrap_or(0);
-        let mut further = Vec::new();
-        for _ in 0..reads {
-            let all_keys = || {
-                let mut all = point::first_keys(&planned.plan, &env)?;
-                all.extend_from_slice(&further);
-                (reads == 1 || all.len() <= point::MAX_KEYS).then_some(all)
-            };
-            let Some(mut wanted) = all_keys() else { break };
+        let query = planned.as_point_query(&env.catalog);
+        let Some((query, mut needed)) = query.zip(point::first_keys(&planned.plan, &env)) else {
+            return Ok(None);
+        };
+        let first = needed.len();
+        for _ in 0..query.reads() {
+            if query.reads() > 1 && needed.len() > point::MAX_KEYS {
+                break;
+            }
+            let mut wanted: Vec<Bytes> = Vec::with_capacity(needed.len() + 2);
+            wanted.extend_from_slice(&needed);
             wanted.extend([keys::layers(), keys::catalog_version()]);
             let Some(mut found) = self.engine.store.read(wanted).await? else {
                 break;
             };
             if !is_current(&env.catalog, found.pop().flatten().as_ref())
-                || covers_any(found.pop().flatten().as_ref(), || all_keys().unwrap_or_default())
+                || covers_any(found.pop().flatten().as_ref(), || needed.clone())
             {
                 break;
             }
-            match point::evaluate(&planned.plan, &further, &found, &env) {
+            match query.evaluate(&needed, first, &found, &env) {
                 Some(Evaluated::Rows(rows)) => return Ok(Some(self.ready_rows(rows))),
-                Some(Evaluated::Needs(wanted)) => further = wanted,
+                Some(Evaluated::Needs(further)) => {
+                    needed.truncate(first);
+                    needed.extend(further);
+                }
                 None => break,
             }
         }

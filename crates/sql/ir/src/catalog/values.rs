@@ -117,6 +117,9 @@ enum Part {
 impl Completion {
     /// `None` if the type is built in, whose values lack nothing.
     pub fn new(ty: Oid, catalog: &Catalog) -> Option<Self> {
+        if ty.0 < FIRST_OID {
+            return None;
+        }
         let part = |mut ty: Oid| {
             while let Some(domain) = catalog.domain(ty) {
                 ty = domain.over.oid;

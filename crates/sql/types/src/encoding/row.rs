@@ -169,6 +169,10 @@ impl<'a> Reader<'a> {
                     *text = as_text(part)?.into();
                 }
             }
+            // A scan that returns its rows takes their values, and leaves NULLs.
+            (4, value) => *value = Datum::Int4(take_number(&mut self.bytes)?),
+            (5, value) => *value = Datum::Int8(take_signed(&mut self.bytes)?),
+            (10, value) => *value = Datum::Text(take_text(&mut self.bytes)?.into()),
             (_, value) => *value = take_value(kind, &mut self.bytes)?,
         }
         self.advance(column)

@@ -288,6 +288,24 @@ async fn deep_plans_and_large_values_are_not_shared() {
 }
 
 #[tokio::test]
+async fn a_cached_point_query_decodes_each_scan_and_follows_its_types() {
+    let (_server, client) = open().await;
+    let setup = "CREATE TYPE mood AS ENUM ('old'); CREATE TABLE m (id int PRIMARY KEY, mood mood);
+        INSERT INTO m SELECT id, 'old'::mood FROM t";
+    rows(&client, setup).await;
+    rows(&client, "ANALYZE m").await;
+    let query = "SELECT b.name, a.n, b.name, m.mood FROM t a
+        JOIN t b ON b.id = a.n + 1 JOIN m ON m.id = a.id WHERE a.id = 7";
+    for _ in 0..=WARM {
+        assert_eq!(rows(&client, query).await, ["n8|7|n8|old"]);
+    }
+    rows(&client, "ALTER TYPE mood RENAME VALUE 'old' TO 'new'").await;
+    for _ in 0..=WARM {
+        assert_eq!(rows(&client, query).await, ["n8|7|n8|new"]);
+    }
+}
+
+#[tokio::test]
 async fn a_text_point_query_needs_one_read_and_no_transaction() {
     let server = Server::open_fake().await;
     let client = server.connect().await;

@@ -185,7 +185,7 @@ fn decode(kind: u8, frame: &Bytes, charset: Charset) -> SqlResult<Request> {
     }
     let rest = frame.get(HEADER..).unwrap_or_default();
     let mut fields = Fields { rest, charset };
-    Ok(match kind {
+    let request = match kind {
         b'Q' => Request::Query(fields.text()?),
         b'P' => Request::Parse {
             name: fields.text()?,
@@ -213,7 +213,12 @@ fn decode(kind: u8, frame: &Bytes, charset: Charset) -> SqlResult<Request> {
         b'c' => Request::CopyDone,
         b'f' => Request::CopyFail(fields.lossy_text()?),
         _ => return Err(violation("unexpected message")),
-    })
+    };
+    // Otherwise a zero byte in a statement would cut off its rest, such as a WHERE clause.
+    if !fields.rest.is_empty() && b"QPBDCE".contains(&kind) {
+        return Err(violation("invalid message format"));
+    }
+    Ok(request)
 }
 
 /// The unread part of a message.
@@ -229,16 +234,15 @@ impl<'a> Fields<'a> {
         Ok(*first)
     }
 
-    /// A string without a terminator counts as empty.
-    fn string(&mut self) -> &'a [u8] {
+    fn string(&mut self) -> SqlResult<&'a [u8]> {
         let string = CStr::from_bytes_until_nul(self.rest).map(CStr::to_bytes);
-        let Ok(string) = string else { return &[] };
+        let string = string.map_err(|_| violation("invalid string in message"))?;
         self.rest = self.rest.get(string.len() + 1..).unwrap_or_default();
-        string
+        Ok(string)
     }
 
     fn text(&mut self) -> SqlResult<String> {
-        let string = self.string();
+        let string = self.string()?;
         Ok(self.charset.decode(string)?.into_owned())
     }
 
@@ -247,7 +251,7 @@ impl<'a> Fields<'a> {
         if !self.charset.is_plain() {
             return self.text();
         }
-        Ok(match self.string() {
+        Ok(match self.string()? {
             [] => String::new(),
             string => String::from_utf8_lossy(string).into_owned(),
         })
@@ -268,8 +272,9 @@ impl<'a> Fields<'a> {
 
     /// A parameter, which shares the memory of its message. `None`: NULL.
     fn value(&mut self, frame: &Bytes) -> SqlResult<Option<Bytes>> {
-        let Ok(length) = usize::try_from(i32::from_be_bytes(self.array()?)) else {
-            return Ok(None);
+        let length = match i32::from_be_bytes(self.array()?) {
+            -1 => return Ok(None),
+            length => usize::try_from(length).map_err(|_| truncated())?,
         };
         let (value, rest) = self.rest.split_at_checked(length).ok_or_else(truncated)?;
         self.rest = rest;
@@ -347,7 +352,22 @@ mod tests {
         };
         assert_eq!(read(&body[..]), Ok(Request::Bind(bind)));
         for length in 0..body.len() {
-            assert_eq!(read(&body[..length]), Err(truncated()));
+            assert_eq!(read(&body[..length]).unwrap_err().code, "08P01");
         }
+    }
+
+    #[test]
+    fn fields_must_fill_their_message_exactly() {
+        let error = |kind: u8, body: &[u8]| {
+            let frame = Bytes::from([&[0_u8; HEADER][..], body].concat());
+            decode(kind, &frame, Charset::UTF8).unwrap_err()
+        };
+        for kind in *b"QPBDCEf" {
+            assert_eq!(error(kind, b"SELECT 1"), violation("invalid string in message"));
+        }
+        let cut = error(b'Q', b"DELETE FROM t\0 WHERE false\0");
+        assert_eq!(cut, violation("invalid message format"));
+        // Only the length -1 means NULL.
+        assert_eq!(error(b'B', b"\0\0\0\0\0\x01\xff\xff\xff\xfe\0\0"), truncated());
     }
 }

@@ -213,7 +213,10 @@ impl Connection {
             Request::Malformed {
                 error,
                 is_extended: false,
-            } => self.end_query(Err(Stop::Refused(error))).await?,
+            } => {
+                self.release();
+                self.end_query(Err(Stop::Refused(error))).await?;
+            }
             // The rest of a COPY that has failed.
             Request::CopyData(_) | Request::CopyDone | Request::CopyFail(_) => {}
             Request::Flush => {

@@ -206,6 +206,16 @@ async fn statements_and_portals_have_names() {
 }
 
 #[tokio::test]
+async fn a_malformed_query_is_answered_after_the_statement_before_it() {
+    let server = Running::open().await;
+    let mut client = Raw::connect(&server).await;
+    client.parse("", "BEGIN").bind("", "").execute("", 0);
+    client.out.extend_from_slice(b"Q\0\0\0\x0cSELECT 1");
+    assert_eq!(client.answers().await, "parsed, bound, BEGIN, 08P01, ready E");
+    assert_eq!(client.query("ROLLBACK").answers().await, "ROLLBACK, ready I");
+}
+
+#[tokio::test]
 async fn statements_without_rows_say_so() {
     let server = Running::open().await;
     let mut client = Raw::connect(&server).await;

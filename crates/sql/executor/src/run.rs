@@ -40,6 +40,7 @@ pub trait Definitions: Send + Sync {
 }
 
 /// What outlives a transaction.
+#[derive(Clone)]
 pub struct SessionScope {
     /// The store, for what happens outside of the transaction.
     pub store: Arc<dyn Store>,

@@ -195,7 +195,7 @@ impl<'a> Rehearsal<'a> {
             .engine
             .new_run(self.open, &Arc::default(), Effects::default());
         run.transaction = self.scope.clone();
-        run.session.definitions = &NoActions;
+        Arc::make_mut(&mut run.session).definitions = &NoActions;
         run.locking.snapshot = None;
         run.is_read_only = self.first.run.is_read_only;
         run.sequence_calls().has_fresh_snapshot = self.open.has_fresh_snapshot;

@@ -67,15 +67,23 @@ pub struct SequenceCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Callee {
     sequence: Oid,
-    generation: u32,
-    is_setval: bool,
+    kind: CallKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CallKind {
+    /// `nextval` in this generation. After a restart, the sequence hands its results out again.
+    Next(u32),
+    /// `setval` of the position that all use. It has taken effect, whatever generation follows.
+    SetShared,
+    /// `setval` of the transaction's own position, which each run must set.
+    SetPrivate,
 }
 
 /// What a statement has done with sequences.
 #[derive(Debug, Default)]
 pub struct SequenceCalls {
-    /// The results of an earlier run of the statement. They count as long as the sequence has the
-    /// same generation: after a restart, it would hand them out again.
+    /// The results of an earlier run of the statement.
     earlier: BTreeMap<Callee, VecDeque<SequenceCall>>,
     /// The calls of this run.
     pub made: Vec<SequenceCall>,
@@ -112,7 +120,7 @@ impl SequenceCalls {
     }
 
     fn record(&mut self, callee: Callee, value: i64, step: i64) {
-        let is_full = self.made.len() >= MAX_SERIES && !callee.is_setval;
+        let is_full = self.made.len() >= MAX_SERIES && callee.kind != CallKind::SetShared;
         let mut open = self.made.iter_mut().rev().take(OPEN_SERIES);
         match open.find(|series| series.callee == callee) {
             _ if is_full => {}
@@ -128,11 +136,10 @@ impl SequenceCalls {
 }
 
 impl Callee {
-    fn new(sequence: &Sequence, is_setval: bool) -> Self {
+    fn new(sequence: &Sequence, kind: CallKind) -> Self {
         Self {
             sequence: sequence.oid,
-            generation: sequence.generation,
-            is_setval,
+            kind,
         }
     }
 }
@@ -166,7 +173,7 @@ impl ExecutionContext {
     }
 
     async fn nextval(&self, sequence: &Sequence, is_ordered: bool) -> SqlResult<i64> {
-        let callee = Callee::new(sequence, false);
+        let callee = Callee::new(sequence, CallKind::Next(sequence.generation));
         let pending = self.transaction.pending_sequences.get(sequence);
         let earlier = match pending {
             // An earlier value may have come from a private position, which this run must reach.
@@ -205,9 +212,13 @@ impl ExecutionContext {
     }
 
     async fn setval(&self, sequence: &Sequence, position: Position) -> SqlResult<()> {
-        let callee = Callee::new(sequence, true);
+        let kind = match self.transaction.pending_sequences.get(sequence) {
+            Some(_) => CallKind::SetPrivate,
+            None => CallKind::SetShared,
+        };
+        let callee = Callee::new(sequence, kind);
         let is_repeated = self.sequence_calls().repeat(callee).is_some();
-        if self.transaction.pending_sequences.get(sequence).is_some() {
+        if kind == CallKind::SetPrivate {
             self.transaction
                 .pending_sequences
                 .insert(sequence, Pending::Private(position));

@@ -149,6 +149,21 @@ async fn a_replayed_transaction_takes_new_values_after_a_restart() {
 }
 
 #[tokio::test]
+async fn a_replayed_setval_takes_effect_once_although_the_sequence_was_altered() {
+    for (change, first, second) in [("MAXVALUE 9000", 101, 102), ("RESTART 500", 500, 501)] {
+        run(&format!(
+            "a: CREATE SEQUENCE s; CREATE TABLE t (n int); INSERT INTO t VALUES (0)
+             a: BEGIN; UPDATE t SET n = n + 1; SELECT setval('s', 100) => 100
+             b: ALTER SEQUENCE s {change}
+             b: UPDATE t SET n = 10; SELECT nextval('s') => {first}
+             a: COMMIT
+             b: SELECT n, nextval('s') FROM t => 11|{second}"
+        ))
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_replayed_restart_takes_effect_once() {
     run("
         a: CREATE SEQUENCE s START 10; CREATE TABLE t (n int); INSERT INTO t VALUES (0)

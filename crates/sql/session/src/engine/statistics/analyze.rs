@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use meridian_sql_executor::Acting;
 use meridian_sql_executor::sample::{Limits, Sample, draw};
-use meridian_sql_executor::{Acting, decode};
+use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::statistics::{ColumnStatistics, IndexStatistics, TableStatistics};
@@ -143,15 +144,16 @@ pub(super) async fn analyze(
     let indexes = table.indexes.iter().map(|index| Indexed::new(table, index, &env));
     let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
     let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
+    let (decoder, mut row) = (RowDecoder::of_index(table, 0, None, catalog), Row::new());
     for drawn in &sample.rows {
         pace(1).await;
         // Large values are not read. The expressions of indexes take them for NULL.
         let (large, small) = large::split(&drawn.stored)?;
-        let row = decode(table, small, catalog)?;
+        decoder.decode(&[], small, &mut row)?;
         for index in &mut indexes {
             index.add(&row, drawn.block, &env, &mut held)?;
         }
-        for ((values, value), column) in columns.iter_mut().zip(row).zip(&table.columns) {
+        for ((values, value), column) in columns.iter_mut().zip(row.drain(..)).zip(&table.columns) {
             match large.iter().find(|large| large.column == column.id) {
                 Some(large) => values.add_large(large.length),
                 None => held.add(values.add(value, drawn.block))?,

@@ -104,8 +104,9 @@ pub fn send_replies<R>(runtime: &Handle, answer: impl FnOnce() -> R) -> R {
             let calls = carrier.queue.iter().filter(|task| task.0.kind == Kind::Call);
             calls.cloned().collect()
         });
+        let began = Instant::now();
         for _ in 0..MAX_REPLY_POLLS {
-            let Some(next) = carrying.next_if(coop::has_budget_remaining) else {
+            let Some(next) = carrying.next(began) else {
                 break;
             };
             if next.0.kind == Kind::Connection || answered.iter().any(|call| Arc::ptr_eq(call, &next)) {
@@ -144,7 +145,7 @@ fn carry_after(runtime: Id, work: impl FnOnce()) {
     let carrying = Carrying::begin(runtime);
     work();
     for _ in 0..MAX_POLLS {
-        match carrying.next_if(|| began.elapsed() < MAX_TIME && coop::has_budget_remaining()) {
+        match carrying.next(began) {
             Some(next) => next.poll(),
             None => break,
         }
@@ -160,7 +161,9 @@ impl Carrying {
         Self
     }
 
-    fn next_if(&self, goes_on: impl FnOnce() -> bool) -> Option<Arc<Task<Native>>> {
+    /// The next task of the queue, while time and budget are left.
+    fn next(&self, began: Instant) -> Option<Arc<Task<Native>>> {
+        let goes_on = || began.elapsed() < MAX_TIME && coop::has_budget_remaining();
         CARRIER.with_borrow_mut(|Carrier { queue, .. }| match !queue.is_empty() && goes_on() {
             true => queue.pop_front(),
             false => None,

@@ -195,7 +195,7 @@ async fn no_wake_is_lost_between_threads() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_thread_that_sends_replies_runs_only_their_calls_and_connections() {
     use Kind::{Call, Connection, Other};
     let cases = [
@@ -222,4 +222,20 @@ async fn a_thread_that_sends_replies_runs_only_their_calls_and_connections() {
             assert_eq!(noted.recv().await.unwrap() == outside, runs_outside);
         }
     }
+}
+
+#[tokio::test]
+async fn a_thread_that_sends_replies_stops_when_its_time_is_up() {
+    let (note, noted) = oneshot::channel();
+    let note_thread = move || note.send(thread::current().id()).unwrap();
+    let (second, _) = waiting_as(Kind::Connection, note_thread).await;
+    let slow = move || {
+        thread::sleep(2 * MAX_TIME);
+        second.send(()).unwrap();
+    };
+    let (first, _) = waiting_as(Kind::Connection, slow).await;
+    let runtime = Handle::current();
+    let sender = thread::spawn(move || send_replies(&runtime, || first.send(()).unwrap()));
+    sender.join().unwrap();
+    assert_eq!(noted.await.unwrap(), thread::current().id());
 }

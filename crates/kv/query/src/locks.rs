@@ -186,11 +186,7 @@ impl Processor {
         if steps.is_empty() {
             return Ok(());
         }
-        let renewal = LockRequest {
-            action: Action::Renew.into(),
-            wanted: 0,
-            ..request.clone()
-        };
+        let renewal = renewal(request);
         Box::pin(self.tell(&renewal, &steps, limits)).await.map(drop)
     }
 
@@ -202,7 +198,7 @@ impl Processor {
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
         let is_try = request.action() == Action::Try;
-        let watches = request::watch(map, request, &mut steps);
+        let mut watches = request::watch(map, request, &mut steps);
         let mut whole = response(Status::Done);
         let mut rest = steps.iter();
         while let Some(step) = rest.next() {
@@ -223,16 +219,21 @@ impl Processor {
                 true => whole.taken.extend(answer.taken.iter().filter_map(position)),
                 false => whole.taken.extend(&step.positions),
             }
+            if rest.as_slice().is_empty() {
+                watches = request::with_copies(map, request, &whole.taken[before..], watches);
+                break;
+            }
             self.copy_to_mirrors(map, request, &whole.taken[before..], limits)
                 .await?;
-            if !is_try && rest.len() > 0 && Instant::now() >= limits.steps {
+            if !is_try && Instant::now() >= limits.steps {
                 return Ok(unfinished(whole, response(Status::Waiting), is_try));
             }
         }
         self.add_watches(request, whole, &watches, limits).await
     }
 
-    /// Completes the answer to a request whose locks are granted.
+    /// Completes the answer to a request whose locks are granted. The locks of `watches` are the
+    /// copies that their ranges still lack.
     async fn add_watches(
         &self,
         request: &LockRequest,
@@ -241,7 +242,11 @@ impl Processor {
         limits: Limits,
     ) -> Result<LockResponse, Failed> {
         let is_try = request.action() == Action::Try;
-        let calls = watches.iter().map(|step| self.ask_step(request, step, 0, limits));
+        let has_copies = watches.iter().any(|step| !step.positions.is_empty());
+        let renewal = has_copies.then(|| renewal(request));
+        let calls = watches
+            .iter()
+            .map(|step| self.copy_and_watch(request, renewal.as_ref(), step, limits));
         for answer in join_all(calls).await {
             let answer = answer?;
             if answer.status() != Status::Done {
@@ -255,6 +260,29 @@ impl Processor {
         Ok(whole)
     }
 
+    /// Asks a range for the newest write of its watched keys, once it has its copies (R36).
+    async fn copy_and_watch(
+        &self,
+        request: &LockRequest,
+        renewal: Option<&LockRequest>,
+        step: &Step,
+        limits: Limits,
+    ) -> Result<LockResponse, Failed> {
+        let ask = |part| self.ask_to_lock(step.stream, part, limits.wait, limits.deadline);
+        if let Some(renewal) = renewal
+            && !step.positions.is_empty()
+        {
+            let answer = ask(step.request(renewal, 0)).await?;
+            // Older owners, and those in a grace period, ignore what a renewal watches.
+            if step.watched.is_empty() || answer.status() != Status::Done || answer.newest != 0 {
+                return Ok(answer);
+            }
+        }
+        let mut watch = step.request(request, 0);
+        watch.locks.clear();
+        ask(watch).await
+    }
+
     async fn ask_step(
         &self,
         request: &LockRequest,
@@ -265,6 +293,15 @@ impl Processor {
         let part = step.request(request, wanted);
         self.ask_to_lock(step.stream, part, limits.wait, limits.deadline)
             .await
+    }
+}
+
+/// The request whose steps copy granted locks to their mirrors.
+fn renewal(request: &LockRequest) -> LockRequest {
+    LockRequest {
+        action: Action::Renew.into(),
+        wanted: 0,
+        ..request.clone()
     }
 }
 

@@ -126,14 +126,23 @@ impl Plan {
         }
     }
 
-    /// A part that can check the read, unless the read's own range takes part.
+    /// A part that can check the read, unless the read's own range takes part. A written one is
+    /// preferred: the copy of a lock then either refuses the commit, or finds its writes.
     fn stand_in(&mut self, map: &RangeMap, read: &KeyRange) -> Option<&mut RangePart> {
         if self.find(map.lookup(&read.start)?.stream).is_ok() {
             return None;
         }
         let includes = |entry: &&RangeMapEntry| map.mirror(entry).is_some_and(|mirror| mirror.includes(read));
-        let mut mirrors = map.mirrors_of(&read.start).filter(includes);
-        let index = mirrors.find_map(|entry| self.find(entry.stream).ok())?;
+        let index = {
+            let mirrors = map.mirrors_of(&read.start).filter(includes);
+            let mut parts = mirrors
+                .filter_map(|entry| self.find(entry.stream).ok())
+                .peekable();
+            let first = *parts.peek()?;
+            parts
+                .find(|index| self.parts[*index].1.is_written())
+                .unwrap_or(first)
+        };
         Some(&mut self.parts[index].1)
     }
 

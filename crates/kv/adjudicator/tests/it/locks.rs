@@ -351,6 +351,24 @@ async fn a_lock_is_reclaimed_only_if_nothing_can_have_passed_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_renewal_names_the_newest_watched_write_except_in_a_grace_period() {
+    let mut range = Range::start(Config::default()).await;
+    let copy = LockRequest {
+        watched: vec![KeyRange::point("w".into()).into()],
+        ..request(1, Action::Renew, "k")
+    };
+    let id = range.ask(copy.clone()).await;
+    assert_ne!(locked(&mut range.decider, id).await.newest, 0);
+    let txn = range.txn("w");
+    let commit = range.commit_with(&txn, DecideRequest::default()).await;
+    let id = range.ask(copy.clone()).await;
+    assert_eq!(locked(&mut range.decider, id).await.newest, commit);
+    range.fail_over("a1", "a2").await;
+    let id = range.ask(copy).await;
+    assert_eq!(locked(&mut range.decider, id).await.newest, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handover_carries_the_grace_period() {
     let mut range = Range::start(Config::default()).await;
     range.fail_over("a1", "a2").await;

@@ -104,7 +104,7 @@ impl Processor {
         if !is_try && whole.taken.len() < request.locks.len() {
             return self.queue_after_trial(map, request, whole, limits).await;
         }
-        self.copy_to_mirrors(map, request, &whole.taken, limits).await?;
+        let watches = request::with_copies(map, request, &whole.taken, watches);
         self.add_watches(request, whole, &watches, limits).await
     }
 

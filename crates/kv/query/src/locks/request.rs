@@ -150,8 +150,17 @@ pub(super) fn with_mirrors(map: &RangeMap, request: &LockRequest) -> KvResult<Ve
 
 /// R36: the ranges that mirror those of these locks that hold up checks, each with its locks.
 pub(super) fn mirrors(map: &RangeMap, request: &LockRequest, positions: &[u32]) -> Vec<Step> {
+    with_copies(map, request, positions, Vec::new())
+}
+
+/// Adds those [`mirrors`] to steps that have no locks, so that each range still gets one call.
+pub(super) fn with_copies(
+    map: &RangeMap,
+    request: &LockRequest,
+    positions: &[u32],
+    mut steps: Vec<Step>,
+) -> Vec<Step> {
     let is_strong = |lock: &&Lock| LockMode::from_wire(lock.mode).is_some_and(LockMode::excludes_checks);
-    let mut steps: Vec<Step> = Vec::new();
     for position in positions {
         let Some(lock) = request.locks.get(*position as usize).filter(is_strong) else {
             continue;

@@ -227,6 +227,9 @@ impl FakeAdjudicator {
             ..LockResponse::default()
         };
         response.set_status(lock_response::Status::Done);
+        if lock.action() == Action::Renew && core.renews_without_watching {
+            response.newest = 0;
+        }
         let mut wait = Duration::ZERO;
         if lock.action() == Action::Try {
             response.taken = free.into_iter().take(lock.wanted as usize).collect();

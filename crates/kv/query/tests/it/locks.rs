@@ -1,5 +1,7 @@
 //! Requests for locks (R23), and commits that meet locks (R24).
 
+use std::sync::Arc;
+
 use meridian_query::Config;
 use meridian_rpc::KvError;
 use meridian_rpc::internal::refused::Reason;
@@ -13,7 +15,7 @@ use meridian_rpc::v1::{
     CommitRequest, ExecuteRequest, KeySpan, ListLocksRequest, Lock, LockEntry, LockRequest, LockResponse,
     Locker, Mutation,
 };
-use meridian_types::{StreamId, Timestamp};
+use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 
 use crate::cluster::{Cluster, test_config};
 use crate::session_client::{Session, begin, error, get, put};
@@ -115,6 +117,46 @@ async fn all_ranges_are_tried_at_once_and_no_wait_holds_a_later_lock() {
     let mut calls = received(&cluster).split_off(3);
     calls.sort();
     assert_eq!(calls, [(1, "b".into()), (2, "i".into()), (3, "x".into())]);
+}
+
+#[tokio::test]
+async fn a_mirror_gets_its_copy_and_its_watched_keys_in_one_call_after_the_grant() {
+    const TABLE: &[u8] = b"\xffSt\0\0\x40\0";
+    let row = |name: &str| Key::from([TABLE, b"\0\0\0\x01", name.as_bytes()].concat());
+    let cluster = Cluster::with_ranges(&["m"]).await.with_locks();
+    cluster.map.send_modify(|map| {
+        let map = Arc::make_mut(map);
+        map.entries[0].keys.end = Some(row("m"));
+        map.entries[1].keys.start = row("m");
+        map.reshaping.mirroring.insert(StreamId(2));
+    });
+    let mut session = Session::open(cluster.client()).await;
+    let wanted = LockRequest {
+        locks: vec![Lock {
+            key: TABLE.into(),
+            mode: Mode::Exclusive.into(),
+        }],
+        watched: vec![KeyRange::new(row("a"), row("z")).into()],
+        answer_within_ms: 1,
+        ..request(1, Action::WaitPatiently, &[])
+    };
+    let calls = || {
+        let sent = std::mem::take(&mut cluster.world.core().locks).into_iter();
+        Vec::from_iter(
+            sent.map(|(stream, sent)| (stream.0, sent.action(), sent.locks.len(), sent.watched.len())),
+        )
+    };
+    let (grant, copy) = ((1, Action::WaitPatiently, 1, 1), (2, Action::Renew, 1, 1));
+    assert_eq!(ask(&mut session, wanted.clone()).await.newest, 2);
+    assert_eq!(calls(), [grant, copy]);
+
+    cluster.world.core().renews_without_watching = true;
+    assert_eq!(ask(&mut session, wanted.clone()).await.newest, 2);
+    assert_eq!(calls(), [grant, copy, (2, Action::WaitPatiently, 0, 1)]);
+
+    cluster.world.core().locked.insert(TABLE.into());
+    assert_eq!(ask(&mut session, wanted).await.status(), Status::Waiting);
+    assert_eq!(calls(), [grant]);
 }
 
 #[tokio::test]

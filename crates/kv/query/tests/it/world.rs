@@ -131,6 +131,8 @@ pub struct Core {
     pub locks: Vec<(StreamId, v1::LockRequest)>,
     /// Keys for which requests wait. All others are granted.
     pub locked: BTreeSet<Bytes>,
+    /// Owners name no write in the answer to a renewal, like those of earlier releases.
+    pub renews_without_watching: bool,
     /// What each range lists.
     pub listed: BTreeMap<StreamId, Vec<v1::LockEntry>>,
     /// The number of applied records.
@@ -604,6 +606,7 @@ pub fn new_core() -> Core {
         requests: Default::default(),
         locks: Vec::new(),
         locked: BTreeSet::new(),
+        renews_without_watching: false,
         listed: BTreeMap::new(),
         records: 0,
         cut_at: None,

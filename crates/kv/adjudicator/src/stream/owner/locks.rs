@@ -98,7 +98,13 @@ impl Owner {
     }
 
     fn answer_when_voted(&mut self, call: LockCall, grant: Grant, reply: ReplyTo) {
-        if !matches!(call.request.action, LockAction::Take(_)) {
+        let names_newest = match call.request.action {
+            LockAction::Take(_) => true,
+            // R36: the copy of a grant. It must not spare that grant the wait for a grace period.
+            LockAction::Renew => !call.watched.is_empty() && self.locks.grace_left().is_zero(),
+            LockAction::Confirm | LockAction::Release => false,
+        };
+        if !names_newest {
             return reply.done(&grant, false);
         }
         if self.locks.awaits_layer(call.request.locker, &call.watched) {
@@ -123,7 +129,11 @@ impl Owner {
         }
     }
 
-    fn answer_done(&self, call: &LockCall, grant: Grant, newest: Timestamp, reply: ReplyTo) {
+    fn answer_done(&self, call: &LockCall, grant: Grant, mut newest: Timestamp, reply: ReplyTo) {
+        if call.request.action == LockAction::Renew {
+            // 0 would say that the watched keys were ignored.
+            newest = newest.max(Timestamp(1));
+        }
         self.log_lock_answer(call, granted_keys(&call.request, &grant), newest);
         reply.done(&Grant { newest, ..grant }, self.locks.is_short_of_memory());
     }

@@ -327,6 +327,14 @@ mod tests {
     }
 
     #[test]
+    fn a_mirror_that_is_only_read_leaves_the_check_to_a_written_one() {
+        let reads = [in_table(b""), in_table(b"\0\0\0\x01h")].map(KeyRange::point);
+        let plan = Plan::new(&split_table(), &[in_table(b"\0\0\0\x01q")], &[], &reads, true).unwrap();
+        let stands_in = |stream| plan.part(StreamId(stream)).unwrap().stands_in;
+        assert_eq!([2, 3].map(stands_in), [false, true]);
+    }
+
+    #[test]
     fn a_write_of_a_control_key_reaches_its_mirrors_which_are_no_homes() {
         let version = in_table(b"");
         let keys = [version.clone()];

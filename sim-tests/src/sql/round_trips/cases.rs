@@ -81,8 +81,14 @@ fn single() -> Vec<Case> {
             [2, 2],
             committed([for_update, update]),
         ),
-        case("LOCK TABLE of two, ROLLBACK", [1, 1], rolled_back([tables])),
-        case("LOCK TABLE of two, insert", [2, 2], committed([tables, insert])),
+        case(
+            "LOCK TABLE within a range, ROLLBACK",
+            [1, 1],
+            rolled_back(["LOCK TABLE stock, item"]),
+        ),
+        // The mirrors of `scattered` can be asked only after the grant (R36).
+        case("LOCK TABLE of two, ROLLBACK", [2, 2], rolled_back([tables])),
+        case("LOCK TABLE of two, insert", [3, 3], committed([tables, insert])),
         case("advisory lock, ROLLBACK", [1, 1], rolled_back([advisory])),
         case("advisory lock, insert", [2, 2], committed([advisory, insert])),
         case(

@@ -126,14 +126,23 @@ impl Plan {
         }
     }
 
-    /// A part that can check the read, unless the read's own range takes part.
+    /// A part that can check the read, unless the read's own range takes part. A written one is
+    /// preferred: the copy of a lock then either refuses the commit, or finds its writes.
     fn stand_in(&mut self, map: &RangeMap, read: &KeyRange) -> Option<&mut RangePart> {
         if self.find(map.lookup(&read.start)?.stream).is_ok() {
             return None;
         }
         let includes = |entry: &&RangeMapEntry| map.mirror(entry).is_some_and(|mirror| mirror.includes(read));
-        let mut mirrors = map.mirrors_of(&read.start).filter(includes);
-        let index = mirrors.find_map(|entry| self.find(entry.stream).ok())?;
+        let index = {
+            let mirrors = map.mirrors_of(&read.start).filter(includes);
+            let mut parts = mirrors
+                .filter_map(|entry| self.find(entry.stream).ok())
+                .peekable();
+            let first = *parts.peek()?;
+            parts
+                .find(|index| self.parts[*index].1.is_written())
+                .unwrap_or(first)
+        };
         Some(&mut self.parts[index].1)
     }
 
@@ -315,6 +324,14 @@ mod tests {
             assert_eq!(streams(&plan), [1, 2]);
             assert!(!plan.checks_at_mirror(&version));
         }
+    }
+
+    #[test]
+    fn a_mirror_that_is_only_read_leaves_the_check_to_a_written_one() {
+        let reads = [in_table(b""), in_table(b"\0\0\0\x01h")].map(KeyRange::point);
+        let plan = Plan::new(&split_table(), &[in_table(b"\0\0\0\x01q")], &[], &reads, true).unwrap();
+        let stands_in = |stream| plan.part(StreamId(stream)).unwrap().stands_in;
+        assert_eq!([2, 3].map(stands_in), [false, true]);
     }
 
     #[test]

@@ -8,8 +8,9 @@ use meridian_sql_types::stack::with_stack;
 
 use crate::engine::plans::StatementPlan;
 
-/// A scan that is expected to read more entries is not worth running twice.
-const MAX_ENTRIES: f64 = 1_000.0;
+/// A scan that is expected to read so many entries is not worth running twice. The optimizer
+/// expects just as many of a table without statistics, which may have any size.
+const MANY_ENTRIES: f64 = 1_000.0;
 
 /// Whether a node of an expression may occur in a plain statement.
 pub(in crate::engine) fn is_foreseeable(node: &Expr) -> bool {
@@ -32,7 +33,7 @@ pub(in crate::engine) fn is_plain(planned: &StatementPlan) -> bool {
 
 fn is_plain_operator(plan: &Plan, may_scan: bool) -> bool {
     let mut all_are = match plan {
-        Plan::Scan(scan) => may_scan && (scan.reads_single_keys() || scan.entries <= MAX_ENTRIES),
+        Plan::Scan(scan) => may_scan && (scan.reads_single_keys() || scan.entries < MANY_ENTRIES),
         Plan::Modify(modify) => is_plain_write(modify),
         Plan::System(_)
         | Plan::Function(_)
@@ -42,7 +43,7 @@ fn is_plain_operator(plan: &Plan, may_scan: bool) -> bool {
         _ => true,
     };
     let mut visit = |inner: &Plan| all_are = all_are && with_stack(|| is_plain_operator(inner, may_scan));
-    plan.for_each_input(&mut |input| visit(input));
+    plan.for_each_input(&mut visit);
     for subplan in plan.subplans() {
         visit(&subplan.plan);
     }

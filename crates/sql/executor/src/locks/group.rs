@@ -4,10 +4,14 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::SqlResult;
+use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{KeyRange, Lock};
 
 use super::{Waiting, wait_event, watch_fences};
 use crate::ExecutionContext;
+
+/// A request has room for this many bytes with each watched range that it may have.
+const RANGE_BYTES: usize = MAX_TXN_READ_BYTES / MAX_TXN_READS;
 
 /// The locks that a statement needs for what it has written.
 #[derive(Default)]
@@ -17,9 +21,10 @@ pub struct NeededLocks {
 }
 
 impl NeededLocks {
-    /// How many keys and ranges they add to a request.
+    /// How many keys and ranges they add to a request. A long range counts as several.
     pub fn size(&self) -> usize {
-        self.locks.len() + self.watched.len()
+        let size = |range: &KeyRange| 1 + 2 * range.start.0.len() / RANGE_BYTES;
+        self.locks.len() + self.watched.iter().map(size).sum::<usize>()
     }
 }
 
@@ -65,5 +70,22 @@ impl ExecutionContext {
             self.note_grant(&grant, key);
         }
         Ok(granted.saturating_sub(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Key;
+
+    use super::*;
+
+    #[test]
+    fn a_long_range_counts_by_its_bytes() {
+        let watching = |bytes: usize| NeededLocks {
+            locks: Vec::new(),
+            watched: vec![KeyRange::point(Key(vec![1u8; bytes].into()))],
+        };
+        assert_eq!(watching(20).size(), 1);
+        assert!(watching(2_000).size() * RANGE_BYTES > 4_000);
     }
 }

@@ -1,6 +1,7 @@
 //! Statements that `b` sends together, and whose locks it asks a far owner for at once.
 
 use super::script::Sessions;
+use crate::nodes::answer;
 
 async fn run(script: &str) {
     Sessions::with_far_owner().await.run(script).await;
@@ -79,4 +80,19 @@ async fn a_rehearsal_skips_no_sequence_value_and_fires_no_trigger() {
         b: {update}; DELETE FROM t WHERE id = 2; SELECT lastval() => 12 9"
     );
     run(&script).await;
+}
+
+/// ROLLBACK TO rules out a replay, which would hide an outdated statement.
+#[tokio::test]
+async fn a_group_sees_the_commits_before_its_grant() {
+    let sessions = &Sessions::with_far_owner().await;
+    let repeat = |name: &'static str, statements: String| async move {
+        let text = format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {statements}; COMMIT");
+        for _ in 0..10 {
+            sessions.client(name).batch_execute(&text).await.unwrap();
+        }
+    };
+    tokio::join!(repeat("a", updates(&[3, 4])), repeat("b", updates(&[1, 2, 3])));
+    let found = answer(sessions.client("c"), "SELECT n FROM t ORDER BY id").await;
+    assert_eq!(found, "20 30 50 50");
 }

@@ -335,6 +335,19 @@ impl Workspace {
         Ok(())
     }
 
+    /// Runs `work` under a savepoint, and undoes its writes and checks. Unlike other undone writes,
+    /// they do not count in the transaction's size.
+    pub async fn rehearse<T>(&self, work: impl Future<Output = T>) -> SqlResult<T> {
+        const SAVEPOINT: &str = "rehearsal";
+        let sizes = self.state().sizes.clone();
+        self.savepoint(SAVEPOINT.to_owned()).await?;
+        let result = work.await;
+        self.roll_back_to(SAVEPOINT)?;
+        self.release(SAVEPOINT)?;
+        self.state().sizes = sizes;
+        Ok(result)
+    }
+
     fn end_attempt(&self, state: &mut State) {
         if let Some(mark) = state.committing.take() {
             self.buffer.roll_back(&mark);

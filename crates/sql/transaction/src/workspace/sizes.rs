@@ -50,7 +50,7 @@ pub(crate) enum Growth {
 }
 
 /// Upper bounds: replaced and undone writes may count.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Sizes {
     /// Of every write so far.
     pub(crate) all: Size,

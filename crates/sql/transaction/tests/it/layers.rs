@@ -311,6 +311,25 @@ async fn a_rollback_to_a_savepoint_recovers_from_a_full_temporary_space() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rehearsed_writes_do_not_make_a_transaction_large() {
+    let (store, space) = (TestStore::default(), TempSpace::in_memory(1 << 20));
+    let transactions = process(&store, &space);
+    let txn = begin(&transactions).await;
+    txn.put(row(7, 0), number(5)).await.unwrap();
+    let totals = txn.write_totals();
+    let writing = async {
+        for id in 0..40 {
+            txn.put(row(7, id), number(1)).await.unwrap();
+        }
+        txn.is_large()
+    };
+    assert!(txn.rehearse(writing).await.unwrap());
+    assert_eq!((txn.is_large(), txn.write_totals()), (false, totals));
+    txn.commit().await.unwrap();
+    assert_eq!(sum(&transactions).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_cluster_refuses_the_write_that_passes_its_limit() {
     let store = TestStore::default();
     store.state().has_old_version = true;

@@ -31,7 +31,6 @@ const MAX_STATEMENTS: usize = 256;
 const MAX_KEYS: usize = 4_096;
 /// A rehearsal counts against the first statement's timeout, so it ends when this part has passed.
 const TIMEOUT_DIVISOR: i64 = 8;
-const SAVEPOINT: &str = "rehearsal";
 
 /// For each statement that was rehearsed, its locks and its sequence values.
 #[derive(Default)]
@@ -86,12 +85,12 @@ impl<'a> Rehearsal<'a> {
     /// Rehearses up to the first statement that is not plain or fails.
     pub(super) async fn run(mut self, upcoming: Box<dyn Upcoming>) -> SqlResult<Rehearsed> {
         let mut rehearsed = Rehearsed::default();
-        self.open.txn.savepoint(SAVEPOINT.to_owned()).await?;
-        if let Err(error) = self.run_all(upcoming, &mut rehearsed).await {
+        let (open, samples) = (self.open, self.open.statistics.own_samples());
+        let running = Box::pin(self.run_all(upcoming, &mut rehearsed));
+        if let Err(error) = open.workspace.rehearse(running).await? {
             tracing::debug!(code = error.code, "a group of statements ends early");
         }
-        self.open.txn.rollback_to(SAVEPOINT.to_owned()).await?;
-        self.open.workspace.release(SAVEPOINT)?;
+        open.statistics.restore(samples);
         // Unlike the other errors, an interruption would not occur again.
         interrupt::repeat_failure()?;
         Ok(rehearsed)

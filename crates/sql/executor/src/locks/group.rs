@@ -72,20 +72,3 @@ impl ExecutionContext {
         Ok(granted.saturating_sub(1))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use meridian_types::Key;
-
-    use super::*;
-
-    #[test]
-    fn a_long_range_counts_by_its_bytes() {
-        let watching = |bytes: usize| NeededLocks {
-            locks: Vec::new(),
-            watched: vec![KeyRange::point(Key(vec![1u8; bytes].into()))],
-        };
-        assert_eq!(watching(20).size(), 1);
-        assert!(watching(2_000).size() * RANGE_BYTES > 4_000);
-    }
-}

@@ -1,8 +1,10 @@
 //! The cost model. The unit is about a microsecond, with storage in the same region.
 
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::{Estimate, Plan};
 
 use crate::estimate::{DEFAULT_ROWS, DEFAULT_SELECTIVITY};
+use crate::parameters::depends_only_on_parameters;
 
 /// A request to storage.
 pub(crate) const ROUND_TRIP: f64 = 100.0;
@@ -37,8 +39,8 @@ pub(crate) fn count(number: usize) -> f64 {
 }
 
 /// The cardinality and cost of a physical operator, given those of its inputs. Scans, joins and
-/// aggregates carry their own, from the statistics.
-pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
+/// aggregates carry their own, from the statistics. `env` may have the values of the parameters.
+pub fn estimate_operator(plan: &Plan, inputs: &[Estimate], env: Option<&Env>) -> Estimate {
     let rows: f64 = inputs.iter().map(|input| input.rows).sum();
     let cost: f64 = inputs.iter().map(|input| input.cost).sum();
     let (rows, cost) = match (plan, inputs) {
@@ -53,10 +55,13 @@ pub fn estimate_operator(plan: &Plan, inputs: &[Estimate]) -> Estimate {
         (Plan::Sort(..) | Plan::Window(..), _) => (rows, cost + sort(rows, None)),
         (Plan::Distinct(..), _) => (rows, cost + rows * BUILD),
         (Plan::Limit(_, limit), _) => {
-            let wanted = limit
-                .count
-                .as_ref()
-                .and_then(|count| count.as_constant()?.as_int());
+            let wanted = limit.count.as_ref().and_then(|count| match env {
+                Some(env) if !env.params.is_empty() && depends_only_on_parameters(count) => {
+                    // An error is for the executor to raise.
+                    count.eval(&[], env).ok()?.as_int()
+                }
+                _ => count.as_constant()?.as_int(),
+            });
             (wanted.map_or(rows, |wanted| rows.min(wanted.max(0) as f64)), cost)
         }
         (Plan::With { .. }, [_, body]) => (body.rows, cost),
@@ -71,5 +76,5 @@ pub(crate) fn estimate(plan: &Plan) -> Estimate {
     if !matches!(plan, Plan::Join(_) | Plan::Aggregate(_)) {
         plan.for_each_input(&mut |input| inputs.push(estimate(input)));
     }
-    estimate_operator(plan, &inputs)
+    estimate_operator(plan, &inputs, None)
 }

@@ -119,9 +119,12 @@ impl ExecutionContext {
         }
         match input {
             // Skipped rows do not count against LIMIT.
-            Plan::Limit(input, limit) => self.limit_of(limit, env.clone(), move |wanted| {
-                self.skip_locked(input, locks, wanted, env)
-            }),
+            Plan::Limit(candidates, limit) => {
+                let rows = self.limit_of(limit, env.clone(), move |wanted| {
+                    self.skip_locked(candidates, locks, wanted, env)
+                });
+                self.measured(input, rows)
+            }
             input => self.skip_locked(input, locks, None, env),
         }
     }

@@ -103,3 +103,25 @@ async fn explain_analyze_counts_the_calls_of_triggers() {
     lines.retain(|line| line.starts_with("Trigger"));
     assert_eq!(lines, ["Trigger a: calls=2", "Trigger b: calls=1"]);
 }
+
+#[tokio::test]
+async fn a_limit_shows_its_rows_with_skip_locked_and_with_a_parameter() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let create = "CREATE TABLE jobs (id int PRIMARY KEY);
+        INSERT INTO jobs SELECT generate_series(1, 30);
+        PREPARE oldest(int) AS SELECT * FROM jobs ORDER BY id LIMIT $1";
+    client.batch_execute(create).await.unwrap();
+    let skipping = "EXPLAIN (ANALYZE, TIMING OFF, SUMMARY OFF, COSTS OFF)
+        SELECT * FROM jobs ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED";
+    assert_eq!(
+        rows(&client, skipping).await[1],
+        "  ->  Limit (actual rows=2 loops=1)"
+    );
+    client.batch_execute("ANALYZE jobs").await.unwrap();
+    let plan = rows(&client, "EXPLAIN EXECUTE oldest(3)").await;
+    assert!(
+        plan[0].starts_with("Limit") && plan[0].ends_with(" rows=3)"),
+        "{plan:?}"
+    );
+}

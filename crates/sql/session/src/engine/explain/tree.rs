@@ -99,7 +99,7 @@ impl Describer<'_> {
         let estimates: Vec<_> = inputs.iter().filter_map(|input| input.estimate).collect();
         let mut node = match titles::operator(plan) {
             Some(node) => Node {
-                estimate: Some(estimate_operator(plan, &estimates)),
+                estimate: Some(estimate_operator(plan, &estimates, Some(self.env))),
                 inputs,
                 measure: self.measure(measure_key(plan)),
                 ..node

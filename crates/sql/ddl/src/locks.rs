@@ -2,6 +2,7 @@
 //!
 //! They are PostgreSQL's, except that a table with a new version needs at least SHARE ROW
 //! EXCLUSIVE: its writers check that version, and two changes of one descriptor cannot be merged.
+//! So is their order: the named relations come first, and then those that the change reaches.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +25,12 @@ impl Ddl<'_> {
             true => ShareRowExclusive,
             false => Exclusive,
         };
-        let mut locks = BTreeMap::new();
+        let (mut modes, mut order) = (BTreeMap::new(), Vec::new());
         let mut need = |(relation, mode): (Oid, LockMode)| {
-            let known = locks.entry(relation).or_insert(mode);
+            let known = modes.entry(relation).or_insert_with(|| {
+                order.push(relation);
+                mode
+            });
             *known = mode.max(*known);
         };
         named.into_iter().for_each(&mut need);
@@ -67,12 +71,12 @@ impl Ddl<'_> {
                 .iter()
                 .for_each(|table| need((table.oid, for_version)));
         }
-        self.add_locks(&locks);
+        self.add_locks(&order, &modes);
     }
 
-    fn add_locks(&self, modes: &BTreeMap<Oid, LockMode>) {
+    fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {
         let locks = &self.run.transaction.locks;
-        for (relation, mode) in modes {
+        for (relation, mode) in order.iter().filter_map(|relation| modes.get_key_value(relation)) {
             locks.add_schema_locks([SchemaLock::Relation(*relation, *mode)]);
             if let Some(table) = self.before.table(*relation).filter(|_| *mode >= Share) {
                 locks.use_table(table.storage, *mode, self.run.locking.since);
@@ -131,7 +135,16 @@ impl Ddl<'_> {
                 Share
             }
         };
+        let for_removal =
+            |name: &ast::QualifiedName| self.relation_named(name).map(|oid| (oid, AccessExclusive));
         let (name, mode) = match statement {
+            ast::Ddl::Drop(drop) if matches!(drop.kind, ObjectKind::Table | ObjectKind::View) => {
+                return Ok(drop.names.iter().flat_map(for_removal).collect());
+            }
+            ast::Ddl::Truncate(truncate) => {
+                let names = truncate.tables.iter().map(|table| &table.name);
+                return Ok(names.flat_map(for_removal).collect());
+            }
             ast::Ddl::AlterTable(alter) => {
                 let strongest = alter.actions.iter().map(mode_of_action).max();
                 (&alter.relation.name, strongest.unwrap_or(AccessExclusive))

@@ -5,7 +5,7 @@
 //! be upgraded first. Schema changes ask for their locks too, and so do some commits with a token.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use meridian_sql_executor::{SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
@@ -30,7 +30,7 @@ impl TransactionState {
     /// Waits for them. The commit finds out what their holders have changed.
     pub(super) async fn take_commit_locks(&self, context: &Context) -> SqlResult<()> {
         let held = &self.scope.held;
-        let mut locks = self.schema_locks(self.scope.locks.schema_locks());
+        let mut locks = BTreeSet::from_iter(self.schema_locks(self.scope.locks.schema_locks()));
         let written = self.scope.written_tables.lock().clone();
         for storage in written {
             let has = |mode| {
@@ -58,33 +58,41 @@ impl TransactionState {
         self.queue_for(locks, context).await.map(drop)
     }
 
-    /// The locks at the owners for those that schema changes have noted.
-    fn schema_locks(&self, noted: Vec<SchemaLock>) -> BTreeSet<Lock> {
-        let mut locks = BTreeSet::new();
+    /// The locks at the owners for those that schema changes have noted, in the order of waiting.
+    fn schema_locks(&self, noted: Vec<SchemaLock>) -> Vec<Lock> {
+        let mut locks = Vec::new();
         for lock in noted {
             let (SchemaLock::Relation(oid, mode) | SchemaLock::Descriptor(oid, mode)) = lock;
             let Some((storage, _)) = lock_target(&self.before, oid) else {
                 continue;
             };
-            locks.insert(match lock {
+            locks.push(match lock {
                 SchemaLock::Relation(..) => table_lock(storage, mode),
                 SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
             });
             if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
-                locks.insert(lock_on(share_gate(storage), LockMode::Share));
+                locks.push(lock_on(share_gate(storage), LockMode::Share));
             }
         }
+        let mut first_positions = BTreeMap::new();
+        for (position, lock) in locks.iter().enumerate() {
+            first_positions.entry(lock.key.0.clone()).or_insert(position);
+        }
+        // The strongest mode of a key comes first, because an upgrade could deadlock.
+        locks.sort_by_key(|lock| {
+            let position = first_positions.get(&lock.key.0).copied();
+            (follows_table(lock), position, Reverse(lock.mode))
+        });
+        locks.dedup();
         locks
     }
 
     /// READ COMMITTED: waits for the locks of the schema changes of a statement, in one request.
     pub(super) async fn lock_changed_tables(&self, context: &Context) -> SqlResult<()> {
-        let mut locks = Vec::from_iter(self.schema_locks(self.scope.locks.take_schema_locks()));
+        let locks = self.schema_locks(self.scope.locks.take_schema_locks());
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
         };
-        // The strongest come first, because an upgrade could deadlock.
-        locks.sort_by_key(|lock| (follows_table(lock), Reverse(lock.mode)));
         let mut watched = Vec::new();
         for lock in &locks {
             if let Some(storage) = keys::storage(&lock.key.0)

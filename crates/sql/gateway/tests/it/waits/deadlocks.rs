@@ -137,3 +137,27 @@ async fn a_cycle_that_another_order_of_a_queue_resolves_is_no_deadlock() {
         c resumes";
     run(script).await;
 }
+
+#[tokio::test]
+async fn a_schema_change_locks_tables_in_the_order_of_its_text() {
+    let changes = [
+        "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES t NOT VALID",
+        "ALTER TABLE child DROP CONSTRAINT child_parent_fkey",
+        "CREATE TABLE link (x int REFERENCES child, y int REFERENCES t)",
+        "DROP TABLE child",
+        "DROP TABLE child, t",
+        "TRUNCATE child, t",
+        "DO 'BEGIN CREATE INDEX ON child (parent); ALTER TABLE t ADD more int; END'",
+    ];
+    let scripts = changes.map(|change| {
+        format!(
+            "
+            a: BEGIN; LOCK child IN ROW EXCLUSIVE MODE
+            b: BEGIN; {change} => waits
+            a: INSERT INTO t VALUES (5); ROLLBACK
+            b resumes
+            b: ROLLBACK"
+        )
+    });
+    run(&scripts.concat()).await;
+}

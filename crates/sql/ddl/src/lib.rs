@@ -156,7 +156,12 @@ impl<'a> Ddl<'a> {
         };
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
-        Box::pin(ddl.statement(tree)).await?;
+        if let Err(error) = Box::pin(ddl.statement(tree)).await {
+            if error.code.starts_with("23") {
+                ddl.note_locks_after_violation(named?);
+            }
+            return Err(error);
+        }
         // New databases would lack what is meant for them.
         if ddl.context.is_template && !ddl.changed.is_empty() {
             return Err(SqlError::unsupported("changing objects in template1")

@@ -74,6 +74,15 @@ impl Ddl<'_> {
         self.add_locks(&order, &modes);
     }
 
+    /// The same for a statement that has found violating rows, which a writer may be repairing.
+    pub(super) fn note_locks_after_violation(&self, named: Vec<(Oid, LockMode)>) {
+        let locks = named.into_iter().map(|(relation, mode)| {
+            // The next attempt would have to upgrade SHARE, which could deadlock.
+            SchemaLock::Relation(relation, if mode == Share { ShareRowExclusive } else { mode })
+        });
+        self.run.transaction.locks.add_schema_locks(locks);
+    }
+
     fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {
         let locks = &self.run.transaction.locks;
         for (relation, mode) in order.iter().filter_map(|relation| modes.get_key_value(relation)) {

@@ -202,6 +202,15 @@ impl ExecutionContext {
         Ok(!grant.taken.is_empty())
     }
 
+    /// Forgets the noted locks on rows and keys, which a failed statement will not write.
+    pub fn want_only_tables(&self) {
+        let noted = &mut *self.statement.write_locks.lock();
+        *noted = WriteLocks {
+            locks: std::mem::take(&mut noted.of_tables),
+            ..WriteLocks::default()
+        };
+    }
+
     /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.
     pub fn needed_locks(&self, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
         let noted = self.statement.write_locks.lock();

@@ -109,7 +109,12 @@ impl EngineSession {
             let changes = open.changes.len();
             let writes = open.workspace.write_totals().0;
             let done = match open.change_catalog(&frame, may_build).await {
-                Ok(done) => done,
+                Ok(done) => Ok(done),
+                // A violation counts only if it is still there under the lock.
+                Err(violation) if violation.code.starts_with("23") && open.is_read_committed() => {
+                    frame.run.want_only_tables();
+                    Err(violation)
+                }
                 Err(error) => {
                     // Writes of the failed attempt would stay if only the catalog grew.
                     let is_clean = open.workspace.write_totals().0 == writes && open.changes.len() == changes;
@@ -125,7 +130,7 @@ impl EngineSession {
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {
-                return Ok((frame, done));
+                return Ok((frame, done?));
             }
             self.context.take_requests();
             earlier = frame.run.take_effects();

@@ -339,7 +339,15 @@ impl EngineSession {
         plan: &StatementPlan,
         started: SqlResult<Outcome>,
     ) -> SqlResult<Outcome> {
-        let outcome = started?;
+        let outcome = match started {
+            // The holder of a table may be removing the cause, and the statement then restarts.
+            Err(violation) if violation.code.starts_with("23") => {
+                frame.run.want_only_tables();
+                Box::pin(self.lock_writes(frame)).await?;
+                return Err(violation);
+            }
+            started => started?,
+        };
         if let Some(open) = &mut self.open
             && open.take_nested_changes()
         {

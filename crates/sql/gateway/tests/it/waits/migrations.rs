@@ -149,3 +149,46 @@ async fn a_query_whose_columns_change_while_it_waits_has_a_conflict() {
         b: EXECUTE p => error 0A000";
     sessions.run(script).await;
 }
+
+#[tokio::test]
+async fn a_violation_waits_for_the_holder_of_its_table() {
+    let mut sessions = Sessions::read_committed().await;
+    for (holder, statement, code) in [
+        (
+            "UPDATE t SET n = 11 WHERE id = 1",
+            "ALTER TABLE t ADD CHECK (n > 10)",
+            "23514",
+        ),
+        (
+            "DELETE FROM t WHERE id > 2",
+            "CREATE UNIQUE INDEX ON t ((n > 15))",
+            "23505",
+        ),
+        (
+            "ALTER TABLE t DROP CONSTRAINT t_u_key",
+            "UPDATE t SET u = 1",
+            "23505",
+        ),
+        (
+            "LOCK t; INSERT INTO t VALUES (5)",
+            "INSERT INTO child VALUES (1, 5)",
+            "23503",
+        ),
+        ("TRUNCATE t CASCADE", "INSERT INTO t VALUES (1)", "23505"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; {holder}
+            b: BEGIN; {statement} => waits
+            a: ROLLBACK
+            b resumes => error {code}
+            b: ROLLBACK
+            a: BEGIN; {holder}
+            b: BEGIN; {statement} => waits
+            a: COMMIT
+            b resumes
+            b: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+}

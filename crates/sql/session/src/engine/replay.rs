@@ -49,6 +49,8 @@ pub(super) struct Step {
     pub(super) is_load: bool,
     /// The engine has run it for itself, so it is not audited.
     pub(super) is_internal: bool,
+    /// READ COMMITTED: it is a query without effects, before the transaction's first write.
+    pub(super) is_leading_query: bool,
 }
 
 impl Step {
@@ -66,6 +68,7 @@ impl Step {
             checksum: 0,
             is_load: false,
             is_internal: false,
+            is_leading_query: false,
         }
     }
 
@@ -131,6 +134,7 @@ impl Engine {
     ) -> SqlResult<bool> {
         let (mut loaded, mut savepoints) =
             (old.log.loaded.iter().peekable(), old.savepoints.iter().peekable());
+        let has_skipped_grants = !old.scope.premises.lock().keys.is_empty();
         for index in 0..=old.log.steps.len() {
             while let Some(load) = loaded.next_if(|load| load.position == index) {
                 if !matches!(load.publish(old, open).await, Ok(true)) {
@@ -146,6 +150,11 @@ impl Engine {
             let Some(step) = old.log.steps.get(index) else {
                 break;
             };
+            // Had the later writes awaited their locks, this result would have stood too.
+            if step.is_leading_query && has_skipped_grants {
+                open.log.steps.push(step.clone());
+                continue;
+            }
             if step.is_load
                 && let Some(table) = step.body().and_then(Plannable::inserted_table)
                 && !open

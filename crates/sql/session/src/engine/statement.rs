@@ -394,6 +394,10 @@ impl EngineSession {
         let step = Step {
             plan: Arc::downgrade(plan),
             is_load,
+            is_leading_query: self
+                .open
+                .as_ref()
+                .is_some_and(|open| open.is_leading_query(&plan.properties)),
             ..Step::of(frame)
         };
         match outcome {

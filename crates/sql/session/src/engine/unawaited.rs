@@ -21,6 +21,8 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
+use super::plans::Properties;
+use super::statement::Command;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -35,6 +37,16 @@ impl TransactionState {
     /// Whether a statement has gone on without the grant for this key.
     pub(super) fn has_skipped_grant(&self, key: &Bytes) -> bool {
         self.scope.premises.lock().keys.contains(key)
+    }
+
+    /// Whether a statement that runs now only reads, and can see no write that a replay repeats.
+    pub(super) fn is_leading_query(&self, statement: &Properties) -> bool {
+        self.locks_writes()
+            && statement.command == Command::Select
+            && statement.cursor.is_none()
+            && !(statement.writes || statement.locks || statement.may_have_effects)
+            && !self.changes_schema()
+            && self.scope.written_tables.lock().is_empty()
     }
 
     /// With ROW SHARE, a commit would pass the lock that has kept ROW EXCLUSIVE from it (R24).

@@ -104,3 +104,20 @@ async fn an_insert_is_replayed_for_the_index_that_it_has_not_waited_for() {
         a: INSERT INTO item VALUES (-1, 1) => error 23505";
     run(script).await;
 }
+
+#[tokio::test]
+async fn a_replay_compares_only_the_queries_after_the_first_write() {
+    let script = "
+        a: BEGIN; CREATE UNIQUE INDEX ON item (parent); INSERT INTO item VALUES (-1, 4)
+        b: BEGIN; SELECT count(*) FROM item => 0
+        b: INSERT INTO item (parent) VALUES (1)
+        a: COMMIT
+        b: COMMIT
+        a: INSERT INTO item VALUES (-2, 1) => error 23505
+        a: BEGIN; CREATE INDEX ON item (parent, id); ALTER TABLE item ALTER parent SET DEFAULT 2
+        b: BEGIN; INSERT INTO item DEFAULT VALUES
+        b: SELECT count(*) FROM item WHERE parent IS NULL => 1
+        a: COMMIT
+        b: COMMIT => error 40001";
+    run(script).await;
+}

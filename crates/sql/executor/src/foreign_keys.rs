@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::error::state;
@@ -17,7 +18,8 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
-use super::referring::Search;
+use super::locks::has_firm_locks;
+use super::referring::{Search, Source};
 use super::rows::row_key;
 use super::sort::HashKey;
 use super::tables::is_same_key;
@@ -264,6 +266,9 @@ impl ExecutionContext {
         {
             return Ok(());
         }
+        if has_firm_locks(&env.context) {
+            Box::pin(self.note_referring(child, &search, env)).await?;
+        }
         let what = format!(
             "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
             parent.name, key.name, child.name
@@ -274,6 +279,27 @@ impl ExecutionContext {
             child.name
         );
         Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
+    }
+
+    /// Notes the first row of a search as the obstacle, because a transaction may be deleting it.
+    async fn note_referring(&self, child: &Table, search: &Search<'_>, env: &Env) -> SqlResult<()> {
+        let ids = child
+            .primary()
+            .map(|index| index.column_ids())
+            .unwrap_or_default();
+        let primary = positions(child, &ids);
+        let source = Source {
+            view: None,
+            large: Some(primary.as_slice()),
+        };
+        let mut rows = self.referring(search, source, env);
+        while let Some(batch) = rows.try_next().await? {
+            if let Some(row) = batch.first() {
+                self.note_obstacle(row_key(child, &values(row, &primary)));
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Whether a row still has these values. The one that was written, with the primary key `row`,

@@ -352,6 +352,7 @@ impl<'r> Writer<'r> {
 
     /// The error for a key that exists already.
     fn duplicate(&self, entry: &Entry, row: &Row) -> SqlError {
+        self.run.note_obstacle(entry.key.clone());
         let Some(index) = self.table.indexes.get(entry.index) else {
             return SqlError::internal("a duplicate key in an index that does not exist");
         };

@@ -35,6 +35,8 @@ const MAX_OPTIONAL_LOCKS: usize = 1_024;
 const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
 const WATCHED_ATTEMPTS: usize = 4;
+/// Updates of an obstacle's other columns could restart a statement for ever too.
+const OBSTACLE_ATTEMPTS: usize = 8;
 
 /// The locks that a statement has yet to ask for.
 #[derive(Default)]
@@ -50,6 +52,8 @@ pub(crate) struct WriteLocks {
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
+    /// The unique key or the referencing row whose existence has caused the last violation.
+    obstacle: Option<Bytes>,
 }
 
 struct Changed {
@@ -209,6 +213,33 @@ impl ExecutionContext {
             locks: std::mem::take(&mut noted.of_tables),
             ..WriteLocks::default()
         };
+    }
+
+    /// Notes the key whose existence violates a constraint.
+    pub(crate) fn note_obstacle(&self, key: Bytes) {
+        self.statement.write_locks.lock().obstacle = Some(key);
+    }
+
+    /// After a violation: waits for the transactions that may be removing its cause, which hold a
+    /// table or the obstacle. If one of them commits, the statement is outdated.
+    pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
+        let held = &self.transaction.held;
+        let obstacle = self.statement.write_locks.lock().obstacle.take();
+        let obstacle = obstacle.filter(|key| {
+            self.attempt < OBSTACLE_ATTEMPTS
+                && keys::storage(key).is_some_and(&is_shared)
+                && !held.has(&lock_on(key.clone(), LockMode::ForUpdate))
+        });
+        self.want_only_tables();
+        self.lock_writes(env, None, is_shared).await?;
+        if let Some(key) = obstacle {
+            let (locks, mark) = (vec![lock_on(key, LockMode::ForKeyShare)], held.mark());
+            self.wait_as(locks.clone(), Vec::new(), Waiting::of(&env.context), env)
+                .await?;
+            // Two statements that kept the lock would deadlock when both write the key.
+            held.release(&locks, mark).await;
+        }
+        Ok(())
     }
 
     /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.

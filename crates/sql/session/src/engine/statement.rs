@@ -340,10 +340,12 @@ impl EngineSession {
         started: SqlResult<Outcome>,
     ) -> SqlResult<Outcome> {
         let outcome = match started {
-            // The holder of a table may be removing the cause, and the statement then restarts.
+            // Another transaction may be removing the cause, and the statement then restarts.
             Err(violation) if violation.code.starts_with("23") => {
-                frame.run.want_only_tables();
-                Box::pin(self.lock_writes(frame)).await?;
+                if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
+                    let is_shared = |storage| open.is_open_to_others(storage);
+                    Box::pin(frame.run.await_removers(&frame.env, is_shared)).await?;
+                }
                 return Err(violation);
             }
             started => started?,

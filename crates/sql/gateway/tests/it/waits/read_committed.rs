@@ -260,17 +260,56 @@ async fn explain_analyze_runs_again_after_a_wait() {
     }
 }
 
-/// PostgreSQL waits for the outcome of the deletion.
 #[tokio::test]
-async fn a_key_is_taken_until_its_deletion_is_committed() {
+async fn a_violation_waits_for_the_removal_of_its_cause() {
+    let mut sessions = Sessions::read_committed().await;
+    for (removal, statement, code) in [
+        ("DELETE FROM t WHERE id = 1", "INSERT INTO t VALUES (1)", "23505"),
+        (
+            "UPDATE t SET id = 9 WHERE id = 1",
+            "INSERT INTO t VALUES (1)",
+            "23505",
+        ),
+        (
+            "UPDATE t SET u = 9 WHERE id = 1",
+            "UPDATE t SET u = 1 WHERE id = 2",
+            "23505",
+        ),
+        ("DELETE FROM child", "DELETE FROM t WHERE id = 2", "23503"),
+    ] {
+        for begin in ["", "BEGIN;"] {
+            let script = format!(
+                "
+                a: DELETE FROM child; DELETE FROM t
+                a: INSERT INTO t VALUES (1, 10, 1), (2, 20, 2); INSERT INTO child VALUES (7, 2)
+                a: BEGIN; {removal}
+                b: {begin} {statement} => waits
+                a: ROLLBACK
+                b resumes => error {code}
+                b: ROLLBACK
+                a: BEGIN; {removal}
+                b: {begin} {statement} => waits
+                a: COMMIT
+                b resumes
+                b: COMMIT"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn one_of_two_waiters_gets_a_deleted_key() {
+    let mut sessions = Sessions::read_committed().await;
     let script = "
-        a: SET meridian.read_committed = on
-        b: SET meridian.read_committed = on
         a: BEGIN; DELETE FROM t WHERE id = 1
-        b: BEGIN; SAVEPOINT s; INSERT INTO t VALUES (1) => error 23505
-        a: COMMIT
-        b: ROLLBACK TO s; INSERT INTO t VALUES (1); COMMIT";
-    Sessions::by_default().await.run(script).await;
+        b: BEGIN; INSERT INTO t VALUES (1); COMMIT => waits
+        c: BEGIN; INSERT INTO t VALUES (1); COMMIT => waits
+        a: COMMIT";
+    sessions.run(script).await;
+    let mut answers = [sessions.resume("b").await, sessions.resume("c").await];
+    answers.sort();
+    assert_eq!(answers, ["", "error 23505"]);
 }
 
 #[tokio::test]

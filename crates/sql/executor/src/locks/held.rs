@@ -2,6 +2,7 @@
 
 mod ahead;
 pub(super) mod expiry;
+mod intermittent;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -88,7 +88,8 @@ impl TransactionState {
     }
 
     /// READ COMMITTED: waits for the locks of the schema changes of a statement, in one request.
-    pub(super) async fn lock_changed_tables(&self, context: &Context) -> SqlResult<()> {
+    /// `is_concurrent`: the statement has CONCURRENTLY, so new writers must not wait with it.
+    pub(super) async fn lock_changed_tables(&self, context: &Context, is_concurrent: bool) -> SqlResult<()> {
         let locks = self.schema_locks(self.scope.locks.take_schema_locks());
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
@@ -105,7 +106,11 @@ impl TransactionState {
         }
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
-        let grant = held.take(locks, watched, Waiting::of(context)).await?;
+        let waiting = Waiting::of(context);
+        let grant = match is_concurrent {
+            true => held.take_intermittently(locks, watched, waiting).await?,
+            false => held.take(locks, watched, waiting).await?,
+        };
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
         }

@@ -339,7 +339,7 @@ impl TransactionState {
             timeout_ms: 0,
         };
         let held = &self.scope.held;
-        let grant = held.take(locks, Vec::new(), waiting).await?;
+        let grant = held.take_intermittently(locks, Vec::new(), waiting).await?;
         held.prepare_commit(&*self.txn);
         let outdated = grant
             .map(|grant| grant.newest.0)

@@ -126,7 +126,8 @@ impl EngineSession {
                 }
             };
             if open.is_read_committed() {
-                open.lock_changed_tables(&frame.env.context).await?;
+                open.lock_changed_tables(&frame.env.context, is_concurrent(&prepared.statement))
+                    .await?;
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {
@@ -300,6 +301,14 @@ impl TransactionState {
         }
         text
     }
+}
+
+/// Whether a statement creates, drops or rebuilds indexes with CONCURRENTLY.
+fn is_concurrent(statement: &Statement) -> bool {
+    let Some(ast::Statement::Ddl(ddl)) = syntax::tree(statement) else {
+        return false;
+    };
+    matches!(nontransactional(ddl), Ok(Some(name)) if name.ends_with("CONCURRENTLY"))
 }
 
 /// The name of a statement that PostgreSQL refuses in a transaction block.

@@ -1,6 +1,7 @@
 //! Online index builds with concurrent READ COMMITTED writers. PostgreSQL's differ.
 
 use super::script::{Sessions, eventually};
+use crate::nodes::answer;
 
 /// `a` builds an index, and waits with its last step for the open transaction of `c`.
 async fn waiting_builder() -> Sessions {
@@ -24,18 +25,63 @@ async fn waiting_builder() -> Sessions {
 }
 
 #[tokio::test]
-async fn later_writers_queue_behind_the_last_step() {
+async fn later_writers_pass_the_waiting_last_step() {
     let script = "
         b: CREATE TABLE unrelated (n int)
         b: BEGIN
-        b: INSERT INTO large VALUES (-3, -3) => waits
+        b: INSERT INTO large VALUES (-3, -3)
         c: COMMIT
-        a resumes
-        b resumes
         b: COMMIT
+        a resumes
         a: SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass => t
         a: SELECT id FROM large WHERE n < 2 ORDER BY n => -3 -2 -1 1";
     waiting_builder().await.run(script).await;
+}
+
+#[tokio::test]
+async fn later_writers_pass_a_waiting_concurrent_command() {
+    let mut sessions = Sessions::read_committed().await;
+    for command in [
+        "CREATE INDEX CONCURRENTLY i ON t (n)",
+        "DROP INDEX CONCURRENTLY i",
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; UPDATE t SET n = n + 1 WHERE id = 1
+            b: {command} => waits
+            c: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2; COMMIT
+            a: COMMIT
+            b resumes"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_concurrent_build_outlasts_overlapping_writers() {
+    let sessions = Sessions::read_committed().await;
+    let write = async |name: &str, seconds: f64| {
+        let client = sessions.client(name);
+        let next = format!("SELECT pg_sleep({seconds}); COMMIT; BEGIN; LOCK t IN ROW EXCLUSIVE MODE");
+        let is_built = "SELECT count(*) FROM pg_index WHERE indexrelid = to_regclass('i') AND indisvalid";
+        while answer(client, is_built).await == "0" {
+            client.batch_execute(&next).await.unwrap();
+        }
+        client.batch_execute("COMMIT").await.unwrap();
+    };
+    for name in ["a", "c"] {
+        let begin = "BEGIN; LOCK t IN ROW EXCLUSIVE MODE";
+        sessions.client(name).batch_execute(begin).await.unwrap();
+    }
+    let build = async {
+        let create = "CREATE INDEX CONCURRENTLY i ON t (n)";
+        assert_eq!(
+            answer(sessions.client("b"), "SET statement_timeout = '60s'").await,
+            ""
+        );
+        assert_eq!(answer(sessions.client("b"), create).await, "");
+    };
+    tokio::join!(write("a", 0.13), write("c", 0.17), build);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{AbortHandle, BoxFuture, abortable, join_all};
+use futures::future::{AbortHandle, BoxFuture, abortable, join, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use meridian_postgres::scheduler::Scheduler;
@@ -99,7 +99,8 @@ impl Tasks {
         all.collect().await
     }
 
-    /// Ends the node's lease, after its sessions are closed and [`Self::run`] is cancelled.
+    /// Ends the node's lease and gives back its sequence values, after its sessions are closed and
+    /// [`Self::run`] is cancelled.
     pub(crate) async fn leave(&self) {
         let ending = async {
             // Cancelled tasks drop their claims a moment later.
@@ -107,7 +108,12 @@ impl Tasks {
                 sleep(LEAVE_PAUSE).await;
             }
         };
-        if timeout(LEAVE_TIMEOUT, ending).await.is_err() {
+        let releasing = timeout(LEAVE_TIMEOUT, self.engines.release_sequences());
+        let (ended, released) = join(timeout(LEAVE_TIMEOUT, ending), releasing).await;
+        if released.is_err() {
+            tracing::warn!("this node could not give back all unused sequence values in time");
+        }
+        if ended.is_err() {
             tracing::warn!("this node leaves advisory locks, temporary tables or other claims to expire");
         }
     }

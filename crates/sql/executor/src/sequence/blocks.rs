@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 
 use super::block::{Block, Version};
@@ -20,10 +21,14 @@ use super::demand::{Demand, MIN_BLOCK};
 use super::pending::Pending;
 use super::position::{Position, usual_block};
 use super::record::Record;
+use super::transaction_ids;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_ir::store::Store;
 use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
+
+/// How many sequences get their unused values back at a time.
+const CONCURRENT_RELEASES: usize = 64;
 
 /// What a process has of one sequence.
 #[derive(Default)]
@@ -262,6 +267,29 @@ impl Sequences {
             Ok(record.reached)
         };
         Record::change(store, sequence, release).await
+    }
+
+    /// For a shutdown: gives back the unused values, unless another process has reserved later ones.
+    pub async fn release_all(&self, store: &dyn Store) {
+        let mut oids: Vec<Oid> = self.blocks.lock().keys().copied().collect();
+        oids.retain(|oid| *oid != transaction_ids::COUNTER);
+        oids.sort_unstable();
+        let release = |oid: Oid| async move {
+            if let Err(error) = self.release(store, oid).await {
+                tracing::warn!(%error, sequence = oid.0, "could not give back unused sequence values");
+            }
+        };
+        stream::iter(oids)
+            .for_each_concurrent(CONCURRENT_RELEASES, release)
+            .await;
+    }
+
+    async fn release(&self, store: &dyn Store, oid: Oid) -> SqlResult<()> {
+        // Another process may have dropped the sequence.
+        if let Some(record) = Record::read(store, oid).await? {
+            self.flush(store, &record.sequence).await?;
+        }
+        Ok(())
     }
 
     /// A position that no value handed out anywhere is beyond. It is exact unless another process

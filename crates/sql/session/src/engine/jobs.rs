@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_jobs::{Job, Jobs, Kind};
@@ -83,6 +83,17 @@ impl Engines {
                 result = result.and(engine.drop_ended().await);
             }
             result.map(|()| has_ended)
+        })
+    }
+
+    /// For a node that shuts down: gives back the unused sequence values of all databases.
+    pub fn release_sequences(&self) -> BoxFuture<'_, ()> {
+        let mut releases = Vec::new();
+        for engine in self.opened() {
+            releases.push(async move { engine.sequences.release_all(&*engine.store).await });
+        }
+        Box::pin(async move {
+            join_all(releases).await;
         })
     }
 

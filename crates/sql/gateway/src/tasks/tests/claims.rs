@@ -217,3 +217,25 @@ async fn a_node_that_leaves_frees_what_its_closed_sessions_had_and_nothing_else(
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leaves_gives_back_sequence_values_unless_later_ones_are_reserved() {
+    let (_cluster, mut a, b) = two_nodes(true);
+    drop(a.session("meridian", "CREATE DATABASE shop").await);
+    let work = "CREATE SEQUENCE own; CREATE SEQUENCE shared;
+        DO $$ BEGIN PERFORM nextval('own') FROM generate_series(1, 500); PERFORM nextval('shared'); END $$";
+    let mut others = Vec::new();
+    for database in ["meridian", "shop"] {
+        drop(a.session(database, work).await);
+        others.push(
+            b.session(database, "CREATE TABLE t AS SELECT nextval('shared') AS n")
+                .await,
+        );
+    }
+    a.running.shutdown().await;
+    a.tasks.leave().await;
+    for other in &mut others {
+        assert!(is_true(other, "nextval('own') = 501").await);
+        assert!(is_true(other, "(SELECT last_value >= n FROM shared, t)").await);
+    }
+}

@@ -20,6 +20,8 @@ const NEW_LOSER_SCORE: u8 = 4;
 const HOT_SCORE: u8 = 3 * NEW_LOSER_SCORE;
 /// Locking ends after so many needless locks in succession.
 const CREDIT: u8 = 16;
+/// For so long after a row has become hot, open transactions may have changed it without a lock.
+const SETTLING_MICROS: i64 = 1_000_000;
 
 /// How a statement has changed a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,8 @@ struct Row {
     /// While this is above 0, additions lock the hot row too.
     addition_credit: u8,
     noted_at: i64,
+    /// When it has last become hot.
+    heated_at: i64,
 }
 
 impl Row {
@@ -69,6 +73,8 @@ impl Row {
 struct State {
     rows: BTreeMap<Bytes, Row>,
     swept_at: i64,
+    /// When a transaction has last polled for a lock in vain.
+    stalled_at: Option<i64>,
 }
 
 /// The contended rows of one database, as one node has met them.
@@ -93,6 +99,36 @@ impl HotRows {
 
     /// A session has lost a conflict on a row, with a change that does not commute.
     pub fn note_conflict(&self, key: &Bytes, change: Change, session: u64, now: i64) {
+        self.heat(key, change, Some(session), now);
+    }
+
+    /// A lock that was requested at `asked_at` came too late, because this row, which the
+    /// transaction had changed before, was outdated. Makes the row hot. Returns whether that is so
+    /// recent that the next transaction can do better.
+    pub fn note_earlier_row(&self, key: &Bytes, change: Change, asked_at: i64, now: i64) -> bool {
+        self.heat(key, change, None, now);
+        let state = self.state.lock();
+        state
+            .rows
+            .get(key)
+            .is_some_and(|row| row.is_hot() && asked_at - row.heated_at < SETTLING_MICROS)
+    }
+
+    /// Whether a transaction may keep its hot rows while it polls for further ones.
+    pub fn may_poll(&self, now: i64) -> bool {
+        self.state
+            .lock()
+            .stalled_at
+            .is_none_or(|at| now.abs_diff(at) >= MEMORY_MICROS)
+    }
+
+    /// Pauses polling for all rows, because transactions may be locking them in opposite orders.
+    pub fn note_stall(&self, now: i64) {
+        self.state.lock().stalled_at = Some(now);
+    }
+
+    /// Scores a conflict. Without a `loser`, the row is hot immediately.
+    fn heat(&self, key: &Bytes, change: Change, loser: Option<u64>, now: i64) {
         let rows = &mut self.swept(now).rows;
         if key.len() > MAX_KEY_BYTES || rows.len() >= MAX_ROWS && !rows.contains_key(key) {
             return;
@@ -105,17 +141,21 @@ impl HotRows {
             },
             addition_credit: 0,
             noted_at: now,
+            heated_at: now,
         });
         let score = match row.heat {
-            Heat::Warm { score, last_loser } if last_loser == session => score + 1,
-            Heat::Warm { score, .. } => score + NEW_LOSER_SCORE,
-            Heat::Hot { .. } => HOT_SCORE,
+            Heat::Warm { score, last_loser } if Some(last_loser) == loser => score + 1,
+            Heat::Warm { score, .. } if loser.is_some() => score + NEW_LOSER_SCORE,
+            Heat::Warm { .. } | Heat::Hot { .. } => HOT_SCORE,
             Heat::Futile => return,
         };
+        if !row.is_hot() {
+            row.heated_at = now;
+        }
         row.heat = match score < HOT_SCORE {
             true => Heat::Warm {
                 score,
-                last_loser: session,
+                last_loser: loser.unwrap_or_default(),
             },
             false => Heat::Hot { credit: CREDIT },
         };
@@ -208,6 +248,25 @@ mod tests {
         rows.note(&KEY, Finding::Futile, 0);
         assert!(!lose(&rows, Change::Other, &[1, 2, 3], 9 * SECOND));
         assert!(lose(&rows, Change::Other, &[1, 2, 3], 10 * SECOND));
+    }
+
+    #[test]
+    fn an_earlier_row_excuses_a_late_lock_only_while_it_is_newly_hot() {
+        let rows = HotRows::default();
+        assert!(rows.note_earlier_row(&KEY, Change::Addition, 0, 0));
+        assert!(rows.should_lock(&KEY, Change::Addition, 0));
+        assert!(rows.note_earlier_row(&KEY, Change::Other, 0, 2 * SECOND));
+        assert!(!rows.note_earlier_row(&KEY, Change::Other, SECOND, 2 * SECOND));
+        rows.note(&KEY, Finding::Futile, 2 * SECOND);
+        assert!(!rows.note_earlier_row(&KEY, Change::Other, 0, 2 * SECOND));
+    }
+
+    #[test]
+    fn a_stall_pauses_polling() {
+        let rows = HotRows::default();
+        assert!(rows.may_poll(0));
+        rows.note_stall(0);
+        assert!(!rows.may_poll(9 * SECOND) && rows.may_poll(10 * SECOND));
     }
 
     #[test]

@@ -14,6 +14,9 @@ use crate::ExecutionContext;
 const MAX_CHANGED_ROWS: usize = 64;
 /// The holder of a firm lock may be waiting for this client, which expects no wait before COMMIT.
 const MAX_WAIT_MS: u64 = 5_000;
+/// For how long a transaction polls for further locks, and the pause between two tries.
+const POLL_MS: u64 = 250;
+const POLL_PAUSE_MS: u64 = 5;
 
 impl ExecutionContext {
     pub(super) fn note_changed_row(&self, key: &Bytes, mode: LockMode) {
@@ -30,9 +33,36 @@ impl ExecutionContext {
         std::mem::take(&mut *self.statement.changed_rows.lock())
     }
 
+    /// Polls for further locks while the transaction keeps its tentative ones. Returns whether it
+    /// has got them. A wait in the owner's queue could close a cycle, and fail another transaction.
+    pub async fn poll_tentatively(&self, locks: &[Lock], env: &Env) -> SqlResult<bool> {
+        let waiting = Waiting {
+            wait: LockWait::Never {
+                wanted: locks.len(),
+                unchanged_since: None,
+            },
+            tenure: Tenure::Tentative,
+            timeout_ms: 0,
+        };
+        let _shown = env.context.backend.show_wait(WaitEvent::Tuple);
+        let began = (self.session.clock)();
+        for _ in 0..POLL_MS / POLL_PAUSE_MS {
+            let grant = self.take(locks.to_vec(), Vec::new(), waiting, true).await?;
+            self.transaction.held.expire_tentative();
+            if grant.is_some_and(|grant| grant.taken.len() == locks.len()) {
+                return Ok(true);
+            }
+            if (self.session.clock)().abs_diff(began) >= POLL_MS * 1_000 {
+                break;
+            }
+            self.session.store.sleep(POLL_PAUSE_MS).await;
+        }
+        Ok(false)
+    }
+
     /// Waits for these locks, which must include the tentative ones that the transaction wants to
-    /// keep. Returns whether one of their rows was written after the snapshot.
-    pub async fn lock_tentatively(&self, locks: Vec<Lock>, env: &Env) -> SqlResult<bool> {
+    /// keep. The statement is outdated if one of their rows was written after the snapshot.
+    pub async fn lock_tentatively(&self, locks: Vec<Lock>, env: &Env) -> SqlResult<()> {
         let waiting = Waiting {
             wait: LockWait::Together,
             tenure: Tenure::Tentative,
@@ -45,8 +75,8 @@ impl ExecutionContext {
             },
         };
         let _shown = env.context.backend.show_wait(WaitEvent::Tuple);
-        let grant = self.take(locks, Vec::new(), waiting, true).await?;
+        self.take(locks, Vec::new(), waiting, true).await?;
         self.transaction.held.expire_tentative();
-        Ok(grant.is_some_and(|grant| grant.newest.0 > self.since()))
+        Ok(())
     }
 }

@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Waiting, lock_on};
+use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::hot_rows::{Change, Finding};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Lock, LockWait};
 
+use super::Engine;
 use super::client::EngineSession;
 use super::frame::Frame;
 use super::snapshots::StatementStart;
@@ -20,6 +22,8 @@ use super::transaction::{Concurrency, TransactionState};
 
 /// Each lock may cost a round trip and a restart of its statement.
 const MAX_LOCKS: usize = 16;
+/// A transaction with more writes does not search them for outdated rows.
+const MAX_COMPARED: usize = 64;
 
 /// What a transaction has done about hot rows.
 #[derive(Default)]
@@ -29,6 +33,9 @@ pub(super) struct HotLocks {
     /// How many statements it has replayed for them.
     replayed: usize,
     has_given_up: bool,
+    /// It gave up over rows that have only just become hot. The client's retry will lock all rows
+    /// in the order of its statements, so it must not queue for a later one first.
+    pub(super) has_found_earlier_rows: bool,
 }
 
 impl TransactionState {
@@ -47,6 +54,47 @@ impl TransactionState {
         let mut additions = self.scope.additions.lock().clone();
         self.workspace.independent(&mut additions);
         additions.iter().any(|added| added.key.0 == *key)
+    }
+}
+
+impl Engine {
+    /// After the locks `late` could not advance the snapshot: makes the transaction's other outdated
+    /// rows hot. A refused commit names only one row, so conflicts alone might never do that.
+    /// Returns whether the next transaction can do better.
+    async fn heat_earlier_rows(
+        &self,
+        open: &TransactionState,
+        late: &[Lock],
+        min_start: Option<u64>,
+        asked_at: i64,
+    ) -> SqlResult<bool> {
+        let mut rows = Vec::from_iter(open.workspace.few_written(MAX_COMPARED).unwrap_or_default());
+        rows.retain(|key| {
+            late.iter().all(|lock| lock.key.0 != *key) && open.is_unique_key(key) && !open.commutes_on(key)
+        });
+        if rows.is_empty() {
+            return Ok(false);
+        }
+        let old = open.workspace.committed().get(rows.clone(), false).await?;
+        let begin = Begin {
+            min_start,
+            ..Begin::only_reading()
+        };
+        let latest = self
+            .transactions
+            .begin_within(self.budget.clone(), begin, Vec::new())
+            .await?;
+        let new = latest.get(rows.clone(), false).await;
+        latest.rollback().await;
+        let mut has_found = false;
+        for ((key, old), new) in rows.iter().zip(old).zip(new?) {
+            if old.zip(new).is_some_and(|(old, new)| old != new) {
+                has_found |=
+                    self.hot_rows
+                        .note_earlier_row(key, open.change_of(key), asked_at, (self.clock)());
+            }
+        }
+        Ok(has_found)
     }
 }
 
@@ -107,8 +155,17 @@ impl EngineSession {
         // Ranges are waited for one by one, so all transactions need the same order.
         all.sort_unstable();
         self.block.hot.locks.extend_from_slice(&new);
+        let asked_at = (self.engine.clock)();
+        // A wait releases the earlier rows, whose values the client may have seen.
+        if all.len() > new.len() && self.engine.hot_rows.may_poll(asked_at) {
+            let polled = Box::pin(frame.run.poll_tentatively(&new, &frame.env)).await;
+            if logged(polled, "poll for a hot row") != Some(true) {
+                self.engine.hot_rows.note_stall((self.engine.clock)());
+            }
+        }
         let taken = Box::pin(frame.run.lock_tentatively(all.clone(), &frame.env)).await;
-        let is_outdated = logged(taken, "lock a hot row");
+        let newest = held.take_outdated().inspect(|newest| held.note_outdated(*newest));
+        let is_outdated = logged(taken, "lock a hot row").map(|()| newest.is_some());
         let restarts = self.restarts(start).await?;
         let finding = if restarts {
             self.block.hot.replayed += self.open.as_ref().map_or(0, |open| open.log.steps.len());
@@ -120,7 +177,16 @@ impl EngineSession {
             held.release_tentative(&all).await;
             self.block.hot.locks.clear();
             self.block.hot.has_given_up = true;
-            Finding::Futile
+            if is_outdated == Some(true)
+                && let Some(open) = &self.open
+            {
+                let found = Box::pin(self.engine.heat_earlier_rows(open, &new, newest, asked_at)).await;
+                self.block.hot.has_found_earlier_rows = logged(found, "find outdated rows") == Some(true);
+            }
+            match self.block.hot.has_found_earlier_rows {
+                true => Finding::Contended,
+                false => Finding::Futile,
+            }
         };
         for lock in &new {
             self.note_hot_row(&lock.key.0, finding);

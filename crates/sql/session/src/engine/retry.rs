@@ -159,7 +159,9 @@ impl EngineSession {
     pub(super) fn give_up(&mut self, error: SqlError, contender: &Contender) -> SqlError {
         match (&self.open, error.refusal()) {
             (Some(open), Some(refusal)) if *refusal != Refusal::LostLock => {
-                self.last_conflict = contender.last_conflict(open);
+                self.last_conflict = contender
+                    .last_conflict(open)
+                    .filter(|_| !self.block.hot.has_found_earlier_rows);
                 explained(error, open, &self.context)
             }
             _ => error,

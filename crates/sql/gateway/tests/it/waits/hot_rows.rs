@@ -199,3 +199,21 @@ async fn an_addition_may_return_other_columns_if_they_stay_unchanged() {
     }
     assert_eq!(answer(&a, "SELECT n, m FROM t").await, "6|1");
 }
+
+#[tokio::test]
+async fn an_outdated_row_that_is_changed_before_a_hot_one_becomes_hot_too() {
+    let script = format!(
+        "a: BEGIN; {READ} => 3
+        a: UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n => 21
+        b: UPDATE t SET n = 50 WHERE id <= 2
+        a: {ADD} RETURNING n => 11
+        a: COMMIT => error 40001
+        a: BEGIN; {READ} => 3
+        b: UPDATE t SET n = 60 WHERE id = 2
+        a: UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n => 61
+        b: UPDATE t SET n = 70 WHERE id = 1
+        a: {ADD} RETURNING n => 71
+        a: COMMIT"
+    );
+    with_hot_row(&script).await;
+}

@@ -269,7 +269,8 @@ impl Sequences {
         Record::change(store, sequence, release).await
     }
 
-    /// For a shutdown: gives back the unused values, unless another process has reserved later ones.
+    /// For a shutdown: gives back the unused values, unless another process has reserved later
+    /// ones.
     pub async fn release_all(&self, store: &dyn Store) {
         let mut oids: Vec<Oid> = self.blocks.lock().keys().copied().collect();
         oids.retain(|oid| *oid != transaction_ids::COUNTER);

@@ -58,9 +58,9 @@ impl TransactionState {
 }
 
 impl Engine {
-    /// After the locks `late` could not advance the snapshot: makes the transaction's other outdated
-    /// rows hot. A refused commit names only one row, so conflicts alone might never do that.
-    /// Returns whether the next transaction can do better.
+    /// After the locks `late` could not advance the snapshot: makes the transaction's other
+    /// outdated rows hot. A refused commit names only one row, so conflicts alone might never do
+    /// that. Returns whether the next transaction can do better.
     async fn heat_earlier_rows(
         &self,
         open: &TransactionState,

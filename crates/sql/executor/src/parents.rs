@@ -131,8 +131,10 @@ impl ExecutionContext {
         self.keep_definition(parent).await?;
         let rows = usize::from(value.is_some());
         self.reads(env).index(parent, index, 1, rows, rows);
-        // Before the cluster version with locks, other nodes may not write guard keys.
-        let has_guards = self.locking.snapshot.is_some() && !self.locking.has_new_parents;
+        // Before the cluster version with locks, other nodes may not write guard keys. A rehearsal
+        // has no snapshot to lock in, but must note the same locks as the statement.
+        let has_locks = self.locking.snapshot.is_some() || self.locking.locks_writes && self.since() > 0;
+        let has_guards = has_locks && !self.locking.has_new_parents;
         if !has_guards {
             self.txn.check_at_commit(key).await?;
         } else if let Some(value) = value {

@@ -109,6 +109,12 @@ pub struct LockerId {
     pub scope: u64,
 }
 
+impl LockerId {
+    /// A SQL engine names this scope in a *cautious* commit, which stands in for locks on the keys
+    /// that it writes: every mode of another session holds it up (R24).
+    pub const CAUTIOUS_SCOPE: u64 = u64::from_be_bytes(*b"cautious");
+}
+
 /// A lock on one key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lock {

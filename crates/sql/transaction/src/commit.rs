@@ -23,11 +23,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::store::{Begin, ChecksSince, CommitOptions, Transaction, Validation};
+use meridian_sql_ir::store::{Begin, ChecksSince, CommitOptions, Locker, Transaction, Validation};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::Write;
 use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{LockerId, Write};
 
 pub(crate) use self::outbox::OUTBOX;
 use self::partition::PartitionedWrites;
@@ -53,6 +53,9 @@ pub struct CommitSettings {
     pub catalog: Option<Arc<Catalog>>,
     /// The session that holds the transaction's locks; 0: it has none.
     pub session: u64,
+    /// It has not asked for the locks on some keys that it writes, so any lock there refuses it
+    /// (R24). After a refusal, [`Submission::end_caution`] must precede the next attempt.
+    pub is_cautious: bool,
     /// It waits for row locks that are not firm until they end.
     pub is_patient: bool,
     /// A wait for another transaction fails with 55P03 after this time; 0: never.
@@ -111,6 +114,14 @@ impl Submission {
     /// Its refusals, if the last one was incidental.
     pub fn incidental(&self) -> Option<Refusals> {
         self.0.as_ref().map(|commit| commit.refusals)
+    }
+
+    /// A cautious commit was refused, and this locker has taken its locks since.
+    pub fn end_caution(&mut self, locker: Option<Arc<dyn Locker>>) {
+        if let Some(commit) = &mut self.0 {
+            commit.settings.is_cautious = false;
+            commit.options.locker = locker;
+        }
     }
 
     /// Gives up its layer and its fences.
@@ -203,6 +214,10 @@ impl Commit {
         {
             self.refusals.add(refusal);
             self.waits.was_refused = true;
+            if self.settings.is_cautious {
+                // It waits for its tables next, whose holders may need the fences.
+                self.waits.end().await;
+            }
             submission.0 = Some(self);
             return committed;
         }
@@ -256,6 +271,9 @@ impl Commit {
         let is_recent = written_at.is_none_or(|at| Some(at) > self.snapshot.timestamp);
         if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
             self.waits.needs_fences = true;
+            return true;
+        }
+        if self.settings.is_cautious && matches!(refusal, Refusal::Locked(_)) {
             return true;
         }
         // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
@@ -426,7 +444,7 @@ impl Commit {
             // The store recognizes other deletions by their writes.
             is_deletion: growth == Growth::ByDeletion || (growth == Growth::None && staged.is_some()),
             deferred_bytes: staged.map_or(0, |staged| staged.bytes),
-            locker: self.options.locker.clone().or_else(|| self.waits.locker.clone()),
+            locker: self.named_locker(),
             // The holder of that lock may be waiting for its fences.
             fails_if_locked: self.options.fails_if_locked || self.waits.has_fences(),
             ignores_locks: self.options.ignores_locks,
@@ -434,6 +452,14 @@ impl Commit {
             addition_reads,
             observer: self.options.observer.clone(),
         }
+    }
+
+    fn named_locker(&self) -> Option<Arc<dyn Locker>> {
+        if self.settings.is_cautious {
+            let (session, scope) = (self.settings.session, LockerId::CAUTIOUS_SCOPE);
+            return self.workspace.shared.store().locker(LockerId { session, scope });
+        }
+        self.options.locker.clone().or_else(|| self.waits.locker.clone())
     }
 
     /// Its own writes, and those that keep its leased keys and show its layer to all.

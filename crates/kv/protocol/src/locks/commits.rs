@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass `ROW SHARE` and the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
 //! | checks a single key, as every writer of a table does | the modes from `SHARE` to `ACCESS EXCLUSIVE` | in a mode that holds up writes |
+//! | is [cautious](LockerId::CAUTIOUS_SCOPE), and writes a key | every mode, and a grace period | |
 
 use meridian_types::{Key, KeyRange, LOCK_YIELDS_AFTER, LockMode, LockerId, is_table_key};
 
@@ -33,7 +34,9 @@ impl LockTable {
     /// A key on which another session's lock holds up the commit. All such locks that are not firm
     /// begin to yield.
     pub fn locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
-        let locked = self.first_locked_key(commit);
+        let locked = self
+            .first_locked_key(commit)
+            .or_else(|| self.first_doubtful_key(commit));
         if let Some(grace) = self.grace.as_mut().filter(|_| locked.is_none()) {
             grace.note_commit(commit);
         }
@@ -85,6 +88,17 @@ impl LockTable {
             }
         }
         locked.cloned()
+    }
+
+    /// A key that a cautious commit writes, and on which a request for a lock might have to wait.
+    fn first_doubtful_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
+        if commit.locker?.scope != LockerId::CAUTIOUS_SCOPE {
+            return None;
+        }
+        let is_doubtful = |key: &&Key| {
+            !self.is_mirrored(key) && (self.grace.is_some() || self.meets(commit, key, |_| true))
+        };
+        commit.written.iter().find(is_doubtful).cloned()
     }
 
     /// Whether the session of the commit holds the key in such a mode.

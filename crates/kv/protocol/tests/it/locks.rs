@@ -329,6 +329,29 @@ fn commits_wait_for_the_locks_of_other_sessions_that_exclude_them() {
 }
 
 #[test]
+fn a_cautious_commit_passes_no_lock_of_another_session_and_no_grace_period() {
+    let locked = |range: &mut Range, session, letters: &str| {
+        let (scope, written) = (LockerId::CAUTIOUS_SCOPE, keys(letters));
+        range.table.locked_key(&CommitKeys {
+            locker: Some(LockerId { session, scope }),
+            written: &written,
+            ..CommitKeys::default()
+        })
+    };
+    for mode in LockMode::ALL {
+        let mut range = Range::new();
+        assert!(range.gets(1, Patiently, "b", mode));
+        assert_eq!(locked(&mut range, 2, "ab"), Some("b".into()), "{mode:?}");
+        assert_eq!(locked(&mut range, 1, "ab"), None, "{mode:?}");
+        assert_eq!(locked(&mut range, 2, "a"), None, "{mode:?}");
+    }
+    let mut range = Range::new();
+    range.table.begin_grace(MOMENT, true);
+    assert_eq!(locked(&mut range, 2, "a"), Some("a".into()));
+    assert!(range.may_write(Some(2), "a"));
+}
+
+#[test]
 fn a_commit_that_has_waited_passes_all_but_firm_locks() {
     let mut range = Range::new();
     for (letter, is_firm) in [("s", false), ("f", true)] {

@@ -37,6 +37,8 @@ pub(super) enum Committed {
 /// A commit whose last checks and writes are made.
 pub(super) struct Attempt {
     pub(super) submission: Submission,
+    /// It takes the locks of its schema changes only after a refusal.
+    is_cautious: bool,
     lane: Option<Lane>,
     /// The record of the roles, if the transaction has changed them.
     roles: Option<Bytes>,
@@ -107,6 +109,12 @@ impl EngineSession {
                 Ok(None)
             }
             Err(error) if error.is_refusal() => {
+                if std::mem::take(&mut attempt.is_cautious) {
+                    Box::pin(open.take_commit_locks(&self.context)).await?;
+                    attempt
+                        .submission
+                        .end_caution(open.scope.held.commit_options().locker);
+                }
                 *kept = Some(attempt);
                 Ok(Some(error))
             }
@@ -148,17 +156,21 @@ impl EngineSession {
             Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;
         }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
+        let is_cautious = open.needs_commit_locks()
+            && open.changes_schema()
+            && Box::pin(open.may_commit_cautiously()).await?;
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {
             catalog: Some(open.before.clone()),
             session: open.scope.held.session(),
+            is_cautious,
             is_patient: waiting.wait == LockWait::Patiently,
             lock_timeout_ms: waiting.timeout_ms,
             is_committing: Some(self.is_committing.clone()),
         });
         let lane = self
             .engine
-            .prepare_commit(open, &self.context, &self.sequences, is_block)
+            .prepare_commit(open, &self.context, &self.sequences, is_block, is_cautious)
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
@@ -167,6 +179,7 @@ impl EngineSession {
         interrupt::repeat_failure()?;
         Ok(Attempt {
             submission: Submission::default(),
+            is_cautious,
             lane,
             roles,
             began,
@@ -294,12 +307,13 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
+        is_cautious: bool,
     ) -> SqlResult<Option<Lane>> {
         self.check_deferred(open, None, context, sequences).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;
         }
-        if open.needs_commit_locks() {
+        if !is_cautious && open.needs_commit_locks() {
             Box::pin(open.take_commit_locks(context)).await?;
         }
         open.enforce_locks(is_block).await?;

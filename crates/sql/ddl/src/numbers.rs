@@ -16,39 +16,50 @@ use meridian_sql_types::{Oid, SqlResult, random};
 
 use super::Ddl;
 
-/// How many numbers one reservation takes from the counter.
+/// The fewest and the most numbers that one reservation takes from the counter.
 const BLOCK: u32 = 64;
+const MAX_BLOCK: u32 = 16_384;
 /// How often a reservation is tried while other processes make theirs.
 const ATTEMPTS: u64 = 100;
 
 /// The numbers that a process has reserved in one database, and not handed out yet.
 #[derive(Default)]
-pub struct Numbers(Mutex<Range<u32>>);
+pub struct Numbers(Mutex<Block>);
+
+#[derive(Default)]
+struct Block {
+    left: Range<u32>,
+    /// How many numbers were handed out. Those that the invariant has skipped do not count.
+    used: u32,
+}
 
 impl Numbers {
     /// One or more numbers for a statement, none of them below `least`.
     async fn take(&self, store: &dyn Store, least: u32) -> SqlResult<Range<u32>> {
         let mut block = self.0.lock().await;
-        block.start = block.start.max(least);
-        if block.is_empty() {
-            match reserve(store, least).await? {
-                (reserved, true) => *block = reserved,
+        block.left.start = block.left.start.max(least);
+        if block.left.is_empty() {
+            // A statement waits for each reservation, so they become rarer with use.
+            let count = (2 * block.used).clamp(BLOCK, MAX_BLOCK);
+            match reserve(store, count, least).await? {
+                (left, true) => *block = Block { left, used: 0 },
                 // Until the catalog exists, other programs may still delete the counter.
                 (reserved, false) => return Ok(reserved),
             }
         }
-        block.start += 1;
-        Ok(block.start - 1..block.start)
+        block.used += 1;
+        block.left.start += 1;
+        Ok(block.left.start - 1..block.left.start)
     }
 }
 
 /// Commits [`catalog::take_numbers`].
-async fn reserve(store: &dyn Store, least: u32) -> SqlResult<(Range<u32>, bool)> {
+async fn reserve(store: &dyn Store, count: u32, least: u32) -> SqlResult<(Range<u32>, bool)> {
     let (mut begin, mut attempt) = (Begin::default(), 0);
     loop {
         attempt += 1;
         let txn = store.begin(begin).await?;
-        let taken = catalog::take_numbers(&*txn, BLOCK, least).await?;
+        let taken = catalog::take_numbers(&*txn, count, least).await?;
         let Err(error) = txn.commit().await else {
             return Ok(taken);
         };

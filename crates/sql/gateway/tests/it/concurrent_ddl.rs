@@ -70,6 +70,21 @@ async fn open_transactions_take_different_numbers() {
 }
 
 #[tokio::test]
+async fn reservations_of_numbers_become_rarer() {
+    let server = Server::open_fake().await;
+    let (sql, store) = (server.connect().await, server.store());
+    assert_eq!(answer(&sql, "CREATE TABLE t (n int)").await, "");
+    let schemas = Vec::from_iter((0..60).map(|number| format!("CREATE SCHEMA s{number}"))).join("; ");
+    let mut counters = Vec::new();
+    for _ in 0..7 {
+        assert_eq!(answer(&sql, &format!("BEGIN; {schemas}; ROLLBACK")).await, "");
+        counters.push(store.get(Key(keys::next_oid())).await.unwrap());
+    }
+    counters.dedup();
+    assert_eq!(counters.len(), 3, "blocks of 64, 128 and 256");
+}
+
+#[tokio::test]
 async fn the_keys_of_sql_stay_free_until_the_first_table_is_committed() {
     let server = Server::open_fake().await;
     let (sql, store) = (server.connect().await, server.store());

@@ -10,7 +10,7 @@ const MAX_BLOCK: u64 = 1 << 18;
 const GROWTH: u64 = 16;
 /// A batch of so many rows is probably followed by others.
 const LARGE_BATCH: u64 = 128;
-/// The most values that are reserved for such unseen batches.
+/// The most values that are reserved for such unseen batches, unless the last load was larger.
 const MAX_GUESS: u64 = 4_096;
 const WINDOW_MICROS: u64 = 1_000_000;
 /// A block is too large once it has been hardly used in so many windows in a row. A mere pause does
@@ -25,6 +25,8 @@ pub(super) struct Demand {
     calls: u64,
     /// The calls per second between the starts of the previous window and this one.
     previous_rate: u64,
+    /// The calls in the last earlier window that had enough for a large batch.
+    last_load: u64,
     slow_windows: u64,
 }
 
@@ -37,6 +39,11 @@ impl Demand {
                 window_start: now,
                 calls: 0,
                 previous_rate: self.rate(now),
+                last_load: if self.calls >= LARGE_BATCH {
+                    self.calls
+                } else {
+                    self.last_load
+                },
                 slow_windows: if is_slow { self.slow_windows + 1 } else { 0 },
             };
         }
@@ -54,7 +61,8 @@ impl Demand {
             false => 0,
         };
         let unseen = match rows >= LARGE_BATCH {
-            true => MAX_GUESS.min(rows * GROWTH),
+            // Loads tend to recur, and half a block then lasts for a whole one.
+            true => MAX_GUESS.min(rows * GROWTH).max(2 * self.last_load),
             false => 0,
         };
         // Twice the rows, because the middle of a block starts the next reservation.
@@ -89,6 +97,17 @@ mod tests {
             }
             demand.count(600 * SECOND, 0);
             assert_eq!(demand.block_size(600 * SECOND, 0), MIN_BLOCK);
+        }
+    }
+
+    #[test]
+    fn a_load_is_expected_to_be_as_large_as_the_last() {
+        let mut demand = Demand::default();
+        (0..9_000).for_each(|_| demand.count(0, 0));
+        for now in [600 * SECOND, 1_200 * SECOND] {
+            demand.count(now, 0);
+            assert_eq!(demand.block_size(now, LARGE_BATCH), 18_000);
+            assert_eq!(demand.block_size(now, 0), MIN_BLOCK);
         }
     }
 

@@ -69,11 +69,11 @@ impl Ranges {
         }
     }
 
-    /// Ranges that begin at these ascending keys, all owned in one region.
-    pub(super) fn owned_in(region: Region, splits: Vec<Key>) -> Self {
+    /// One range, which is owned in this region.
+    pub(super) fn owned_in(region: Region) -> Self {
         Self {
-            preferred: vec![Some(region); splits.len() + 1],
-            splits,
+            preferred: vec![Some(region)],
+            splits: Vec::new(),
         }
     }
 

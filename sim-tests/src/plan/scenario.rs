@@ -22,7 +22,6 @@ use super::{
     Regions, Shards, WorkloadKind,
 };
 use crate::cluster::Role;
-use crate::sql::round_trips;
 use crate::workload::accounts;
 
 /// The clients in each active region.
@@ -85,7 +84,7 @@ fn far_from_owners(seed: u64) -> Plan {
         scenario: Some(Scenario::RoundTrips),
         regions: Regions::FAR,
         node_counts: NodeCounts::redundant(true, false),
-        ranges: Ranges::owned_in(Region::A, round_trips::borders()),
+        ranges: Ranges::owned_in(Region::A),
         keys: 64,
         clients: clients(1),
         think: Duration::from_millis(300),

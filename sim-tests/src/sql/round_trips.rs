@@ -20,15 +20,15 @@ use super::connection::{Connection, Request};
 use crate::cluster::Shared;
 use crate::cluster::postgres::Port;
 use crate::plan::{Regions, SqlClients};
-use cases::{Case, RANGE_IDS, RANGES, SETUP, Step, UNIQUE};
+use cases::{Case, FirstCost, MODE, RANGE_IDS, RANGES, SETUP, Step, UNIQUE};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// The name of each mode, and its value of `meridian.read_committed`.
 const MODES: [(&str, &str); 2] = [("default", "off"), ("READ COMMITTED", "on")];
-/// The goals are those of a running application. A transaction's first attempts may also have to
-/// wake a range, let its owner measure the lead, or reserve the first values of a sequence.
-const ATTEMPTS: usize = 3;
+/// A new owner's lead is too long until its first measurements count as outliers. That takes fewer
+/// commits than these.
+const MAX_WARM_UPS: usize = 100;
 /// After this time, the ranges have their preferred owners, and these grant locks.
 const START: Duration = Duration::from_secs(4);
 /// The pause after a transaction, so that the next one does not overtake the release of its locks.
@@ -47,6 +47,7 @@ pub fn borders() -> Vec<Key> {
 /// and wakes nobody, so it must be polled after each step.
 pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
     pause(shared, START).await;
+    until(|| shared.newest_map().reshaping.mirroring.len() == borders().len()).await;
     let port = shared.postgres.beginning_with(1, &shared.plan).into_iter().next();
     let port = port.ok_or("no SQL node")?;
     connect(&port, "off").await?.exchange(SETUP, SIMPLE).await??;
@@ -61,12 +62,16 @@ pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
         });
     }
     let (mut missed, mut number) = (Vec::new(), 0);
+    for (client, goal) in clients.iter_mut().zip([1, 2]) {
+        client.warm_up(goal, &mut number).await?;
+    }
     println!("Round trips of each attempt, their goal, and the time of the last attempt:\n");
     print_row("transaction", &MODES.map(|(mode, _)| mode.to_owned()));
     for case in cases::all() {
-        let mut cells = Vec::new();
+        let (mut cells, mut first_cost) = (Vec::new(), case.first_cost);
         for (client, goal) in clients.iter_mut().zip(case.goals) {
-            cells.push(match client.judge(&case, goal, &mut number).await {
+            let judged = client.judge(&case, goal, first_cost.take(), &mut number).await;
+            cells.push(match judged {
                 Ok(counts) => counts,
                 Err(why) => {
                     missed.push(format!("{}, {}: {why}", case.name, client.mode));
@@ -93,32 +98,63 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Describes the counts, as an error if no attempt has met the goal. `number` counts attempts.
-    async fn judge(&mut self, case: &Case, goal: usize, number: &mut usize) -> Outcome<String> {
-        let mut counts = Vec::new();
-        loop {
-            *number += 1;
-            let mut times = Vec::new();
-            for step in &case.steps {
-                let began = self.shared.time.elapsed();
-                self.send(step, *number).await?;
-                times.push(self.shared.time.elapsed() - began);
+    /// Writes all ranges until they have owners that grant locks, and whose leads have settled.
+    async fn warm_up(&mut self, goal: u32, number: &mut usize) -> Outcome<()> {
+        let (steps, mut times) = (cases::scatter(borders().len() + 1), Vec::new());
+        // Tighter than `round_trips`, which leaves the cases a margin.
+        let limit = Regions::FAR_WAY * 2 * goal + Regions::FAR_WAY / 2;
+        for _ in 0..MAX_WARM_UPS {
+            times = self.attempt(&steps, number).await?;
+            if times.iter().sum::<Duration>() < limit {
+                return Ok(());
             }
-            pause(self.shared, PAUSE).await;
+        }
+        Err(format!(
+            "{}: a block that writes all ranges still takes {times:?}",
+            self.mode
+        )
+        .into())
+    }
+
+    /// Describes the counts, as an error if they miss the goal. Only `first_cost` allows a second
+    /// attempt.
+    async fn judge(
+        &mut self,
+        case: &Case,
+        goal: usize,
+        mut first_cost: Option<FirstCost>,
+        number: &mut usize,
+    ) -> Outcome<String> {
+        let mut excused = String::new();
+        loop {
+            let mut times = self.attempt(&case.steps, number).await?;
             let count: usize = times.iter().copied().map(round_trips).sum();
-            counts.push(count);
-            let cell = format!("{counts:?} of {goal}, {:?}", times.iter().sum::<Duration>());
+            let cell = format!("{excused}{count} of {goal}, {:?}", times.iter().sum::<Duration>());
             if count == 0 && goal > 0 {
                 return Err(format!("{cell}: the answer has not waited for the owner").into());
             }
             if count <= goal {
                 return Ok(cell);
             }
-            if counts.len() == ATTEMPTS {
+            let Some(cost) = first_cost.take().filter(|_| count == goal + 1) else {
                 times.truncate(8);
                 return Err(format!("{cell}, beginning with {times:?}").into());
-            }
+            };
+            excused = format!("{count} ({cost:?}), ");
         }
+    }
+
+    /// Returns the time of each step. `number` counts attempts.
+    async fn attempt(&mut self, steps: &[Step], number: &mut usize) -> Outcome<Vec<Duration>> {
+        *number += 1;
+        let mut times = Vec::new();
+        for step in steps {
+            let began = self.shared.time.elapsed();
+            self.send(step, *number).await?;
+            times.push(self.shared.time.elapsed() - began);
+        }
+        pause(self.shared, PAUSE).await;
+        Ok(times)
     }
 
     async fn send(&mut self, step: &Step, number: usize) -> SqlResult<()> {
@@ -129,7 +165,9 @@ impl Client<'_> {
             Step::Pipeline(text) => (text, Request::Pipeline),
             Step::Copy(text, data) => (text, Request::Simple { data }),
         };
-        let text = text.replace(UNIQUE, &number.to_string());
+        let text = text
+            .replace(UNIQUE, &number.to_string())
+            .replace(MODE, self.setting);
         self.connection.exchange(&text, request).await?.map(drop)
     }
 }
@@ -145,14 +183,11 @@ async fn connect(port: &Port, read_committed: &str) -> SqlResult<Connection> {
 
 async fn pause(shared: &Shared, time: Duration) {
     let end = shared.time.elapsed() + time;
-    poll_fn(|_| {
-        if shared.time.elapsed() < end {
-            Poll::Pending
-        } else {
-            Poll::Ready(())
-        }
-    })
-    .await;
+    until(|| shared.time.elapsed() >= end).await;
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
 /// Rounds up from 0.4, so that a wait for one message from the other region counts too.
@@ -173,7 +208,7 @@ fn is_scattered(shared: &Shared) -> bool {
 }
 
 fn print_row(name: &str, cells: &[String]) {
-    let padded: Vec<String> = cells.iter().map(|cell| format!("{cell:<26}")).collect();
+    let padded: Vec<String> = cells.iter().map(|cell| format!("{cell:<32}")).collect();
     println!("{name:<58}{}", padded.join("  ").trim_end());
 }
 

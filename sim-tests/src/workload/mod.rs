@@ -36,7 +36,7 @@ use turmoil::Sim;
 use crate::cluster::Shared;
 use crate::coordination;
 use crate::history::History;
-use crate::plan::{CLIENT_HOST, ClientHost, Plan, WorkloadKind};
+use crate::plan::{CLIENT_HOST, ClientHost, Plan, Scenario, WorkloadKind};
 use crate::seams::derive;
 use crate::sql;
 
@@ -187,6 +187,7 @@ impl Workload {
         names.push(AUDITOR.to_owned());
         names.extend(shared.plan.changes.as_ref().map(|_| OPERATOR.to_owned()));
         names.extend(shared.plan.has_planned_changes().then(|| OPERATOR.to_owned()));
+        names.extend((shared.plan.scenario == Some(Scenario::RoundTrips)).then(|| OPERATOR.to_owned()));
         names.extend(sql.map(|_| sql::HOST.to_owned()));
         names.extend(resender);
         names.extend(adders);
@@ -243,6 +244,13 @@ impl Workload {
         }
         if shared.plan.has_planned_changes() {
             sim.client(OPERATOR, planned::run(shared.clone(), self.control.clone()));
+        }
+        if shared.plan.scenario == Some(Scenario::RoundTrips) {
+            let borders = sql::round_trips::borders();
+            sim.client(
+                OPERATOR,
+                planned::split(shared.clone(), self.control.clone(), borders),
+            );
         }
         if let Some(joins) = shared.plan.random_joins().cloned() {
             sim.client(

@@ -1,5 +1,5 @@
 //! An operator who makes each kind of planned change once, while one session holds promised locks
-//! and another waits for them.
+//! and another waits for them. For counting round trips, it only splits a table.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use meridian_client::proto::RangeMove;
 use meridian_client::{
     Client, Error, Key, Lock, LockMode, LockRequest, LockWait, Locker, LockerId, RangeChange,
 };
+use meridian_types::ClusterVersion;
 use tokio::time::sleep;
 
 use super::{Connect, Connector, Control, OPERATOR, Phase};
@@ -59,6 +60,17 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>) -> turmoil::Result {
     }
     holder.unlock_all().await;
     control.is_operating.set(false);
+    Ok(())
+}
+
+/// Splits at these keys. Unlike configured ranges, the new ones mirror control keys (R36).
+pub async fn split(shared: Rc<Shared>, control: Rc<Control>, borders: Vec<Key>) -> turmoil::Result {
+    let client = Connector::new(OPERATOR, &shared, &ClientHost::plain()).client()?;
+    control.reached(Phase::Chaos).await;
+    until(|| shared.newest_map().cluster_version >= ClusterVersion::ELASTIC).await;
+    for border in borders {
+        change_ranges(&client, &shared, RangeChange::Split(border.0)).await?;
+    }
     Ok(())
 }
 

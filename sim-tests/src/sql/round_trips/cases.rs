@@ -6,6 +6,8 @@ pub(super) const RANGES: i32 = 4;
 pub(super) const RANGE_IDS: i32 = 10_000_000;
 /// In a statement, this stands for a number that no other attempt has.
 pub(super) const UNIQUE: char = '#';
+/// This stands for the value of `meridian.read_committed`, so that each mode has its own table.
+pub(super) const MODE: char = '@';
 
 /// The borders of ranges are keys of the first table.
 pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY);
@@ -13,7 +15,8 @@ pub(super) const SETUP: &str = "CREATE TABLE scattered (id int PRIMARY KEY);
     CREATE TABLE item (id int PRIMARY KEY);
     CREATE TABLE sale (id serial PRIMARY KEY, item int NOT NULL REFERENCES item);
     CREATE TABLE review (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), item int NOT NULL REFERENCES item);
-    CREATE TABLE reading (id serial PRIMARY KEY, n int);
+    CREATE TABLE reading_off (id serial PRIMARY KEY, n int);
+    CREATE TABLE reading_on (id serial PRIMARY KEY, n int);
     INSERT INTO stock SELECT n, 0, '' FROM generate_series(1, 500) n;
     INSERT INTO item SELECT generate_series(1, 120)";
 
@@ -36,6 +39,26 @@ pub(super) struct Case {
     /// The most round trips in the default mode, and under READ COMMITTED.
     pub(super) goals: [usize; 2],
     pub(super) steps: Vec<Step>,
+    /// Only the mode that runs first may pay it.
+    pub(super) first_cost: Option<FirstCost>,
+}
+
+/// Why a first attempt may take one more round trip, which the next one must not.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum FirstCost {
+    /// The node has not reserved values of the sequence yet.
+    ColdSequence,
+    /// The node has not reserved OIDs yet.
+    NoOids,
+    /// A range has been unused for `idle_after_ms`, or unread for `lead_window_ms`.
+    IdleRange,
+}
+
+impl Case {
+    fn after(mut self, cost: FirstCost) -> Self {
+        self.first_cost = Some(cost);
+        self
+    }
 }
 
 pub(super) fn all() -> Vec<Case> {
@@ -55,7 +78,7 @@ fn single() -> Vec<Case> {
     let undone = ["SAVEPOINT s", update, "ROLLBACK TO s", insert];
     vec![
         case("autocommit update", [1, 1], each([update])),
-        case("autocommit insert", [1, 1], each([insert])),
+        case("autocommit insert", [1, 1], each([insert])).after(FirstCost::ColdSequence),
         case("connecting", [0, 0], vec![Step::Connect]),
         case("autocommit reads", [0, 0], each([read, join])),
         case("block of reads", [0, 0], committed([read, join])),
@@ -70,6 +93,12 @@ fn single() -> Vec<Case> {
             "CREATE TABLE",
             [1, 2],
             each(["CREATE TABLE t# (id int PRIMARY KEY)"]),
+        )
+        .after(FirstCost::NoOids),
+        case(
+            "CREATE TABLE with a foreign key",
+            [1, 2],
+            each(["CREATE TABLE t# (id int PRIMARY KEY REFERENCES item)"]),
         ),
         case("ALTER TABLE", [1, 2], each(["ALTER TABLE review ADD c# int"])),
         case("update, ROLLBACK", [0, 1], rolled_back([update])),
@@ -87,7 +116,7 @@ fn single() -> Vec<Case> {
             rolled_back(["LOCK TABLE stock, item"]),
         ),
         // The mirrors of `scattered` can be asked only after the grant (R36).
-        case("LOCK TABLE of two, ROLLBACK", [2, 2], rolled_back([tables])),
+        case("LOCK TABLE of two, ROLLBACK", [2, 2], rolled_back([tables])).after(FirstCost::IdleRange),
         case("LOCK TABLE of two, insert", [3, 3], committed([tables, insert])),
         case("advisory lock, ROLLBACK", [1, 1], rolled_back([advisory])),
         case("advisory lock, insert", [2, 2], committed([advisory, insert])),
@@ -145,11 +174,9 @@ fn sized(times: usize) -> Vec<Case> {
         case(
             format!("block inserting {scattered} rows at once into {RANGES} ranges"),
             [1, 2],
-            committed([format!(
-                "INSERT INTO scattered SELECT n % {RANGES} * {RANGE_IDS} + # * 1000 + n \
-                 FROM generate_series(1, {scattered}) n"
-            )]),
-        ),
+            scatter(scattered),
+        )
+        .after(FirstCost::IdleRange),
         case(
             format!("FOR UPDATE of {locked} rows, update of these"),
             [2, 2],
@@ -163,11 +190,12 @@ fn sized(times: usize) -> Vec<Case> {
             [2, 2],
             vec![copy],
         ),
+        // The smaller load is the first use of its sequence.
         case(
             format!("{loaded} rows with a serial key"),
             [2, 2],
             each([format!(
-                "INSERT INTO reading (n) SELECT generate_series(1, {loaded})"
+                "INSERT INTO reading_@ (n) SELECT generate_series(1, {loaded})"
             )]),
         ),
     ]
@@ -178,7 +206,16 @@ fn case(name: impl Into<String>, goals: [usize; 2], steps: Vec<Step>) -> Case {
         name: name.into(),
         goals,
         steps,
+        first_cost: None,
     }
+}
+
+/// A block that inserts so many rows, spread over all ranges.
+pub(super) fn scatter(rows: usize) -> Vec<Step> {
+    committed([format!(
+        "INSERT INTO scattered SELECT n % {RANGES} * {RANGE_IDS} + # * 1000 + n \
+         FROM generate_series(1, {rows}) n"
+    )])
 }
 
 /// Sets two columns, because a mere addition takes another path.

@@ -3,6 +3,8 @@
 //! Most take none, and queue only after an owner has refused their commit. But an owner lets a
 //! commit pass the other holders of a key that its own session holds (R24), so such a lock has to
 //! be upgraded first. Schema changes ask for their locks too, and so do some commits with a token.
+//! A schema change that writes all keys that it would lock first tries a *cautious* commit, which
+//! passes only if nobody holds them. That saves a round trip.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,6 +19,7 @@ use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
+use super::locks::new_parents;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -56,6 +59,31 @@ impl TransactionState {
             }
         }
         self.queue_for(locks, context).await.map(drop)
+    }
+
+    /// Whether a cautious commit can stand in for them.
+    pub(super) async fn may_commit_cautiously(&self) -> SqlResult<bool> {
+        // After a refusal it would wait with a staged layer, or with a lane of notifications.
+        let would_block_others = self.workspace.is_large() || !self.scope.signals.lock().all().is_empty();
+        if would_block_others
+            || self.scope.held.count() > 0
+            || !self.is_redoable()
+            || !self.workspace.has_weak_locks()
+        {
+            return Ok(false);
+        }
+        let parents = new_parents(&self.before, &self.catalog);
+        let locks = self.schema_locks(self.scope.locks.schema_locks());
+        for Lock { key: Key(key), .. } in &locks {
+            // A gate is always free, and the commit writes the versions of new parents.
+            let is_settled = keys::storage(key).is_some_and(|storage| {
+                *key == share_gate(storage) || parents.iter().any(|parent| parent.storage == storage)
+            });
+            if !is_settled && !self.workspace.usage(key).await?.is_written {
+                return Ok(false);
+            }
+        }
+        Ok(!locks.is_empty())
     }
 
     /// The locks at the owners for those that schema changes have noted.

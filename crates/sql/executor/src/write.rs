@@ -204,6 +204,8 @@ impl<'r> Writer<'r> {
                 self.run.txn.delete(guard).await?;
             }
         }
+        // This lock comes last, so that no duplicate waits for a remover that is itself waiting.
+        self.run.want_removal(row);
         Ok(())
     }
 
@@ -352,7 +354,10 @@ impl<'r> Writer<'r> {
 
     /// The error for a key that exists already.
     fn duplicate(&self, entry: &Entry, row: &Row) -> SqlError {
-        self.run.note_obstacle(entry.key.clone());
+        match entry.index {
+            0 => self.run.note_duplicate_row(entry.key.clone()),
+            _ => self.run.note_obstacle(entry.key.clone()),
+        }
         let Some(index) = self.table.indexes.get(entry.index) else {
             return SqlError::internal("a duplicate key in an index that does not exist");
         };

@@ -3,6 +3,7 @@
 //! | lock | condition |
 //! |---|---|
 //! | ROW EXCLUSIVE on a table | the transaction holds ROW SHARE on it |
+//! | the removal key of a row | none |
 //! | weak locks on tables and referenced rows | the statement is a *blind insert*: it reads no table, and runs no routine or trigger |
 //! | a new unique key | the same, and a sequence or a UUID function has made one of its values |
 //!
@@ -92,6 +93,7 @@ impl ExecutionContext {
             None if *mode == LockMode::RowExclusive => {
                 insert.is_some() || held.has(&lock_on(key.0.clone(), LockMode::RowShare))
             }
+            Some((_, 0)) if keys::is_removal(&key.0) => true,
             None | Some((_, 0)) => insert.is_some() && *mode == LockMode::RowShare,
             Some(index) => generated.contains(&index),
         };

@@ -19,7 +19,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{KeyRange, Lock, LockMode};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use super::{NeededLocks, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
@@ -52,8 +52,15 @@ pub(crate) struct WriteLocks {
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
-    /// The unique key or the referencing row whose existence has caused the last violation.
-    obstacle: Option<Bytes>,
+    /// The cause of the last violation.
+    obstacle: Option<Obstacle>,
+}
+
+/// A key whose existence violates a constraint.
+struct Obstacle {
+    key: Bytes,
+    /// Conflicts with a lock of the transaction that is removing the key.
+    lock: Lock,
 }
 
 struct Changed {
@@ -126,7 +133,7 @@ impl ExecutionContext {
         }
     }
 
-    /// Notes many locks for one row, unless the transaction has many already.
+    /// Notes further locks for one row, unless the transaction has many already.
     pub(crate) fn want_optional_locks(&self, new: Vec<Lock>) {
         let locks = &mut self.statement.write_locks.lock().locks;
         if new
@@ -215,9 +222,24 @@ impl ExecutionContext {
         };
     }
 
-    /// Notes the key whose existence violates a constraint.
+    /// Notes the index entry or the referencing row whose existence violates a constraint.
     pub(crate) fn note_obstacle(&self, key: Bytes) {
-        self.statement.write_locks.lock().obstacle = Some(key);
+        let lock = lock_on(key.clone(), LockMode::ForKeyShare);
+        self.statement.write_locks.lock().obstacle = Some(Obstacle { key, lock });
+    }
+
+    /// Notes a duplicate primary key. A lock on the row itself would wait for FOR UPDATE too.
+    pub(crate) fn note_duplicate_row(&self, key: Bytes) {
+        let lock = lock_on(keys::removal(&key), LockMode::Share);
+        self.statement.write_locks.lock().obstacle = Some(Obstacle { key, lock });
+    }
+
+    /// Notes the lock for which duplicates of a row wait. Their mode and this one conflict only
+    /// with each other.
+    pub(crate) fn want_removal(&self, row: &[u8]) {
+        if self.locking.locks_writes {
+            self.want_optional_locks(vec![lock_on(keys::removal(row), LockMode::RowExclusive)]);
+        }
     }
 
     /// After a violation: waits for the transactions that may be removing its cause, which hold a
@@ -225,16 +247,17 @@ impl ExecutionContext {
     pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let held = &self.transaction.held;
         let obstacle = self.statement.write_locks.lock().obstacle.take();
-        let obstacle = obstacle.filter(|key| {
+        let obstacle = obstacle.filter(|Obstacle { key, .. }| {
             self.attempt < OBSTACLE_ATTEMPTS
                 && keys::storage(key).is_some_and(&is_shared)
                 && !held.has(&lock_on(key.clone(), LockMode::ForUpdate))
         });
         self.want_only_tables();
         self.lock_writes(env, None, is_shared).await?;
-        if let Some(key) = obstacle {
-            let (locks, mark) = (vec![lock_on(key, LockMode::ForKeyShare)], held.mark());
-            self.wait_as(locks.clone(), Vec::new(), Waiting::of(&env.context), env)
+        if let Some(Obstacle { key, lock }) = obstacle {
+            let (locks, mark) = (vec![lock], held.mark());
+            let watched = vec![KeyRange::point(Key(key))];
+            self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env)
                 .await?;
             // Two statements that kept the lock would deadlock when both write the key.
             held.release(&locks, mark).await;

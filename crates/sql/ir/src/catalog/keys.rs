@@ -583,6 +583,22 @@ pub fn share_marker(row: &[u8], is_key_share: bool, marker: u64) -> Bytes {
     key.into()
 }
 
+/// Has the length of a marker's end, and a first byte that no marker has there.
+const REMOVAL_END: [u8; 9] = [2, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// A key that the remover of a row locks, unlike FOR UPDATE. It is never written. It lies next to
+/// the row's markers, which the same request watches.
+pub fn removal(row: &[u8]) -> Bytes {
+    let mut key = beside_row(row, b's');
+    key.extend(REMOVAL_END);
+    key.into()
+}
+
+/// Whether a key is the [`removal`] key of a row.
+pub fn is_removal(key: &[u8]) -> bool {
+    index_of(key) == Some(0) && after_index(key).starts_with(b"s") && key.ends_with(&REMOVAL_END)
+}
+
 /// The marker of an exclusive lock whose holder does not write the row.
 pub fn exclusive_marker(row: &[u8]) -> Bytes {
     share_marker(row, false, 0)

@@ -299,6 +299,36 @@ async fn a_violation_waits_for_the_removal_of_its_cause() {
 }
 
 #[tokio::test]
+async fn a_duplicate_waits_for_a_locked_row_only_once_it_is_deleted() {
+    // The savepoint makes the deletion await its lock.
+    let script = "
+        a: BEGIN; SELECT id FROM t WHERE id = 1 FOR UPDATE => 1
+        b: INSERT INTO t VALUES (1) => error 23505
+        b: BEGIN; INSERT INTO t VALUES (1) => error 23505
+        b: ROLLBACK
+        b: UPDATE t SET id = 1 WHERE id = 2 => error 23505
+        b: INSERT INTO t VALUES (9, 90, 1) => error 23505
+        a: SAVEPOINT s; DELETE FROM t WHERE id = 1
+        c: SELECT count(*) FROM pg_locks WHERE pid = $a AND locktype = 'tuple' => 0
+        b: INSERT INTO t VALUES (1) => waits
+        a: COMMIT
+        b resumes";
+    Sessions::read_committed().await.run(script).await;
+}
+
+#[tokio::test]
+async fn a_duplicate_does_not_queue_behind_a_waiting_deletion() {
+    let script = "
+        a: BEGIN; SELECT id FROM t WHERE id = 1 FOR UPDATE => 1
+        b: BEGIN; DELETE FROM t WHERE id = 1 => waits
+        c: INSERT INTO t VALUES (1) => error 23505
+        a: COMMIT
+        b resumes
+        b: COMMIT";
+    Sessions::read_committed().await.run(script).await;
+}
+
+#[tokio::test]
 async fn one_of_two_waiters_gets_a_deleted_key() {
     let mut sessions = Sessions::read_committed().await;
     let script = "

@@ -113,7 +113,7 @@ pub fn wait_event(locks: &[Lock]) -> WaitEvent {
     let has = |is_kind: fn(&[u8]) -> bool| locks.iter().any(|lock| is_kind(&lock.key.0));
     let is_row = |key: &[u8]| keys::index_of(key).is_some_and(|index| index > 0) || keys::is_guard(key);
     match () {
-        () if has(is_row) || has(keys::is_removal) => WaitEvent::Tuple,
+        () if has(is_row) => WaitEvent::Tuple,
         () if has(|key| keys::storage(key).is_some()) => WaitEvent::Relation,
         () if has(|key| keys::advisory_lock(key).is_some()) => WaitEvent::Advisory,
         () => WaitEvent::Object,

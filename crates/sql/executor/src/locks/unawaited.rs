@@ -93,7 +93,6 @@ impl ExecutionContext {
             None if *mode == LockMode::RowExclusive => {
                 insert.is_some() || held.has(&lock_on(key.0.clone(), LockMode::RowShare))
             }
-            Some((_, 0)) if keys::is_removal(&key.0) => true,
             None | Some((_, 0)) => insert.is_some() && *mode == LockMode::RowShare,
             Some(index) => generated.contains(&index),
         };
@@ -101,7 +100,7 @@ impl ExecutionContext {
         !self.is_in_subtransaction
             && self.attempt == 0
             && (1..=MAX_LOCKS).contains(&locks.len())
-            && locks.iter().all(is_harmless)
+            && locks.iter().all(|lock| keys::is_removal(lock) || is_harmless(lock))
             // The markers of a row do not change while it is locked.
             && watched.iter().all(|range| keys::index_of(&range.start.0) == Some(0))
             && held.unconfirmed().len() < MAX_UNCONFIRMED

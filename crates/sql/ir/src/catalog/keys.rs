@@ -583,20 +583,22 @@ pub fn share_marker(row: &[u8], is_key_share: bool, marker: u64) -> Bytes {
     key.into()
 }
 
-/// Has the length of a marker's end, and a first byte that no marker has there.
-const REMOVAL_END: [u8; 9] = [2, 0, 0, 0, 0, 0, 0, 0, 0];
+const REMOVAL_END: &[u8] = b"\0removal";
 
-/// A key that the remover of a row locks, unlike FOR UPDATE. It is never written. It lies next to
-/// the row's markers, which the same request watches.
+/// A key that the remover of a row locks, unlike FOR UPDATE. It is never written, and follows the
+/// row so as to have the same owner. Rows with very long keys may share one, which only adds waits.
 pub fn removal(row: &[u8]) -> Bytes {
-    let mut key = beside_row(row, b's');
-    key.extend(REMOVAL_END);
-    key.into()
+    const MAX_ROW_BYTES: usize = 1_024;
+    [row.get(..MAX_ROW_BYTES).unwrap_or(row), REMOVAL_END]
+        .concat()
+        .into()
 }
 
-/// Whether a key is the [`removal`] key of a row.
-pub fn is_removal(key: &[u8]) -> bool {
-    index_of(key) == Some(0) && after_index(key).starts_with(b"s") && key.ends_with(&REMOVAL_END)
+/// Whether a lock is on a [`removal`] key. A row's key may end alike, but has the modes of rows.
+pub fn is_removal(lock: &meridian_types::Lock) -> bool {
+    lock.mode < meridian_types::LockMode::ForKeyShare
+        && index_of(&lock.key.0).is_some_and(|index| index > 0)
+        && lock.key.0.ends_with(REMOVAL_END)
 }
 
 /// The marker of an exclusive lock whose holder does not write the row.

@@ -48,7 +48,7 @@ pub fn likeliest_key(locks: &[Lock]) -> Option<Bytes> {
     let is_row = |lock: &&Lock| keys::index_of(&lock.key.0).is_some_and(|index| index != 0);
     let is_table =
         |lock: &Lock| keys::storage(&lock.key.0).is_some_and(|id| lock.key.0 == keys::table_version(id));
-    let mut rows = locks.iter().filter(is_row);
+    let mut rows = locks.iter().filter(is_row).filter(|lock| !keys::is_removal(lock));
     let only = match rows.next() {
         Some(row) => rows.next().is_none().then_some(row),
         // A schema change also locks the gate and the descriptor of its table.

@@ -596,7 +596,7 @@ pub fn removal(row: &[u8]) -> Bytes {
 
 /// Whether a lock is on a [`removal`] key. A row's key may end alike, but has the modes of rows.
 pub fn is_removal(lock: &meridian_types::Lock) -> bool {
-    lock.mode < meridian_types::LockMode::ForKeyShare
+    lock.mode < LockMode::ForKeyShare
         && index_of(&lock.key.0).is_some_and(|index| index > 0)
         && lock.key.0.ends_with(REMOVAL_END)
 }

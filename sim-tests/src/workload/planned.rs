@@ -8,7 +8,6 @@ use meridian_client::proto::RangeMove;
 use meridian_client::{
     Client, Error, Key, Lock, LockMode, LockRequest, LockWait, Locker, LockerId, RangeChange,
 };
-use meridian_types::ClusterVersion;
 use tokio::time::sleep;
 
 use super::{Connect, Connector, Control, OPERATOR, Phase};
@@ -67,7 +66,8 @@ pub async fn run(shared: Rc<Shared>, control: Rc<Control>) -> turmoil::Result {
 pub async fn split(shared: Rc<Shared>, control: Rc<Control>, borders: Vec<Key>) -> turmoil::Result {
     let client = Connector::new(OPERATOR, &shared, &ClientHost::plain()).client()?;
     control.reached(Phase::Chaos).await;
-    until(|| shared.newest_map().cluster_version >= ClusterVersion::ELASTIC).await;
+    // Mirrors need the raised cluster version, which the nodes of a new cluster learn meanwhile.
+    sleep(REST).await;
     for border in borders {
         change_ranges(&client, &shared, RangeChange::Split(border.0)).await?;
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, share_gate, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_transaction::hot_rows::Change;
 use meridian_sql_transaction::retry::Refusals;
 use meridian_sql_transaction::{Usage, logged};
 use meridian_sql_types::error::{Refusal, state};
@@ -199,10 +200,14 @@ impl Contender {
             .unwrap_or(LockMode::Exclusive)
     }
 
-    /// What the session remembers if the transaction fails.
-    pub(super) fn last_conflict(&self, open: &TransactionState) -> Option<LastConflict> {
+    /// What the session remembers if the transaction fails. That includes its hot rows: a retry
+    /// without them would wait for their holders at its commit, while those wait for its lost row.
+    pub(super) fn last_conflict(&self, engine: &Engine, open: &TransactionState) -> Option<LastConflict> {
         let mut locks = self.wanted(open);
-        locks.retain(|lock| self.lost.contains_key(&lock.key.0) && lock.mode >= LockMode::ForAddition);
+        let is_contended = |key: &Bytes| {
+            self.lost.contains_key(key) || engine.hot_rows.should_lock(key, Change::Other, (engine.clock)())
+        };
+        locks.retain(|lock| lock.mode >= LockMode::ForAddition && is_contended(&lock.key.0));
         locks
             .iter_mut()
             .for_each(|lock| lock.mode = LockMode::ForNoKeyUpdate);

@@ -160,7 +160,7 @@ impl EngineSession {
         match (&self.open, error.refusal()) {
             (Some(open), Some(refusal)) if *refusal != Refusal::LostLock => {
                 self.last_conflict = contender
-                    .last_conflict(open)
+                    .last_conflict(&self.engine, open)
                     .filter(|_| !self.block.hot.has_found_earlier_rows);
                 explained(error, open, &self.context)
             }

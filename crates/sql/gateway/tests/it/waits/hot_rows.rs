@@ -127,6 +127,20 @@ async fn a_retry_that_holds_the_row_of_its_conflict_locks_no_hot_row() {
 }
 
 #[tokio::test]
+async fn a_retry_queues_for_the_hot_rows_of_its_failed_attempt_too() {
+    let script = format!(
+        "a: BEGIN; {READ} => 3
+        a: {UPDATE}
+        a: UPDATE t SET n = n * 2 WHERE id = 2 RETURNING n => 40
+        b: UPDATE t SET n = 0 WHERE id = 2
+        a: COMMIT => error 40001
+        a: BEGIN; {READ} => 3
+        c: SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT => error 55P03"
+    );
+    with_hot_row(&script).await;
+}
+
+#[tokio::test]
 async fn a_transaction_holds_no_hot_row_while_it_waits() {
     for wait in [
         "SELECT FROM t WHERE id = 2 FOR UPDATE",

@@ -3,7 +3,8 @@
 //!
 //! - If its mode excludes writes, the transaction does not write its key. Exempt are a session that
 //!   holds the key in a mode that permits writes, and additions concurrent with locks for
-//!   additions. The mirror of a lock (R36) holds up no write.
+//!   additions or with ROW SHARE, which FOR KEY SHARE takes: an addition changes no key. The mirror
+//!   of a lock (R36) holds up no write.
 //! - If its mode excludes checks, the transaction does not check exactly its key. Exempt is a
 //!   session that holds the key in a mode that excludes writes.
 
@@ -41,7 +42,8 @@ fn forbids(held: &Entry<'_>, passed: &Passed, table: &Table<'_>) -> bool {
     };
     let writes = passed.written.contains(key) || passed.deleted.iter().any(|keys| keys.contains(&key.0));
     let adds = passed.added.contains(key) || holds(|own| own == LockMode::ForAddition);
-    let may_write = holds(LockMode::permits_writes) || (*mode == LockMode::ForAddition && adds);
+    let admits_additions = matches!(mode, LockMode::ForAddition | LockMode::RowShare);
+    let may_write = holds(LockMode::permits_writes) || (admits_additions && adds);
     let checks = passed.checked.contains(&KeyRange::point(key.clone()));
     (mode.excludes_writes() && writes && !may_write && !held.is_mirror)
         || (mode.excludes_checks() && checks && !holds(LockMode::excludes_writes))

@@ -55,6 +55,16 @@ impl<T> Calls<T> {
         self.made.extend(self.earlier.remove(position));
         self.made.last()
     }
+
+    /// The calls for the next run, which may reach those that this one has not.
+    pub(crate) fn take(&mut self) -> Vec<T>
+    where
+        T: Clone,
+    {
+        let mut calls = std::mem::take(&mut self.made);
+        calls.extend(self.earlier.iter().cloned());
+        calls
+    }
 }
 
 impl ExecutionContext {

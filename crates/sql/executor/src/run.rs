@@ -93,6 +93,8 @@ pub struct TransactionScope {
     pub signals: Mutex<crate::Signals>,
     /// What it has written, for the limits.
     pub written: Written,
+    /// It is a replay that has left out a new call of `setval`, so it must be discarded.
+    pub has_diverged: AtomicBool,
     /// The number of its next row event. Undone ones leave gaps.
     pub(crate) next_event: AtomicU64,
     /// The file of checks, which may outlive their statements.
@@ -115,6 +117,7 @@ impl TransactionScope {
             additions: Mutex::default(),
             signals: Mutex::default(),
             written: Written::default(),
+            has_diverged: AtomicBool::new(false),
             next_event: AtomicU64::new(0),
             spill: OnceLock::new(),
         }
@@ -131,6 +134,17 @@ pub struct Effects {
 }
 
 impl Effects {
+    /// Keeps only `setval` and commands, for a run that takes its own sequence values and locks.
+    #[must_use]
+    pub fn only_unrepeatable(mut self) -> Self {
+        self.sequences.retain(SequenceCall::sets_shared);
+        Self {
+            sequences: self.sequences,
+            commands: self.commands,
+            ..Self::default()
+        }
+    }
+
     /// Adds later ones.
     pub fn append(&mut self, mut later: Self) {
         self.sequences.append(&mut later.sequences);
@@ -314,13 +328,13 @@ impl ExecutionContext {
         writers.get(&storage).is_some_and(|newest| *newest > self.number)
     }
 
-    /// Takes what the statement has done since the last call.
+    /// Takes what the statement has done since the last call, and what only earlier runs have set.
     pub fn take_effects(&self) -> Effects {
         Effects {
-            sequences: std::mem::take(&mut self.sequence_calls().made),
+            sequences: self.sequence_calls().take(),
             advisory: std::mem::take(&mut self.statement.advisory_calls.lock().made),
             consumed: self.statement.consumed.lock().take(),
-            commands: std::mem::take(&mut self.statement.commands.lock().made),
+            commands: self.statement.commands.lock().take(),
         }
     }
 

@@ -26,6 +26,7 @@ mod record;
 pub(crate) mod transaction_ids;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 
@@ -75,7 +76,7 @@ enum CallKind {
     /// `nextval` in this generation. After a restart, the sequence hands its results out again.
     Next(u32),
     /// `setval` of the position that all use. It has taken effect, whatever generation follows.
-    SetShared,
+    SetShared { is_called: bool },
     /// `setval` of the transaction's own position, which each run must set.
     SetPrivate,
 }
@@ -119,8 +120,38 @@ impl SequenceCalls {
         Some(value)
     }
 
+    /// Whether an earlier run has set this value, after those that this run has repeated. If not,
+    /// the call overrides all that earlier runs have done with the sequence.
+    fn repeats_set(&mut self, callee: Callee, value: i64, step: i64) -> bool {
+        let mut passed = Vec::new();
+        while let Some(earlier) = self.repeat(callee) {
+            if earlier == value {
+                for skipped in passed {
+                    self.record(callee, skipped, step);
+                }
+                return true;
+            }
+            passed.push(earlier);
+        }
+        self.earlier.retain(|known, _| known.sequence != callee.sequence);
+        false
+    }
+
+    /// The calls for the next run, which may reach a `setval` that this one has not.
+    pub(crate) fn take(&mut self) -> Vec<SequenceCall> {
+        let mut calls = std::mem::take(&mut self.made);
+        calls.extend(
+            self.earlier
+                .values()
+                .flatten()
+                .filter(|call| call.sets_shared())
+                .copied(),
+        );
+        calls
+    }
+
     fn record(&mut self, callee: Callee, value: i64, step: i64) {
-        let is_full = self.made.len() >= MAX_SERIES && callee.kind != CallKind::SetShared;
+        let is_full = self.made.len() >= MAX_SERIES && !matches!(callee.kind, CallKind::SetShared { .. });
         let mut open = self.made.iter_mut().rev().take(OPEN_SERIES);
         match open.find(|series| series.callee == callee) {
             _ if is_full => {}
@@ -132,6 +163,12 @@ impl SequenceCalls {
                 step,
             }),
         }
+    }
+}
+
+impl SequenceCall {
+    pub(crate) fn sets_shared(&self) -> bool {
+        matches!(self.callee.kind, CallKind::SetShared { .. })
     }
 }
 
@@ -212,25 +249,31 @@ impl ExecutionContext {
     }
 
     async fn setval(&self, sequence: &Sequence, position: Position) -> SqlResult<()> {
+        let Position { value, is_called } = position;
         let kind = match self.transaction.pending_sequences.get(sequence) {
             Some(_) => CallKind::SetPrivate,
-            None => CallKind::SetShared,
+            None => CallKind::SetShared { is_called },
         };
         let callee = Callee::new(sequence, kind);
-        let is_repeated = self.sequence_calls().repeat(callee).is_some();
         if kind == CallKind::SetPrivate {
             self.transaction
                 .pending_sequences
                 .insert(sequence, Pending::Private(position));
-        } else if !is_repeated {
+        } else if self
+            .sequence_calls()
+            .repeats_set(callee, value, sequence.increment)
+        {
             // Setting it again would hand out twice what others have taken since the first run.
+        } else if self.is_repeated {
+            // The statement has ended for its client, so it must not move the sequence any more.
+            self.transaction.has_diverged.store(true, Ordering::Relaxed);
+        } else {
             self.session
                 .sequences
                 .set(&*self.session.store, sequence, position)
                 .await?;
         }
-        self.sequence_calls()
-            .record(callee, position.value, sequence.increment);
+        self.sequence_calls().record(callee, value, sequence.increment);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use crate::nodes::{Nodes, answer};
+use crate::waits::script::{by_default, read_committed};
 
 async fn run(script: &str) {
     Nodes::open().await.run(script).await;
@@ -161,6 +162,65 @@ async fn a_replayed_setval_takes_effect_once_although_the_sequence_was_altered()
         ))
         .await;
     }
+}
+
+#[tokio::test]
+async fn setval_takes_effect_once_although_the_second_of_three_runs_skips_it() {
+    let script = "
+        a: CREATE SEQUENCE s; UPDATE t SET n = 1 WHERE id = 4
+        a: BEGIN; UPDATE t SET n = 2 WHERE id IN (1, 4)
+        c: BEGIN; UPDATE t SET n = 0 WHERE id = 2
+        b: BEGIN
+        b: UPDATE t SET n = CASE id WHEN 2 THEN 0 ELSE setval('s', 100) END \
+            WHERE id = (SELECT n FROM t WHERE id = 4) RETURNING id => waits
+        a: SELECT nextval('s'); COMMIT => 101
+        b waits for c
+        c: UPDATE t SET n = 3 WHERE id = 4; COMMIT
+        b resumes => 3
+        a: SELECT nextval('s') => 102";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn as_in_postgresql_a_restarted_statement_sets_its_new_value() {
+    let script = "
+        a: CREATE SEQUENCE s
+        a: BEGIN; UPDATE t SET n = 500 WHERE id = 1
+        b: BEGIN; UPDATE t SET u = setval('s', n) WHERE id = 1 RETURNING u, nextval('s') => waits
+        a: COMMIT
+        b resumes => 500|501";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_replay_makes_no_new_call_of_setval() {
+    for (value, next) in [
+        ("setval('s', n)", 11),
+        ("CASE n WHEN 500 THEN setval('s', n) END", 1),
+    ] {
+        let script = format!(
+            "a: CREATE SEQUENCE s
+             a: BEGIN; UPDATE t SET n = {value} WHERE id = 1
+             b: UPDATE t SET n = 500 WHERE id = 1
+             a: COMMIT => error 40001
+             b: SELECT nextval('s') => {next}"
+        );
+        by_default(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn setval_in_a_deferred_trigger_takes_effect_once() {
+    let script = "
+        a: CREATE SEQUENCE s
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM setval('s', 100); RETURN NULL; END $$
+        a: CREATE CONSTRAINT TRIGGER f AFTER UPDATE ON t INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.n > 0) EXECUTE FUNCTION f()
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 1; COMMIT => waits
+        a: UPDATE t SET n = 0 WHERE id = 1; SELECT nextval('s'); COMMIT => 101
+        b resumes
+        a: SELECT n, nextval('s') FROM t WHERE id = 1 => 1|102";
+    by_default(script).await;
 }
 
 #[tokio::test]

@@ -20,7 +20,11 @@ impl EngineSession {
         };
         let prepared = syntax::undescribed(statement);
         self.follow_privileges().await?;
-        let mut earlier = Effects::default();
+        let kept = self
+            .open
+            .as_mut()
+            .and_then(|open| open.trigger_effects.take_if(|_| modes.is_none()));
+        let mut earlier = kept.map_or_else(Effects::default, |effects| *effects);
         // Otherwise the commit finds the conflict. A restart could replay the transaction, whose
         // log does not have an autocommit statement yet.
         let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes());
@@ -34,6 +38,7 @@ impl EngineSession {
             let frame = self.frame_after(&prepared, Vec::new(), earlier, attempt)?;
             frame.run.fire_deferred(modes, &frame.env).await?;
             self.lock_writes(&frame).await?;
+            earlier = frame.run.take_effects();
             let Some(start) = start else { break };
             if !self.restarts(start).await? {
                 break;
@@ -42,7 +47,9 @@ impl EngineSession {
                 held.restart_statement(*mark);
             }
             self.context.take_requests();
-            earlier = frame.run.take_effects();
+        }
+        if let Some(open) = self.open.as_mut().filter(|_| modes.is_none()) {
+            open.trigger_effects = Some(Box::new(earlier.only_unrepeatable()));
         }
         if let Some((held, _)) = held {
             held.release_spare().await;

@@ -8,6 +8,7 @@ mod log;
 
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use futures::TryStreamExt;
@@ -169,7 +170,8 @@ impl Engine {
             open.take_nested_changes();
             // The contexts of the later steps have them.
             open.take_nested_roles();
-            if checksum? != step.checksum && !is_broken(Rule::SameResults) {
+            let differs = checksum? != step.checksum || open.scope.has_diverged.load(Ordering::Relaxed);
+            if differs && !is_broken(Rule::SameResults) {
                 return Ok(false);
             }
             open.log.steps.push(step.clone());

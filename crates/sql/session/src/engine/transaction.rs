@@ -73,6 +73,8 @@ pub(super) struct TransactionState {
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) log: ReplayLog,
+    /// What the deferred triggers of its commit have done, for all its runs.
+    pub(super) trigger_effects: Option<Box<Effects>>,
     /// Which of its statements has done what.
     pub(super) origins: Mutex<Origins>,
     pub(super) redo: Redo,
@@ -171,6 +173,7 @@ impl Engine {
             )
             .await?;
         open.concurrency = old.concurrency;
+        open.trigger_effects.clone_from(&old.trigger_effects);
         if !open.takes_locks() {
             open.limit();
         }
@@ -220,6 +223,7 @@ impl Engine {
             host: Arc::new(host),
             session: OnceLock::new(),
             discardable: None,
+            trigger_effects: None,
             log: ReplayLog::new(self.memory_in(&budget).hold()),
             budget,
             origins: Mutex::default(),

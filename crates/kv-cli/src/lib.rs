@@ -32,6 +32,7 @@ pub mod migrate;
 pub mod min_latency;
 pub mod output;
 mod postgres;
+mod raise_version;
 mod range_change;
 pub mod ranges;
 mod region_bench;

@@ -153,7 +153,7 @@ impl Shell {
                 Ok(())
             }
             Command::RaiseVersion => {
-                let version = self.client.raise_cluster_version().await?;
+                let version = crate::raise_version::run(&self.client).await?;
                 Ok(self.printer.number("cluster_version", version.into())?)
             }
             Command::Trace(tracing) => return self.trace(tracing).await,

@@ -10,7 +10,10 @@ use crate::server::{Server, code, error, rows};
 const WARM: usize = 3;
 
 async fn open() -> (Server, Client) {
-    let server = Server::open().await;
+    fill(Server::open().await).await
+}
+
+async fn fill(server: Server) -> (Server, Client) {
     let client = server.connect().await;
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n smallint, name varchar(5), at timestamptz)
             WITH (autovacuum_enabled = false);
@@ -289,20 +292,26 @@ async fn deep_plans_and_large_values_are_not_shared() {
 
 #[tokio::test]
 async fn a_cached_point_query_decodes_each_scan_and_follows_its_types() {
-    let (_server, client) = open().await;
+    let (server, client) = fill(Server::open_fake().await).await;
     let setup = "CREATE TYPE mood AS ENUM ('old'); CREATE TABLE m (id int PRIMARY KEY, mood mood);
         INSERT INTO m SELECT id, 'old'::mood FROM t";
     rows(&client, setup).await;
     rows(&client, "ANALYZE m").await;
     let query = "SELECT b.name, a.n, b.name, m.mood FROM t a
         JOIN t b ON b.id = a.n + 1 JOIN m ON m.id = a.id WHERE a.id = 7";
-    for _ in 0..=WARM {
-        assert_eq!(rows(&client, query).await, ["n8|7|n8|old"]);
-    }
+    let check = async |expected: &str| {
+        let mut transactions = Vec::new();
+        for _ in 0..30 {
+            let before = server.fake().counters().begun;
+            assert_eq!(rows(&client, query).await, [expected]);
+            transactions.push(server.fake().counters().begun - before);
+        }
+        // Planning and background jobs add transactions to some.
+        assert!(transactions.contains(&0), "{transactions:?}");
+    };
+    check("n8|7|n8|old").await;
     rows(&client, "ALTER TYPE mood RENAME VALUE 'old' TO 'new'").await;
-    for _ in 0..=WARM {
-        assert_eq!(rows(&client, query).await, ["n8|7|n8|new"]);
-    }
+    check("n8|7|n8|new").await;
 }
 
 #[tokio::test]

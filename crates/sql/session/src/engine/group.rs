@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 use meridian_sql_executor::Effects;
 use meridian_sql_parser::ast;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::session::{Statement, Upcoming};
 
 pub(super) use self::plain::{is_foreseeable, is_plain};
@@ -103,6 +104,11 @@ impl EngineSession {
         group.members.extend(rehearsed.values);
         let granted = frame.run.lock_group(own, rehearsed.locks, &frame.env).await?;
         group.truncate(1 + granted);
+        tracing::debug!(
+            pid = backend_pid(open.scope.held.session()),
+            granted,
+            "later statements have their locks"
+        );
         Ok(())
     }
 

@@ -1,10 +1,52 @@
 //! Statements that `b` sends together, and whose locks it asks a far owner for at once.
 
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Mutex, Once};
+
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Metadata, Subscriber};
+
 use super::script::Sessions;
 use crate::nodes::answer;
 
-async fn run(script: &str) {
-    Sessions::with_far_owner().await.run(script).await;
+/// The fields of the event that each group has logged. No answer shows whether there was a group.
+static GROUPS: Mutex<Vec<BTreeMap<&str, String>>> = Mutex::new(Vec::new());
+
+/// Fills [`GROUPS`]. It is global, because the servers have their own threads.
+struct GroupLog;
+
+impl Subscriber for GroupLog {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target() == "meridian_sql::engine::group"
+    }
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = BTreeMap::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            fields.insert(field.name(), format!("{value:?}"));
+        });
+        GROUPS.lock().unwrap().push(fields);
+    }
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+/// Runs a script in which the first group of `b` must get the locks of so many later statements.
+async fn run(script: &str, later: usize) {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| tracing::subscriber::set_global_default(GroupLog).unwrap());
+    let mut sessions = Sessions::with_far_owner().await;
+    let pid = answer(sessions.client("b"), "SELECT pg_backend_pid()").await;
+    sessions.run(script).await;
+    let groups = GROUPS.lock().unwrap().clone();
+    let first = groups.iter().find(|group| group["pid"] == pid);
+    assert_eq!(first.map(|group| &group["granted"]), Some(&later.to_string()));
 }
 
 /// One update for each of these rows.
@@ -30,7 +72,7 @@ async fn a_group_waits_with_its_earlier_locks_and_without_the_later_ones() {
         a: UPDATE t SET n = 1 WHERE id = 4; COMMIT
         b resumes => 1 2"
     );
-    run(&script).await;
+    run(&script, 1).await;
 }
 
 #[tokio::test]
@@ -43,7 +85,7 @@ async fn nothing_is_locked_beyond_a_statement_that_may_wait() {
         a: UPDATE t SET n = 0 WHERE id = 3; COMMIT
         b resumes => 11 21  1"
     );
-    run(&script).await;
+    run(&script, 1).await;
 }
 
 #[tokio::test]
@@ -58,7 +100,7 @@ async fn a_savepoint_releases_the_locks_of_a_group() {
         b: {all}; SAVEPOINT later; ROLLBACK TO later; SELECT n FROM t WHERE id = 4 FOR UPDATE => 11 21 1 40
         a: SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT => error 55P03"
     );
-    run(&script).await;
+    run(&script, 2).await;
 }
 
 #[tokio::test]
@@ -79,7 +121,7 @@ async fn a_rehearsal_skips_no_sequence_value_and_fires_no_trigger() {
         b: {update}; DELETE FROM item WHERE id = 1; SELECT lastval() => 11 7
         b: {update}; DELETE FROM t WHERE id = 2; SELECT lastval() => 12 9"
     );
-    run(&script).await;
+    run(&script, 2).await;
 }
 
 /// ROLLBACK TO rules out a replay, which would hide an outdated statement.

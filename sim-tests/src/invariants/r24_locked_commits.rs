@@ -52,7 +52,9 @@ fn forbids(held: &Entry<'_>, passed: &Passed, table: &Table<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use meridian_types::Key;
-    use meridian_types::LockMode::{Exclusive, ForAddition, ForKeyShare, ForShare, ForUpdate, RowExclusive};
+    use meridian_types::LockMode::{
+        Exclusive, ForAddition, ForKeyShare, ForShare, ForUpdate, RowExclusive, RowShare,
+    };
 
     use super::*;
     use crate::events::Event;
@@ -87,12 +89,15 @@ mod tests {
     }
 
     #[test]
-    fn additions_pass_only_locks_for_additions() {
+    fn additions_pass_only_locks_for_additions_and_for_keys() {
         let add = |passed: &mut Passed, key: Key| {
             passed.written.push(key.clone());
             passed.added.push(key);
         };
         assert!(may_commit(ForAddition, &[], add));
+        assert!(may_commit(RowShare, &[], add));
+        assert!(!may_commit(RowShare, &[], |passed, key| passed.written.push(key)));
+        assert!(!may_commit(ForShare, &[], add));
         assert!(!may_commit(ForUpdate, &[], add));
         assert!(!may_commit(ForAddition, &[], |passed, key| passed
             .written

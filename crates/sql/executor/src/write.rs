@@ -4,6 +4,7 @@ mod change;
 mod events;
 mod index_gaps;
 mod insert;
+mod refit;
 mod results;
 mod triggered;
 
@@ -16,6 +17,7 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use self::events::Recorder;
 pub use self::index_gaps::IndexGaps;
+pub use self::refit::{Refit, RefitPass};
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
@@ -24,7 +26,7 @@ use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
-use meridian_sql_ir::catalog::{Event, Table, TableWrites, keys};
+use meridian_sql_ir::catalog::{Event, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
@@ -153,17 +155,12 @@ impl<'r> Writer<'r> {
         self.run.txn.delete(entry.key).await
     }
 
-    /// Records what decides whether a concurrent schema change concerns the transaction.
-    fn note_writes(&self, note: impl FnOnce(&mut TableWrites)) {
-        self.run.transaction.locks.note_writes(self.table.storage, note);
-    }
-
     /// Counts rows that are about to change.
     fn count_rows(&self, rows: usize, event: Event) {
         // Their triggers may insert rows.
         self.run.expect_rows(rows);
-        if event == Event::Insert && rows > 0 {
-            self.note_writes(|writes| writes.inserts = true);
+        if rows > 0 {
+            self.run.transaction.locks.note_rows(self.table.storage, event);
         }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);
@@ -191,7 +188,7 @@ impl<'r> Writer<'r> {
     /// its guard key is written too.
     async fn lose_key(&self, row: &Bytes, is_referenced: bool) -> SqlResult<()> {
         self.run.change_row(row, LockMode::ForUpdate);
-        self.note_writes(|writes| writes.removes_keys = true);
+        self.run.transaction.locks.note_removed_key(self.table.storage);
         if is_referenced {
             let guard = keys::guard(row);
             self.run.want_lock(&guard, LockMode::Exclusive);
@@ -352,6 +349,11 @@ impl<'r> Writer<'r> {
         entry.is_unique && index.is_some_and(|index| index.is_building)
     }
 
+    fn unique_violation(&self, index: &str) -> SqlError {
+        let what = format!("duplicate key value violates unique constraint \"{index}\"");
+        SqlError::new(state::UNIQUE_VIOLATION, what).names(self.names(Some(index)))
+    }
+
     /// The error for a key that exists already.
     fn duplicate(&self, entry: &Entry, row: &Row) -> SqlError {
         match entry.index {
@@ -361,11 +363,7 @@ impl<'r> Writer<'r> {
         let Some(index) = self.table.indexes.get(entry.index) else {
             return SqlError::internal("a duplicate key in an index that does not exist");
         };
-        let what = format!(
-            "duplicate key value violates unique constraint \"{}\"",
-            index.name
-        );
-        let error = SqlError::new(state::UNIQUE_VIOLATION, what).names(self.names(Some(&index.name)));
+        let error = self.unique_violation(&index.name);
         let ids: Vec<u32> = index.columns.iter().map(|part| part.column).collect();
         let has_expression = index.columns.iter().any(|part| part.expression.is_some());
         if !may_read_columns(&self.table, if has_expression { &[] } else { &ids }, &self.env) {

@@ -367,10 +367,19 @@ impl Catalog {
     }
 
     /// Whether only the writers of one row and the builder of this index write each of its entries.
+    /// A dropped index counts too, because its entries protect nothing.
     pub fn is_derived_index(&self, storage: u32, index: u32) -> bool {
-        let table = self.table_stored_at(storage);
-        let mut secondary = table.into_iter().flat_map(|table| table.indexes.iter().skip(1));
-        secondary.any(|known| known.id == index && !known.is_unique)
+        self.table_stored_at(storage).is_some_and(|table| {
+            match table
+                .indexes
+                .iter()
+                .enumerate()
+                .find(|(_, known)| known.id == index)
+            {
+                Some((position, known)) => position > 0 && !known.is_unique,
+                None => (1..table.next_index).contains(&index),
+            }
+        })
     }
 
     /// The table with this OID.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Compatibility, TableWrites, keys};
+use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, keys};
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
@@ -44,6 +44,8 @@ struct State {
     guarded_tables: BTreeSet<u32>,
     /// One entry for each table and mode, in the order of their first use.
     uses: Vec<TableUse>,
+    /// The storage ids of the tables whose written rows lack a refit.
+    unfitted: BTreeSet<u32>,
     read: BTreeSet<u32>,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
@@ -97,6 +99,16 @@ impl State {
     fn table_use(&mut self, storage: u32, mode: LockMode) -> Option<&mut TableUse> {
         let mut uses = self.uses.iter_mut();
         uses.rfind(|used| (used.lock.storage, used.lock.mode) == (storage, mode))
+    }
+
+    /// A statement relies on a table's indexes. If they lack its rows, a refit would come too late.
+    fn rely_on_indexes(&mut self, storage: u32) {
+        if self.unfitted.contains(&storage)
+            && let Some(used) = self.table_use(storage, LockMode::RowExclusive)
+            && used.compatibility == Compatibility::NeedsRefit
+        {
+            used.compatibility = Compatibility::Incompatible;
+        }
     }
 
     fn use_table(&mut self, storage: u32, mode: LockMode, since: u64) -> bool {
@@ -256,18 +268,39 @@ impl Locks {
     }
 
     /// Records how a newer catalog concerns each use. No statement may be running.
-    pub fn compare_uses(&self, compare: impl Fn(&TableUse) -> Compatibility) {
+    pub fn compare_uses(&self, mut compare: impl FnMut(&TableUse) -> Compatibility) {
         let mut uses = self.uses();
         for used in &mut uses {
             used.compatibility = compare(used).max(used.compatibility);
         }
-        self.0.lock().uses = uses;
+        let mut state = self.0.lock();
+        let unfitted = uses
+            .iter()
+            .filter(|used| used.compatibility == Compatibility::NeedsRefit);
+        state.unfitted = unfitted.map(|used| used.lock.storage).collect();
+        state.uses = uses;
+    }
+
+    /// The commit refits all rows before it reads any.
+    pub fn begin_refit(&self) {
+        self.0.lock().unfitted.clear();
     }
 
     /// Records what a writer does to the rows of its table.
-    pub(crate) fn note_writes(&self, storage: u32, note: impl FnOnce(&mut TableWrites)) {
+    pub(crate) fn note_rows(&self, storage: u32, event: Event) {
+        let mut state = self.0.lock();
+        if event != Event::Insert {
+            state.rely_on_indexes(storage);
+        }
+        if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
+            used.writes.stores_rows |= event != Event::Delete;
+        }
+    }
+
+    /// Records that a writer deletes a row, or changes one of its unique keys.
+    pub(crate) fn note_removed_key(&self, storage: u32) {
         if let Some(used) = self.0.lock().table_use(storage, LockMode::RowExclusive) {
-            note(&mut used.writes);
+            used.writes.removes_keys = true;
         }
     }
 
@@ -305,7 +338,9 @@ impl Locks {
     /// The transaction reads rows of the table with this storage id, or uses the view or routine
     /// with this OID. No table is stored under such an OID.
     pub fn note_read(&self, number: u32) {
-        self.0.lock().read.insert(number);
+        let mut state = self.0.lock();
+        state.read.insert(number);
+        state.rely_on_indexes(number);
     }
 
     /// Whether the transaction has read this object, also before a rollback to a savepoint:

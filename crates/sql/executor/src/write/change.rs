@@ -81,10 +81,6 @@ impl Writer<'_> {
             Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;
         }
         self.count_rows(changes.len(), Event::Update);
-        self.note_writes(|writes| {
-            let columns = assigned.iter().filter_map(|at| self.table.columns.get(*at));
-            columns.for_each(|column| writes.update(column.id));
-        });
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
         let is_followed = moves && self.is_followed();

@@ -1,7 +1,7 @@
 //! Decides whether rows that were written for an older definition of a table fit the new one.
 //!
-//! They fit if the schema change would have left them as they are: it would have built no index
-//! entry for them, and checked no constraint. Any difference that is not named here does not fit.
+//! New indexes and constraints can be applied to them afterwards, by a *refit*. Any difference that
+//! is not named here does not fit.
 
 use super::{Catalog, Column, ForeignKey, Index, Table};
 use crate::acl::Acl;
@@ -9,40 +9,10 @@ use crate::acl::Acl;
 /// What a transaction has done to the rows of a table.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TableWrites {
-    /// It has inserted rows.
-    pub inserts: bool,
+    /// It has inserted or updated rows.
+    pub stores_rows: bool,
     /// It has deleted rows, or changed their unique keys.
     pub removes_keys: bool,
-    /// A bit for each column that it has updated. In a wide table, columns share their bits.
-    updated: u64,
-}
-
-impl TableWrites {
-    /// Notes an update of the column with this id.
-    pub fn update(&mut self, column: u32) {
-        self.updated |= 1 << (column % u64::BITS);
-    }
-
-    fn stores_rows(self) -> bool {
-        self.inserts || self.updated != 0
-    }
-
-    /// Whether a row may have a new value in this column.
-    fn sets(self, table: &Table, column: u32) -> bool {
-        match table.column(column) {
-            Some(found) if found.generated.is_none() => {
-                self.inserts || self.updated & (1 << (column % u64::BITS)) != 0
-            }
-            _ => self.stores_rows(),
-        }
-    }
-
-    fn changes_entries(self, table: &Table, index: &Index) -> bool {
-        self.removes_keys
-            || self.stores_rows() && index.expressions().next().is_some()
-            || index.columns.iter().any(|key| self.sets(table, key.column))
-            || index.included.iter().any(|id| self.sets(table, *id))
-    }
 }
 
 /// How the schema changes of others concern a transaction's use of a table.
@@ -52,6 +22,8 @@ pub enum Compatibility {
     Unchanged,
     /// The transaction can commit as if it had come before the changes.
     Compatible,
+    /// Its commit must apply new indexes or constraints to its rows.
+    NeedsRefit,
     /// Its statements have to run again.
     Incompatible,
 }
@@ -129,17 +101,25 @@ impl Catalog {
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
         let fits = |writes: TableWrites| {
             // Row events describe the columns, and a subscriber must not get an older list later.
+            let described =
+                |table: &Table| (table.columns.len(), table.identity_index().map(Index::column_ids));
             let has_same_events = self.publishes_like(later, old)
-                && (old.columns.len() == new.columns.len() || self.publications_of(old).is_empty());
+                && (self.publications_of(old).is_empty() || described(old) == described(new));
             has_same_events
-                && !(has_new_children && writes.removes_keys)
                 && self.has_same_types(later, old)
-                && (is_alike || rows_fit(old.for_writers(), new.for_writers(), writes))
+                && (is_alike || can_refit(old.for_writers(), new.for_writers(), writes))
+        };
+        let needs_refit = |writes: TableWrites| {
+            let has_rows = writes.stores_rows || writes.removes_keys;
+            has_new_children && writes.removes_keys
+                || has_rows && !is_alike && has_new_rules(&old.for_writers(), &new.for_writers())
         };
         // The end of an online build writes the table's version too.
         let builds = |table: &Table| table.indexes.iter().filter(|index| index.is_building).count();
         if !writes.is_none_or(fits) {
             Compatibility::Incompatible
+        } else if writes.is_some_and(needs_refit) {
+            Compatibility::NeedsRefit
         } else if is_alike && !has_new_children && builds(old) == builds(new) {
             Compatibility::Unchanged
         } else {
@@ -157,17 +137,43 @@ impl Catalog {
     }
 }
 
-fn rows_fit(old: Table, new: Table, writes: TableWrites) -> bool {
-    let added = new.indexes.iter().filter(|index| !old.indexes.contains(index));
-    let dropped = old.indexes.iter().filter(|index| !new.indexes.contains(index));
-    let entries_fit = added
-        .chain(dropped)
-        .all(|index| !writes.changes_entries(&old, index));
-    let keys_fit = new
-        .foreign_keys
+/// Whether a table has got an index or a constraint.
+fn has_new_rules(old: &Table, new: &Table) -> bool {
+    let may_be_null = |column: &Column| {
+        old.column(column.id)
+            .map_or(column.missing.is_none(), |old| !old.not_null)
+    };
+    new.indexes
         .iter()
-        .all(|key| old.foreign_keys.contains(key) || key.columns.iter().all(|id| !writes.sets(&old, *id)));
-    let checks_fit = !writes.stores_rows() || new.checks.iter().all(|check| old.checks.contains(check));
+        .any(|index| old.indexes.iter().all(|known| known.id != index.id))
+        || new.checks.iter().any(|check| !old.checks.contains(check))
+        || new.foreign_keys.iter().any(|key| !old.foreign_keys.contains(key))
+        || new
+            .columns
+            .iter()
+            .any(|column| column.not_null && may_be_null(column))
+}
+
+/// Whether the entries that were written for an index suit its later descriptor. If a builder has
+/// written one of their unique keys meanwhile, that is a conflict of its own.
+fn has_same_entries(old: &Index, new: &Index) -> bool {
+    let reverted = Index {
+        oid: old.oid,
+        is_building: old.is_building,
+        replaces: old.replaces,
+        is_constraint: old.is_constraint,
+        is_primary: old.is_primary,
+        ..new.clone()
+    };
+    reverted == *old && old.is_exclusion() == new.is_exclusion()
+}
+
+fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
+    let entries_fit = old.indexes.first() == new.indexes.first()
+        && new.indexes.iter().all(|index| {
+            let known = old.indexes.iter().find(|known| known.id == index.id);
+            known.is_none_or(|known| has_same_entries(known, index))
+        });
     // A migration may have copied the values of a column elsewhere before it has dropped it.
     let columns_fit = old.columns.iter().all(|column| new.column(column.id).is_some())
         && new.columns.iter().all(|column| column_fits(&old, column, writes));
@@ -180,17 +186,15 @@ fn rows_fit(old: Table, new: Table, writes: TableWrites) -> bool {
         foreign_keys: Vec::new(),
         ..table
     };
-    entries_fit && keys_fit && checks_fit && columns_fit && rest(old) == rest(new)
+    entries_fit && columns_fit && rest(old) == rest(new)
 }
 
 fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
     let Some(old) = table.column(new.id) else {
         // Like all older rows, the written ones have the column's missing value.
-        let needs_value =
-            new.generated.is_some() || new.domain.is_some() || new.not_null && new.missing.is_none();
-        return !(needs_value && writes.stores_rows());
+        let needs_value = new.generated.is_some() || new.domain.is_some();
+        return !(needs_value && writes.stores_rows);
     };
-    let may_be_null = !old.not_null && writes.sets(table, old.id);
     let reverted = Column {
         not_null: old.not_null,
         default: old.default.clone(),
@@ -198,7 +202,7 @@ fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
         compression: old.compression,
         ..new.clone()
     };
-    reverted == *old && !(new.not_null && may_be_null)
+    reverted == *old
 }
 
 #[cfg(test)]
@@ -209,15 +213,16 @@ mod tests {
     use crate::catalog::{IndexColumn, Object, PUBLIC};
 
     #[test]
-    fn an_insert_passes_the_end_of_a_build_unless_the_index_is_unique() {
+    fn an_insert_passes_the_end_of_a_build() {
         let oid = Oid(20_000);
         let writes = TableWrites {
-            inserts: true,
+            stores_rows: true,
             ..TableWrites::default()
         };
         let found = [false, true].map(|is_unique| {
             let [during, after] = [true, false].map(|is_building| {
                 let mut table = Table::new(oid, PUBLIC, "t".to_owned(), "me".to_owned());
+                table.indexes.push(Index::default());
                 table.indexes.push(Index {
                     is_unique,
                     is_building,
@@ -229,6 +234,6 @@ mod tests {
             });
             during.compatibility(&after, during.table(oid).unwrap(), Some(writes), |_| false)
         });
-        assert_eq!(found, [Compatibility::Compatible, Compatibility::Incompatible]);
+        assert_eq!(found, [Compatibility::Compatible; 2]);
     }
 }

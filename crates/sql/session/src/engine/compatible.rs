@@ -3,7 +3,10 @@
 //! Some checks of a commit are coarse, so that they are cheap. If one of them fails, a redo looks
 //! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
 
+mod refit;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, share_gate};
@@ -31,6 +34,8 @@ pub(super) enum CoarseCheck {
     Markers,
     /// The gate of a table whose locked rows it would write back.
     Gate,
+    /// An entry of a unique index, which may have been dropped.
+    Entry,
 }
 
 impl TransactionState {
@@ -49,6 +54,13 @@ impl TransactionState {
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
             return Some(CoarseCheck::KeyShare);
         }
+        let mut secondary = self
+            .shared_table(storage)
+            .into_iter()
+            .flat_map(|table| table.indexes.iter().skip(1));
+        if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key)) {
+            return self.workspace.has_weak_locks().then_some(CoarseCheck::Entry);
+        }
         let all = keys::all_share_markers(storage);
         let is_coarse = key.starts_with(&all.0)
             && !self.refined.checks_markers_by_row
@@ -57,9 +69,11 @@ impl TransactionState {
     }
 
     /// Before it moves to the committed catalog `latest`: notes how that differs for its tables.
-    pub(super) fn compare_definitions(&self, latest: &Catalog) {
-        let original = self.before.without_overlay();
-        let before: &Catalog = original.as_ref().unwrap_or(&self.before);
+    pub(super) fn compare_definitions(&mut self, latest: &Catalog) {
+        let before = self
+            .before
+            .without_overlay()
+            .unwrap_or_else(|| self.before.clone());
         self.scope.locks.compare_uses(|used| {
             let storage = used.lock.storage;
             let Some(table) = before.table_stored_at(storage) else {
@@ -68,7 +82,14 @@ impl TransactionState {
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
             let writes = writes.filter(|_| !is_broken(Rule::CompatibleChange));
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
-            before.compatibility(latest, table, writes, is_checked)
+            let found = before.compatibility(latest, table, writes, is_checked);
+            if writes.is_some() && found > used.compatibility {
+                let earlier = self.refined.changed_tables.entry(storage).or_default();
+                if found == Compatibility::NeedsRefit {
+                    *earlier = Some(before.clone());
+                }
+            }
+            found
         });
     }
 
@@ -108,7 +129,7 @@ impl TransactionState {
             let floor = match (used.compatibility, used.lock.mode) {
                 (Compatibility::Incompatible, _) => return None,
                 (_, LockMode::RowShare | LockMode::Share) => now,
-                (Compatibility::Compatible, LockMode::RowExclusive) => now,
+                (Compatibility::Compatible | Compatibility::NeedsRefit, LockMode::RowExclusive) => now,
                 // Every lock that writes the version conflicts with this one.
                 _ => used.lock.since,
             };
@@ -155,6 +176,7 @@ impl Engine {
                 let floor = keys::storage(key).and_then(|storage| floors.get(&storage));
                 floor.is_some_and(|floor| written_at <= *floor)
             }
+            CoarseCheck::Entry => open.is_derived_key(key),
             CoarseCheck::KeyShare => {
                 // Its statements may also have written the row, or read it under SERIALIZABLE.
                 let since = open.workspace.usage(key).await?.since;
@@ -246,4 +268,7 @@ pub(super) struct Refined {
     /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
     /// have done the same there, if the table is defined as before.
     pub(super) late_grants: BTreeMap<u32, Option<u64>>,
+    /// The written tables that others have changed. For one with new indexes or constraints: the
+    /// last catalog that its rows fit.
+    changed_tables: BTreeMap<u32, Option<Arc<Catalog>>>,
 }

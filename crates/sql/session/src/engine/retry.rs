@@ -68,10 +68,19 @@ impl EngineSession {
                 _ if rerun == Rerun::Restart => false,
                 // A replay is better for a writer without locks: its rows get the new defaults.
                 CoarseCheck::Version => is_read_committed || no_replay.is_some(),
+                CoarseCheck::Entry => {
+                    let has_changed = facts
+                        .needs_key_since
+                        .is_some_and(|since| Some(since) < refusal.written_at());
+                    no_replay.is_some() && usage.is_written && has_changed
+                }
                 CoarseCheck::KeyShare | CoarseCheck::Markers => true,
             });
             facts.can_refine = refined.is_some();
-            let needs_no_lock = matches!(refined, Some(CoarseCheck::Gate | CoarseCheck::KeyShare));
+            let needs_no_lock = matches!(
+                refined,
+                Some(CoarseCheck::Gate | CoarseCheck::KeyShare | CoarseCheck::Entry)
+            );
             facts.refusals = contender.refusals;
             facts.rerun = no_replay.is_none().then_some(rerun);
             let next = decide(refusal, &facts);
@@ -106,7 +115,11 @@ impl EngineSession {
                     open.begin.min_start = open.begin.min_start.max((newest > 0).then_some(newest));
                     facts.waited = Some(newest);
                     if let Some(key) = unawaited
-                        && !Box::pin(self.engine.pass_holders(open, key, &self.context)).await?
+                        && !Box::pin(
+                            self.engine
+                                .pass_holders(open, std::slice::from_ref(key), &self.context),
+                        )
+                        .await?
                     {
                         facts.needs_key_since = usage.since.filter(|_| !is_exempt);
                     }
@@ -145,7 +158,7 @@ impl EngineSession {
                     }
                 }
                 Next::Fail => {
-                    if facts.can_redo && facts.waited.is_none() {
+                    if facts.can_redo && facts.waited.is_none() || refined == Some(CoarseCheck::Entry) {
                         contender.note(refusal, usage);
                     }
                     let is_block = self.block.is_explicit();
@@ -253,8 +266,10 @@ impl Engine {
         }
         open.locked = locked;
         open.redo = Redo::Done;
-        // Its schema changes must not overwrite those of others.
-        let must_follow = open.changes_schema() || refined == Some(CoarseCheck::Version);
+        // Its schema changes must not overwrite those of others, and a refit reads this snapshot.
+        let must_follow = open.changes_schema()
+            || open.needs_refit()
+            || matches!(refined, Some(CoarseCheck::Version | CoarseCheck::Entry));
         let fits = !must_follow || open.follow_catalog(&latest);
         open.check_versions();
         Ok(fits)

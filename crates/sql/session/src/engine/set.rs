@@ -130,6 +130,7 @@ impl EngineSession {
     /// The token with which the outcome of the transaction can be found later.
     async fn commit_token(&mut self) -> SqlResult<String> {
         self.needs_block("SHOW meridian.commit_token")?;
+        Box::pin(self.confirm_skipped_grants()).await?;
         let open = self.transaction().await?;
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.

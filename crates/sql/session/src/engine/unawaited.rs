@@ -12,16 +12,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Reference, constraint_names, lock_on, share_gate};
+use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, share_gate, wait_event};
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::Begin;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 
 use super::Engine;
+use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use super::plans::Properties;
+use super::replay::NoReplay;
 use super::statement::Command;
 use super::transaction::TransactionState;
 
@@ -65,6 +70,23 @@ impl TransactionState {
                     .check_key_since(share_gate(storage), self.workspace.snapshot().unwrap_or_default());
             }
         }
+    }
+
+    /// Counts each lock from the snapshot of `now`, if it can. Returns whether that holds for all.
+    async fn note_late_grants(&mut self, skipped: &[Bytes], now: &Self, env: &Env) -> SqlResult<bool> {
+        let mut are_passed = true;
+        for key in skipped {
+            let is_tolerated = self.tolerates(key, now, env).await?;
+            let granted = now.workspace.snapshot().filter(|_| is_tolerated);
+            if let Some(storage) = keys::storage(key).filter(|storage| *key == keys::table_version(*storage))
+            {
+                self.refined.late_grants.insert(storage, granted);
+            } else if let Some(floor) = granted {
+                self.workspace.set_floor(key.clone(), floor);
+            }
+            are_passed &= granted.is_some();
+        }
+        Ok(are_passed)
     }
 
     /// Whether the holders of a key have spoilt none of its rows, up to the snapshot of `now`.
@@ -127,28 +149,76 @@ impl TransactionState {
     }
 }
 
+impl EngineSession {
+    /// Does now what a refused commit would do, because one with a token has no second attempt.
+    pub(super) async fn confirm_skipped_grants(&mut self) -> SqlResult<()> {
+        let Some(open) = self.open.as_mut().filter(|open| open.is_redoable()) else {
+            return Ok(());
+        };
+        let skipped = Vec::from_iter(open.scope.premises.lock().keys.iter().cloned());
+        if skipped.is_empty() {
+            return Ok(());
+        }
+        let grant = {
+            let locks = open.scope.held.unconfirmed();
+            let _shown = self.context.backend.show_wait(wait_event(&locks));
+            open.scope
+                .held
+                .take(locks, Vec::new(), Waiting::of(&self.context))
+                .await?
+        };
+        let newest = grant.map(|grant| grant.newest.0).filter(|newest| *newest > 0);
+        open.begin.min_start = open.begin.min_start.max(newest);
+        let is_unchanged = self.engine.are_unchanged(open, skipped.clone()).await;
+        if logged(is_unchanged, "look for the writes of earlier lock holders") == Some(true) {
+            return Ok(());
+        }
+        self.engine.pass_holders(open, &skipped, &self.context).await?;
+        if open.log.obstacle().is_some() || self.has_unread_result() {
+            return Ok(());
+        }
+        match Box::pin(self.replay()).await {
+            Err(NoReplay::Failed(error)) if error.code.starts_with("23") || has_ended_wait(&error) => {
+                Err(*error)
+            }
+            // If a result differs, the commit may still pass with the rows as they are.
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Engine {
-    /// After the wait for a key whose grant was skipped: returns whether a redo can pass what its
-    /// holders have committed, or fails as the statement would have.
+    /// Whether nobody has written these ascending keys since the transaction began.
+    async fn are_unchanged(&self, open: &TransactionState, skipped: Vec<Bytes>) -> SqlResult<bool> {
+        let begin = Begin {
+            min_start: open.begin.min_start,
+            ..Begin::only_reading()
+        };
+        let now = self.store.begin(begin).await?;
+        let Some(storage) = now.validation() else {
+            return Ok(false);
+        };
+        let change = storage
+            .first_change(open.workspace.first_snapshot(), skipped, Vec::new())
+            .await;
+        now.rollback().await;
+        Ok(change?.is_none())
+    }
+
+    /// After the wait for keys whose grants were skipped: returns whether a redo can pass what
+    /// their holders have committed, or fails as the statement would have.
     pub(super) async fn pass_holders(
         &self,
         open: &mut TransactionState,
-        key: &Bytes,
+        skipped: &[Bytes],
         context: &Arc<Context>,
     ) -> SqlResult<bool> {
         tracing::trace!(target: PATHS, path = "late-grant");
         let now = self.reopen(open).await?;
         let env = Env::new(context.clone(), now.before.clone());
-        let tolerated = open.tolerates(key, &now, &env).await;
-        let snapshot = now.workspace.snapshot();
+        let passed = open.note_late_grants(skipped, &now, &env).await;
         now.txn.rollback().await;
-        let granted = if tolerated? { snapshot } else { None };
-        if let Some(storage) = keys::storage(key).filter(|storage| *key == keys::table_version(*storage)) {
-            open.refined.late_grants.insert(storage, granted);
-        } else if let Some(floor) = granted {
-            open.workspace.set_floor(key.clone(), floor);
-        }
-        Ok(granted.is_some())
+        passed
     }
 }
 

@@ -18,6 +18,10 @@ use crate::commit::OUTBOX;
 use crate::lease::Lease;
 use crate::load::Chunks;
 use crate::overlay::Writes;
+use crate::{Span, successor};
+
+/// A key, and its value unless it is deleted.
+type Write = (Bytes, Option<Bytes>);
 
 /// The rows under one leased number. The transaction publishes them if its buffer has
 /// [`keys::kept`] of the number, so a rollback to a savepoint decides that too.
@@ -171,6 +175,22 @@ impl Workspace {
             keys.push(key);
         }
         Ok(keys)
+    }
+
+    /// Its first writes in a range, which then begins after them. `None`: there are no more.
+    pub async fn next_writes(&self, rest: &mut Span, limit: usize) -> SqlResult<Option<Vec<Write>>> {
+        let mut writes = Writes::new(self.buffer.reading(rest, None), std::slice::from_ref(rest), false);
+        let mut found = Vec::new();
+        while found.len() < limit
+            && let Some((key, version)) = writes.next().await?
+        {
+            found.push((key, version.value));
+        }
+        let Some((last, _)) = found.last() else {
+            return Ok(None);
+        };
+        rest.0 = successor(last);
+        Ok(Some(found))
     }
 
     /// The exact size of the write set without its loads and events. `None`: it is too large.

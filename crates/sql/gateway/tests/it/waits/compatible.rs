@@ -146,9 +146,9 @@ async fn the_commit_finds_what_a_row_lock_should_have_excluded() {
 }
 
 #[tokio::test]
-async fn a_writer_without_a_replay_fails_only_if_the_change_concerns_its_rows() {
+async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change() {
     let writes = [
-        "INSERT INTO x VALUES (3, 3, 3)",
+        "INSERT INTO x VALUES (3, 3, NULL)",
         "UPDATE x SET a = 3 WHERE id = 1",
         "DELETE FROM x WHERE id = 2",
     ];
@@ -159,12 +159,17 @@ async fn a_writer_without_a_replay_fails_only_if_the_change_concerns_its_rows() 
         ("...", "ALTER TABLE x ADD c int NOT NULL DEFAULT 7"),
         ("...", "ALTER TABLE x ALTER a SET DEFAULT 7"),
         ("X..", "ALTER TABLE x ALTER b SET NOT NULL"),
-        ("X..", "ALTER TABLE x ADD FOREIGN KEY (b) REFERENCES t NOT VALID"),
-        ("..X", "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES x"),
+        ("...", "ALTER TABLE x ALTER a SET NOT NULL"),
+        ("...", "ALTER TABLE x ADD FOREIGN KEY (a) REFERENCES t"),
+        (".X.", "ALTER TABLE x ADD FOREIGN KEY (a) REFERENCES x NOT VALID"),
+        ("...", "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES x"),
         ("XX.", "ALTER TABLE x ADD CHECK (a < 3) NOT VALID"),
-        ("X.X", "CREATE INDEX ON x (b)"),
-        ("XXX", "CREATE INDEX ON x (b) INCLUDE (a)"),
-        ("XXX", "CREATE INDEX ON x (b) WHERE a = 3"),
+        ("...", "ALTER TABLE x ADD CHECK (a < 4)"),
+        ("...", "CREATE INDEX ON x (b) INCLUDE (a)"),
+        ("...", "CREATE INDEX ON x (b) WHERE a = 3"),
+        ("...", "CREATE INDEX ON x USING gin ((ARRAY[a, id]))"),
+        ("...", "ALTER TABLE x ADD UNIQUE (a)"),
+        ("X..", "CREATE UNIQUE INDEX ON x ((a % 2))"),
         (
             "XXX",
             "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
@@ -179,24 +184,83 @@ async fn a_writer_without_a_replay_fails_only_if_the_change_concerns_its_rows() 
                 a: CREATE TABLE x (id int PRIMARY KEY, a int, b int); INSERT INTO x VALUES (1, 1, 1), (2, 2, 2)
                 a: {BEGIN}; {write}
                 b: {change}
-                a: COMMIT => {expected}
-                b: DROP TABLE x CASCADE"
+                a: COMMIT => {expected}"
             );
             sessions.run(&script).await;
+            sessions.verify().await;
+            sessions.run("b: DROP TABLE x CASCADE").await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_writer_with_a_token_passes_a_new_column() {
+async fn rows_swap_the_keys_of_a_new_unique_index_across_batches() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: CREATE TABLE x AS SELECT generate_series(1, 300) AS n
+        a: {BEGIN}; UPDATE x SET n = 301 - n
+        b: CREATE UNIQUE INDEX ON x (n)
+        a: COMMIT"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn a_writer_follows_unique_constraints_that_come_and_go() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: {BEGIN}; UPDATE t SET u = 9 WHERE id = 1
+        b: REINDEX INDEX t_u_key
+        a: COMMIT
+        b: SELECT id FROM t WHERE u = 9 => 1
+        a: {BEGIN}; INSERT INTO t VALUES (5, 50, 7)
+        b: INSERT INTO t VALUES (6, 60, 7)
+        b: ALTER TABLE t DROP CONSTRAINT t_u_key
+        a: COMMIT
+        a: {BEGIN}; INSERT INTO t VALUES (7, 10)
+        b: ALTER TABLE t ADD CONSTRAINT later UNIQUE (n) DEFERRABLE
+        a: COMMIT => error 40001
+        b: ALTER TABLE t DROP CONSTRAINT later
+        a: {BEGIN}; INSERT INTO t VALUES (7, 70), (8, 70)
+        b: CREATE UNIQUE INDEX ON t (n)
+        a: COMMIT => error 40001"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
+    let script = format!(
+        "
+        a: CREATE TABLE x (id int PRIMARY KEY); INSERT INTO x VALUES (1), (2)
+        a: {BEGIN}; DELETE FROM x WHERE id = 1
+        c: {BEGIN}; DELETE FROM x WHERE id = 2
+        b: CREATE TABLE part (whole int REFERENCES x ON DELETE CASCADE)
+        b: INSERT INTO part VALUES (2)
+        c: COMMIT => error 40001
+        b: {BEGIN}; INSERT INTO part VALUES (1)
+        a: COMMIT
+        b: COMMIT => error 40001"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn a_writer_with_a_token_passes_a_new_column_and_its_index() {
     let mut sessions = Sessions::by_default().await;
     let begin = "BEGIN; INSERT INTO t VALUES (5); SHOW meridian.commit_token";
     sessions.client("a").batch_execute(begin).await.unwrap();
     let script = "
         b: ALTER TABLE t ADD more int NOT NULL DEFAULT 7
+        b: CREATE INDEX ON t (more)
         a: COMMIT
         b: SELECT more FROM t WHERE id = 5 => 7";
     sessions.run(script).await;
+    sessions.verify().await;
 }
 
 #[tokio::test]

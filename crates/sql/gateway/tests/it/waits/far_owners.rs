@@ -3,12 +3,14 @@
 
 use super::script::Sessions;
 
-async fn run(script: &str) {
+async fn run(script: &str) -> Sessions {
     let mut sessions = Sessions::with_far_owner().await;
     sessions
         .run("b: CREATE TABLE item (id serial PRIMARY KEY, parent int REFERENCES t)")
         .await;
     sessions.run(script).await;
+    sessions.verify().await;
+    sessions
 }
 
 #[tokio::test]
@@ -94,11 +96,11 @@ async fn the_update_of_a_locked_row_meets_a_share_lock_at_its_commit() {
 }
 
 #[tokio::test]
-async fn an_insert_is_replayed_for_the_index_that_it_has_not_waited_for() {
+async fn an_insert_joins_the_index_that_it_has_not_waited_for() {
     let script = "
         a: BEGIN; CREATE UNIQUE INDEX ON item (parent)
         b: BEGIN; INSERT INTO item (parent) VALUES (1)
-        b: COMMIT => waits
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => waits
         a: COMMIT
         b resumes
         a: INSERT INTO item VALUES (-1, 1) => error 23505";
@@ -117,7 +119,55 @@ async fn a_replay_compares_only_the_queries_after_the_first_write() {
         a: BEGIN; CREATE INDEX ON item (parent, id); ALTER TABLE item ALTER parent SET DEFAULT 2
         b: BEGIN; INSERT INTO item DEFAULT VALUES
         b: SELECT count(*) FROM item WHERE parent IS NULL => 1
-        a: COMMIT
+        a: UPDATE item SET parent = 3 WHERE id = -1; COMMIT
         b: COMMIT => error 40001";
     run(script).await;
+}
+
+#[tokio::test]
+async fn only_inserts_may_use_an_index_that_lacks_earlier_rows() {
+    let script = "
+        a: BEGIN; CREATE UNIQUE INDEX ON item (parent)
+        b: BEGIN; INSERT INTO item (parent) VALUES (1)
+        a: COMMIT
+        b: INSERT INTO item (parent) VALUES (2)
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT
+        a: INSERT INTO item VALUES (-1, 1) => error 23505
+        a: DROP INDEX item_parent_idx
+        a: BEGIN; CREATE UNIQUE INDEX ON item ((parent % 2))
+        b: BEGIN; INSERT INTO item (parent) VALUES (3)
+        a: COMMIT
+        b: DELETE FROM item WHERE parent = 3
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => error 40001";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn the_token_waits_for_the_locks_that_were_not_awaited() {
+    let script = "
+        a: BEGIN; INSERT INTO item VALUES (1)
+        b: BEGIN; INSERT INTO item DEFAULT VALUES
+        b: SHOW meridian.commit_token => waits
+        a: COMMIT
+        b resumes => error 23505
+        b: ROLLBACK";
+    let mut sessions = run(script).await;
+    for holder in [
+        "LOCK item",
+        "UPDATE t SET u = 9 WHERE id = 1",
+        "CREATE INDEX ON item (parent)",
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; {holder}
+            b: BEGIN; INSERT INTO item (parent) VALUES (1)
+            b: SAVEPOINT s; ROLLBACK TO s; SHOW meridian.commit_token => waits
+            a: COMMIT"
+        );
+        sessions.run(&script).await;
+        assert!(!sessions.resume("b").await.starts_with("error"), "{holder}");
+        sessions.run("b: COMMIT").await;
+    }
+    sessions.run("a: SELECT count(*) FROM item => 4").await;
+    sessions.verify().await;
 }

@@ -169,6 +169,11 @@ impl Sessions {
         }
     }
 
+    /// Fails unless all indexes match their rows.
+    pub async fn verify(&self) {
+        self.servers[0].verify().await;
+    }
+
     pub fn client(&self, name: &str) -> &Client {
         &self.sessions[name].client
     }

@@ -1,0 +1,123 @@
+//! Brings a transaction's rows up to the indexes and constraints that others have changed.
+//!
+//! The refit belongs to one attempt to commit, so a redo undoes and repeats it. It may take the old
+//! rows from that attempt's snapshot: if one has changed since it was written, the commit fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Effects, ExecutionContext, Refit, RefitPass, SequenceState};
+use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, keys};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::{Context, SqlError, SqlResult};
+use parking_lot::Mutex;
+
+use crate::engine::Engine;
+use crate::engine::locks::rows_of;
+use crate::engine::transaction::TransactionState;
+
+/// How many written keys are handled in one batch.
+const CHUNK: usize = 256;
+
+impl Engine {
+    /// Fails with [`Refusal::Outdated`] if the rows do not fit. Those of a replay still may.
+    pub(in crate::engine) async fn refit(
+        &self,
+        open: &TransactionState,
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<()> {
+        let env = Env::new(context.clone(), open.catalog.clone());
+        let mut run = self.new_run(open, sequences, Effects::default());
+        // The commit follows immediately, and validates what the checks read.
+        run.locking.locks_writes = false;
+        open.scope.locks.begin_refit();
+        open.refit_rows(&run, &env).await.map_err(as_conflict)?;
+        for storage in open.refined.changed_tables.keys() {
+            if let Some(table) = open.shared_table(*storage) {
+                open.delete_dropped_entries(table).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl TransactionState {
+    /// Whether it has followed a change of a table that it writes.
+    pub(in crate::engine) fn needs_refit(&self) -> bool {
+        !self.refined.changed_tables.is_empty()
+    }
+
+    /// The tables with new indexes or constraints, each with the catalog that its rows fit.
+    fn outdated_tables(&self) -> SqlResult<Vec<(&Table, &Catalog)>> {
+        let mut tables = Vec::new();
+        for used in self.scope.locks.uses() {
+            let storage = used.lock.storage;
+            if used.compatibility >= Compatibility::NeedsRefit
+                && let Some(Some(earlier)) = self.refined.changed_tables.get(&storage)
+            {
+                let both = self
+                    .catalog
+                    .table_stored_at(storage)
+                    .zip(self.shared_table(storage));
+                let both = both.filter(|(own, shared)| {
+                    used.compatibility == Compatibility::NeedsRefit && own.is_written_like(shared)
+                });
+                tables.push((both.ok_or_else(changed_schema)?.0, &**earlier));
+            }
+        }
+        Ok(tables)
+    }
+
+    async fn refit_rows(&self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
+        let mut refits = Vec::new();
+        for (table, earlier) in self.outdated_tables()? {
+            refits.push((Refit::new(run, table, earlier, env)?, rows_of(table)));
+        }
+        let committed = self.workspace.committed();
+        for pass in RefitPass::ALL {
+            for (refit, rows) in &mut refits {
+                let mut rest: (Bytes, Bytes) = rows.clone();
+                while let Some(written) = self.workspace.next_writes(&mut rest, CHUNK).await? {
+                    refit.apply(pass, written, &committed).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Garbage collection may be done with a dropped index, so later entries would stay forever.
+    async fn delete_dropped_entries(&self, table: &Table) -> SqlResult<()> {
+        for id in 1..table.next_index {
+            if table.indexes.iter().any(|index| index.id == id) {
+                continue;
+            }
+            let mut rest = keys::entries(table.storage, id);
+            while let Some(written) = self.workspace.next_writes(&mut rest, CHUNK).await? {
+                for (key, _) in written {
+                    self.txn.delete(key).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn changed_schema() -> SqlError {
+    Refusal::Outdated
+        .error()
+        .detail("Another transaction has changed the schema.")
+}
+
+/// Turns an error about a row into a conflict, without values that only the owner may see.
+fn as_conflict(error: SqlError) -> SqlError {
+    match error.code.get(..2) {
+        Some("23") => changed_schema().detail(format!(
+            "Another transaction has changed the schema, and now: {}.",
+            error.message
+        )),
+        Some("22" | "42" | "P0") => changed_schema(),
+        _ => error,
+    }
+}

@@ -4,6 +4,7 @@
 //! earlier entry for a conflicting mode blocks it, unless
 //!
 //! - it goes ahead, because the earlier one waits for its session, directly or through others;
+//! - it is a new, firm request for a SQL row that it can share with all holders, as in PostgreSQL;
 //! - the earlier one has several keys and is younger than [`OVERTAKEN_FOR`]; or
 //! - the earlier one is not firm, and the wait is brief and older than [`LOCK_YIELDS_AFTER`].
 
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, LOCK_YIELDS_AFTER, Lock, LockMode, LockerId};
+use meridian_types::{Key, LOCK_YIELDS_AFTER, Lock, LockMode, LockerId, TableKey};
 
 use super::turns::is_turn;
 use super::{LockChange, LockStep, LockTable, MAX_WAITS, WaitId, copy, lock_bytes, obstructs};
@@ -59,6 +60,13 @@ impl Wait {
     }
 }
 
+/// Whether a lock is on a SQL row or its guard key, in one of PostgreSQL's shareable modes.
+fn is_shareable_row_lock(lock: &Lock) -> bool {
+    use LockMode::{ForKeyShare, ForNoKeyUpdate, ForShare, RowShare};
+    matches!(lock.mode, RowShare | ForKeyShare | ForShare | ForNoKeyUpdate)
+        && TableKey::parse(lock.key.as_ref()).is_some_and(|key| !key.is_control())
+}
+
 impl LockTable {
     /// Takes these locks atomically. `None` if the locker has them now.
     pub(super) fn take(&mut self, requester: Requester, locks: &[Lock]) -> Option<LockStep> {
@@ -96,7 +104,8 @@ impl LockTable {
         waits.find(|id| self.waits.get(id).is_some_and(is_same))
     }
 
-    /// Lets the requester go ahead if one of the waiters for these keys waits for its session.
+    /// Lets the requester go ahead if one of the waiters for these keys waits for its session, or
+    /// if it only joins the holders of rows.
     pub(super) fn as_upgrade(&self, mut requester: Requester, locks: &[Lock]) -> Requester {
         requester.goes_ahead |= locks.iter().any(|Lock { key, .. }| {
             let (Some(queue), Some(holders)) = (self.queues.get(key), self.holders.get(key)) else {
@@ -109,7 +118,23 @@ impl LockTable {
             };
             holders.modes_of(requester.locker.session).any(is_awaited)
         });
+        let locker = requester.locker;
+        requester.goes_ahead |=
+            requester.is_firm && locks.iter().all(|lock| self.joins_holders(locker, lock));
         requester
+    }
+
+    /// Whether an awaited row has holders, none of which conflicts with this lock.
+    fn joins_holders(&self, locker: LockerId, lock: &Lock) -> bool {
+        if !self.queues.contains_key(&lock.key) || !is_shareable_row_lock(lock) {
+            return false;
+        }
+        let holders = self.holders.get(&lock.key).into_iter();
+        let mut others = holders
+            .flat_map(|holders| holders.of(|_| true))
+            .filter(|(_, hold)| obstructs(hold.locker, locker))
+            .peekable();
+        others.peek().is_some() && others.all(|(mode, _)| !mode.conflicts_with(lock.mode))
     }
 
     /// Until when the lock is held up at least, if nothing is released; `None` if it is free.

@@ -477,3 +477,27 @@ fn mirrors_of_locks_overlap_hold_up_only_checks_and_are_not_listed() {
     range.release(2);
     assert_eq!(range.table.locked_key(&check), None);
 }
+
+#[test]
+fn only_firm_locks_on_rows_join_the_holders_ahead_of_a_waiter() {
+    let table: &[u8] = b"\xffSt\0\0\x40\0";
+    let row = [table, b"\0\0\0\x01r"].concat();
+    for (key, is_firm, passes) in [
+        (&row[..], true, true),
+        (&row[..], false, false),
+        (table, true, false),
+    ] {
+        let mut range = Range::new();
+        range.is_firm = is_firm;
+        let granted = [(1, RowShare), (2, Exclusive), (3, RowShare)].map(|(session, mode)| {
+            let step = range.apply(
+                locker(session),
+                LockAction::Take(Patiently),
+                vec![Key::from(key)],
+                mode,
+            );
+            matches!(step, LockStep::Done(_))
+        });
+        assert_eq!(granted, [true, false, passes]);
+    }
+}

@@ -152,3 +152,23 @@ async fn a_transaction_locks_the_rows_that_it_has_bulk_loaded() {
         sessions.run(script).await;
     }
 }
+
+#[tokio::test]
+async fn a_lock_that_suits_all_holders_passes_a_waiter() {
+    let script = "
+        a: BEGIN; SELECT n FROM t WHERE id = 1 FOR KEY SHARE => 10
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
+        c: SELECT n FROM t WHERE id = 1 FOR KEY SHARE => 10
+        c: SELECT n FROM t WHERE id = 1 FOR SHARE NOWAIT => 10
+        c: BEGIN; UPDATE t SET n = 11 WHERE id = 1; COMMIT
+        a: COMMIT
+        b resumes => 11
+        b: COMMIT
+        a: BEGIN; INSERT INTO child VALUES (1, 2)
+        b: BEGIN; DELETE FROM t WHERE id = 2 => waits
+        c: BEGIN; INSERT INTO child VALUES (2, 2)
+        a: ROLLBACK
+        c: COMMIT
+        b resumes => error 23503";
+    read_committed(script).await;
+}

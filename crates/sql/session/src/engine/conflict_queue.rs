@@ -210,7 +210,7 @@ impl Contender {
         locks.retain(|lock| lock.mode >= LockMode::ForAddition && is_contended(&lock.key.0));
         locks
             .iter_mut()
-            .for_each(|lock| lock.mode = LockMode::ForNoKeyUpdate);
+            .for_each(|lock| lock.mode = lock.mode.max(LockMode::ForNoKeyUpdate));
         let first = open
             .log
             .steps

@@ -172,3 +172,17 @@ async fn a_lock_that_suits_all_holders_passes_a_waiter() {
         b resumes => error 23503";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_retried_deletion_queues_behind_key_share() {
+    let script = "
+        a: BEGIN; DELETE FROM t WHERE id = 1 RETURNING n => 10
+        b: UPDATE t SET n = 11 WHERE id = 1
+        a: COMMIT => error 40001
+        b: BEGIN; SELECT n FROM t WHERE id = 1 FOR KEY SHARE => 11
+        a: BEGIN; DELETE FROM t WHERE id = 1 RETURNING n => waits
+        b: UPDATE t SET n = 12 WHERE id = 1; COMMIT
+        a resumes => 12
+        a: COMMIT";
+    by_default(script).await;
+}

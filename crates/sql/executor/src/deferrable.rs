@@ -13,12 +13,13 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::ExecutionContext;
 use super::duplicates::constraint_names;
 use super::foreign_keys::{CheckKind, PendingCheck, described_key, is_same, positions, values};
-use super::rows::index_key;
+use super::locks::Obstacle;
+use super::rows::{index_key, row_key_of};
 use super::scan::under;
 use super::write::Writer;
+use super::{ConstraintModes, ExecutionContext};
 
 /// More values than this are looked up together.
 const MANY_VALUES: usize = 16;
@@ -64,6 +65,36 @@ pub(super) fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, 
 }
 
 impl ExecutionContext {
+    /// Waits for the remover of the first duplicate that [`Self::check_deferred`] would report. If
+    /// that commits, the snapshot is outdated.
+    pub async fn await_deferred_duplicate(
+        &self,
+        modes: Option<&ConstraintModes>,
+        env: &Env,
+        is_shared: impl Fn(u32) -> bool,
+    ) -> SqlResult<()> {
+        let mut chunks = self.transaction.deferred.lock().clone().into_chunks();
+        let mut escalated = BTreeSet::new();
+        while let Some(mut checks) = chunks.next().await? {
+            checks.retain(|check| {
+                check.kind == CheckKind::Unique
+                    && modes.is_none_or(|modes| !modes.defers(check, &env.catalog))
+            });
+            for check in self.without_unique(checks, env).await? {
+                match self
+                    .check_unique(check.id, &check.values, &mut escalated, env)
+                    .await
+                {
+                    Err(error) if error.code == state::UNIQUE_VIOLATION => {
+                        return self.await_obstacles(env, is_shared).await;
+                    }
+                    checked => checked?,
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Looks up many checks of an index at once, and keeps only those that will fail.
     pub(super) async fn without_unique(
         &self,
@@ -152,13 +183,16 @@ impl ExecutionContext {
             reverse: false,
             for_update,
         };
-        let (mut pages, mut count) = (self.txn.scan(scan).await?, 0);
-        while count < 2 {
-            match pages.next().await?.len() {
-                0 => return Ok(()),
-                more => count += more,
+        let (mut pages, mut found) = (self.txn.scan(scan).await?, Vec::new());
+        while found.len() < 2 {
+            let page = pages.next().await?;
+            if page.is_empty() {
+                return Ok(());
             }
+            found.extend(page);
         }
+        let rows = found.iter().map(|(_, value)| row_key_of(table, position, value));
+        self.note_obstacles(rows.map(Obstacle::row).collect());
         let what = format!(
             "duplicate key value violates unique constraint \"{}\"",
             index.name

@@ -8,6 +8,7 @@
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `unawaited` | those of them that a statement need not await |
 //! | `group` | one request for those of several statements |
+//! | `removers` | the wait for those who remove the cause of a violation |
 //! | `tentative` | the locks that optimistic statements take on hot rows |
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
@@ -16,6 +17,7 @@ mod enforced;
 pub(crate) mod exports;
 mod group;
 mod held;
+mod removers;
 mod rows;
 mod tentative;
 mod unawaited;
@@ -37,6 +39,7 @@ pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaL
 pub use self::group::NeededLocks;
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
+pub(crate) use self::removers::Obstacle;
 pub use self::unawaited::{Premises, Reference};
 pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;

@@ -90,6 +90,7 @@ mod point_query;
 mod portal;
 mod presence;
 mod removals;
+mod removers;
 #[doc(hidden)]
 pub mod replay;
 mod replication;

@@ -19,9 +19,9 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{Key, KeyRange, Lock, LockMode};
+use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::{NeededLocks, Tenure, Waiting, lock_on, span, table_lock, wait_event};
+use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 
 /// A statement locks so many changed rows one by one.
@@ -32,11 +32,9 @@ const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
 /// Further ranges are watched together with their whole tables.
-const MAX_WATCHED: usize = 256;
+pub(super) const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
 const WATCHED_ATTEMPTS: usize = 4;
-/// Updates of an obstacle's other columns could restart a statement for ever too.
-const OBSTACLE_ATTEMPTS: usize = 8;
 
 /// The locks that a statement has yet to ask for.
 #[derive(Default)]
@@ -52,15 +50,10 @@ pub(crate) struct WriteLocks {
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
-    /// The cause of the last violation.
-    obstacle: Option<Obstacle>,
-}
-
-/// A key whose existence violates a constraint.
-struct Obstacle {
-    key: Bytes,
-    /// Conflicts with a lock of the transaction that is removing the key.
-    lock: Lock,
+    /// The causes of the last violation.
+    pub(super) obstacles: Vec<Obstacle>,
+    /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
+    pub(super) skipped: Vec<Obstacle>,
 }
 
 struct Changed {
@@ -222,47 +215,12 @@ impl ExecutionContext {
         };
     }
 
-    /// Notes the index entry or the referencing row whose existence violates a constraint.
-    pub(crate) fn note_obstacle(&self, key: Bytes) {
-        let lock = lock_on(key.clone(), LockMode::ForKeyShare);
-        self.statement.write_locks.lock().obstacle = Some(Obstacle { key, lock });
-    }
-
-    /// Notes a duplicate primary key. A lock on the row itself would wait for FOR UPDATE too.
-    pub(crate) fn note_duplicate_row(&self, key: Bytes) {
-        let lock = lock_on(keys::removal(&key), LockMode::Share);
-        self.statement.write_locks.lock().obstacle = Some(Obstacle { key, lock });
-    }
-
     /// Notes the lock for which duplicates of a row wait. Their mode and this one conflict only
     /// with each other.
     pub(crate) fn want_removal(&self, row: &[u8]) {
         if self.locking.locks_writes {
             self.want_optional_locks(vec![lock_on(keys::removal(row), LockMode::RowExclusive)]);
         }
-    }
-
-    /// After a violation: waits for the transactions that may be removing its cause, which hold a
-    /// table or the obstacle. If one of them commits, the statement is outdated.
-    pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
-        let held = &self.transaction.held;
-        let obstacle = self.statement.write_locks.lock().obstacle.take();
-        let obstacle = obstacle.filter(|Obstacle { key, .. }| {
-            self.attempt < OBSTACLE_ATTEMPTS
-                && keys::storage(key).is_some_and(&is_shared)
-                && !held.has(&lock_on(key.clone(), LockMode::ForUpdate))
-        });
-        self.want_only_tables();
-        self.lock_writes(env, None, is_shared).await?;
-        if let Some(Obstacle { key, lock }) = obstacle {
-            let (locks, mark) = (vec![lock], held.mark());
-            let watched = vec![KeyRange::point(Key(key))];
-            self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env)
-                .await?;
-            // Two statements that kept the lock would deadlock when both write the key.
-            held.release(&locks, mark).await;
-        }
-        Ok(())
     }
 
     /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.

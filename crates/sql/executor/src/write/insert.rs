@@ -167,7 +167,10 @@ impl Writer<'_> {
                         self.update_existing(key, row, update, &mut holders, &mut is_stale, results);
                     Box::pin(existing).await?
                 }
-                (Some(_), None) => None,
+                (Some(key), None) => {
+                    self.run.note_skipped(key, &self.env);
+                    None
+                }
             };
             if let Some(mut row) = written {
                 results.check_views(&row, self).await?;

@@ -13,6 +13,7 @@ mod lost;
 mod migrations;
 mod read_committed;
 mod release;
+mod removers;
 mod rights;
 mod routines;
 mod rows;

@@ -53,6 +53,9 @@ impl EngineSession {
         rerun: Rerun,
         contender: &mut Contender,
     ) -> SqlResult<Committed> {
+        if self.may_have_deferred_duplicates() {
+            Box::pin(self.await_deferred_duplicates(None)).await?;
+        }
         let mut attempt = None;
         while let Some(refused) = self.try_commit(&mut attempt).await? {
             match Box::pin(self.prepare_retry(refused, &mut attempt, rerun, contender)).await {

@@ -15,7 +15,7 @@ use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::{Plan, WriteMode};
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::{Activity, Shown};
 use meridian_sql_types::session::{CopyFormat, Execution, Portal, Prepared};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -30,6 +30,7 @@ use super::client::EngineSession;
 use super::frame::Frame;
 use super::loaded::Loaded;
 use super::plans::{Destination, Plannable};
+use super::removers::MAX_REPETITIONS;
 use super::replay::NoReplay;
 use super::statement::Command;
 use super::transaction::TransactionState;
@@ -405,10 +406,59 @@ impl EngineSession {
         if is_large {
             self.try_bulk_load(true).await?;
         }
-        match &mut self.copy {
-            Some(copy) if is_large || is_last => copy.write().await,
-            _ => Ok(()),
+        if !is_large && !is_last {
+            return Ok(());
         }
+        for _ in 0..MAX_REPETITIONS {
+            if !self.may_repeat_batch() {
+                break;
+            }
+            if Box::pin(self.try_batch()).await? {
+                return Ok(());
+            }
+        }
+        self.copy.as_mut().ok_or_else(no_copy)?.write().await
+    }
+
+    /// Whether the next rows of COPY wait for the remover of a duplicate. Routines would run twice,
+    /// and a large load should not pay for a second copy of its rows.
+    fn may_repeat_batch(&self) -> bool {
+        let (Some(copy), Some(open)) = (&self.copy, &self.open) else {
+            return false;
+        };
+        open.is_read_committed()
+            && !copy.has_triggers
+            && !open.workspace.is_large()
+            && copy.plan.main_modify().is_some_and(|modify| {
+                modify.mode != WriteMode::RowByRow && open.is_open_to_others(modify.table.storage)
+            })
+    }
+
+    /// Writes the rows that were read. `false`: a duplicate has changed, so they are unwritten
+    /// again, and the transaction has a newer snapshot.
+    async fn try_batch(&mut self) -> SqlResult<bool> {
+        let start = self.statement_start().await?;
+        let (copy, open) = self.copy.as_mut().zip(self.open.as_ref()).ok_or_else(no_copy)?;
+        let (unwritten, before) = ((copy.rows.clone(), copy.count), open.before.clone());
+        let written = match copy.write().await {
+            Err(error) if error.code == state::UNIQUE_VIOLATION => {
+                let is_shared = |storage| open.is_open_to_others(storage);
+                copy.frame.run.await_obstacles(&copy.frame.env, is_shared).await?;
+                Err(error)
+            }
+            Err(error) => return Err(error),
+            Ok(()) => Ok(()),
+        };
+        if !self.restarts(start).await? {
+            return written.map(|()| true);
+        }
+        let (copy, open) = self.copy.as_mut().zip(self.open.as_ref()).ok_or_else(no_copy)?;
+        // The plan is still that of the former snapshot.
+        if !open.before.has_permanent_objects_of(&before) {
+            return Err(Refusal::Outdated.error());
+        }
+        (copy.rows, copy.count) = unwritten;
+        Ok(false)
     }
 
     pub(super) async fn copy_finish(&mut self, failure: Option<String>) -> SqlResult<String> {

@@ -360,6 +360,16 @@ impl EngineSession {
                 Box::pin(self.engine.note_discards(open)).await?;
             }
         }
+        if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
+            let is_shared = |storage| open.is_open_to_others(storage);
+            if frame.run.has_skipped() {
+                Box::pin(frame.run.await_skipped(&frame.env, is_shared)).await?;
+            }
+            // An autocommit statement can restart here, but not for a violation in its commit.
+            if !open.locks_writes() && open.has_deferred_checks() {
+                Box::pin(frame.run.await_deferred_duplicate(None, &frame.env, is_shared)).await?;
+            }
+        }
         if let Some(upcoming) = self.block.group.upcoming.take() {
             Box::pin(self.begin_group(frame, plan, upcoming)).await?;
         }

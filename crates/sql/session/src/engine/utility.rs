@@ -362,6 +362,10 @@ impl EngineSession {
             let modes = self.block.constraints.clone();
             Box::pin(self.fire_deferred_triggers(Some(&modes))).await?;
         }
+        if !is_deferred && self.may_have_deferred_duplicates() {
+            let modes = self.block.constraints.clone();
+            Box::pin(self.await_deferred_duplicates(Some(&modes))).await?;
+        }
         if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
                 .check_deferred(

@@ -1,0 +1,184 @@
+//! Waits for the transactions that are removing a duplicate key or a referencing row.
+//!
+//! One request tries all such keys, so a statement pays one round trip if nobody removes them. It
+//! keeps none of these locks: two statements would deadlock when both go on to write the key.
+
+use bytes::Bytes;
+use futures::future::try_join;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::likeliest_key;
+use meridian_sql_types::SqlResult;
+use meridian_types::{KeyRange, Lock, LockMode, LockWait};
+
+use super::writes::MAX_WATCHED;
+use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, watch_fences};
+use crate::ExecutionContext;
+use crate::scan::under;
+
+/// Updates of an obstacle's other columns could restart a statement for ever.
+const OBSTACLE_ATTEMPTS: usize = 8;
+/// ON CONFLICT DO NOTHING waits for the removers of so many duplicates.
+const MAX_SKIPPED: usize = 1_024;
+
+/// A key whose existence violates a constraint.
+pub(crate) struct Obstacle {
+    key: Bytes,
+    /// Conflicts with a lock of the transaction that is removing the key.
+    lock: Lock,
+}
+
+impl Obstacle {
+    /// An entry of a unique index, or a referencing row.
+    pub(crate) fn entry(key: Bytes) -> Self {
+        let lock = lock_on(key.clone(), LockMode::ForKeyShare);
+        Self { key, lock }
+    }
+
+    /// A duplicate row. A lock on the row itself would wait for FOR UPDATE too.
+    pub(crate) fn row(key: Bytes) -> Self {
+        let lock = lock_on(keys::removal(&key), LockMode::Share);
+        Self { key, lock }
+    }
+
+    /// Includes the locked key, so that one call to their owner serves both.
+    fn watched(&self) -> KeyRange {
+        span(under(self.key.clone()))
+    }
+}
+
+impl ExecutionContext {
+    /// Notes the causes of a violation.
+    pub(crate) fn note_obstacles(&self, obstacles: Vec<Obstacle>) {
+        self.statement.write_locks.lock().obstacles = obstacles;
+    }
+
+    /// Notes the index entry or the referencing row whose existence violates a constraint.
+    pub(crate) fn note_obstacle(&self, key: Bytes) {
+        self.note_obstacles(vec![Obstacle::entry(key)]);
+    }
+
+    /// Notes a duplicate primary key.
+    pub(crate) fn note_duplicate_row(&self, key: Bytes) {
+        self.note_obstacles(vec![Obstacle::row(key)]);
+    }
+
+    /// Notes the row because of which ON CONFLICT DO NOTHING skips a new one.
+    pub(crate) fn note_skipped(&self, row: Bytes, env: &Env) {
+        let skipped = &mut self.statement.write_locks.lock().skipped;
+        if skipped.len() < MAX_SKIPPED && has_firm_locks(&env.context) {
+            skipped.push(Obstacle::row(row));
+        }
+    }
+
+    /// Whether [`Self::await_skipped`] has anything to do.
+    pub fn has_skipped(&self) -> bool {
+        !self.statement.write_locks.lock().skipped.is_empty()
+    }
+
+    /// After a violation: waits for the transactions that may be removing its cause, which hold a
+    /// table or the obstacle. If one of them commits, the statement is outdated.
+    pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
+        let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
+        let obstacles = self.removable(obstacles, &is_shared);
+        self.want_only_tables();
+        // The holder of a table removes rows without their locks, so the table comes first.
+        self.lock_writes(env, None, is_shared).await?;
+        let busy = self.busy_obstacles(obstacles, true, env).await?;
+        self.await_busy(busy, env).await
+    }
+
+    /// The same for a statement that has its tables, and keeps its earlier writes.
+    pub async fn await_obstacles(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
+        let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
+        let obstacles = self.removable(obstacles, is_shared);
+        let busy = self.busy_obstacles(obstacles, true, env).await?;
+        self.await_busy(busy, env).await
+    }
+
+    /// The same for the duplicates of skipped rows. It asks for the locks of the written rows
+    /// meanwhile, so that [`Self::lock_writes`] needs no second round trip.
+    pub async fn await_skipped(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
+        let skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
+        let skipped = self.removable(skipped, &is_shared);
+        if skipped.is_empty() {
+            return Ok(());
+        }
+        let NeededLocks { locks, watched } = self.needed_locks(is_shared).unwrap_or_default();
+        let mark = self.transaction.held.mark();
+        let written = self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env);
+        // Skipped rows are often busy ones, whose updates would restart each attempt.
+        let tried = self.busy_obstacles(skipped, self.attempt == 0, env);
+        let ((), busy) = try_join(written, tried).await?;
+        if !busy.is_empty() {
+            // The remover may yet write keys that PostgreSQL would not have reached.
+            self.transaction.held.release(&locks, mark).await;
+        }
+        self.await_busy(busy, env).await
+    }
+
+    /// Those that another transaction could remove.
+    fn removable(&self, mut obstacles: Vec<Obstacle>, is_shared: impl Fn(u32) -> bool) -> Vec<Obstacle> {
+        obstacles.retain(|Obstacle { key, .. }| {
+            self.attempt < OBSTACLE_ATTEMPTS
+                && keys::storage(key).is_some_and(&is_shared)
+                && !self
+                    .transaction
+                    .held
+                    .has(&lock_on(key.clone(), LockMode::ForUpdate))
+        });
+        obstacles
+    }
+
+    /// Those that a remover has locked. `watches`: a change of any makes the statement outdated.
+    async fn busy_obstacles(
+        &self,
+        mut obstacles: Vec<Obstacle>,
+        watches: bool,
+        env: &Env,
+    ) -> SqlResult<Vec<Obstacle>> {
+        if obstacles.is_empty() || self.locking.snapshot.is_none() {
+            return Ok(Vec::new());
+        }
+        let locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
+        let mut watched = Vec::new();
+        if watches {
+            watched.extend(obstacles.iter().take(MAX_WATCHED).map(Obstacle::watched));
+            watch_fences(locks.iter(), &mut watched);
+        }
+        let waiting = Waiting {
+            wait: LockWait::Never {
+                wanted: locks.len(),
+                unchanged_since: None,
+            },
+            ..Waiting::of(&env.context)
+        };
+        let (holder, key) = (self.session.locks.new_holder(), likeliest_key(&locks));
+        let Some(grant) = holder.take(locks, watched, waiting).await? else {
+            return Ok(Vec::new());
+        };
+        holder.release_all().await;
+        self.note_grant(&grant, key);
+        let mut positions = 0..;
+        obstacles.retain(|_| {
+            positions
+                .next()
+                .is_some_and(|at| grant.taken.binary_search(&at).is_err())
+        });
+        Ok(obstacles)
+    }
+
+    /// Waits for one at a time, because its remover may yet lock the others.
+    async fn await_busy(&self, mut busy: Vec<Obstacle>, env: &Env) -> SqlResult<()> {
+        let held = &self.transaction.held;
+        while !busy.is_empty() {
+            let first = busy.remove(0);
+            let (watched, locks, mark) = (vec![first.watched()], vec![first.lock], held.mark());
+            self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env)
+                .await?;
+            held.release(&locks, mark).await;
+            busy = self.busy_obstacles(busy, true, env).await?;
+        }
+        Ok(())
+    }
+}

@@ -118,6 +118,12 @@ fn single() -> Vec<Case> {
         // The mirrors of `scattered` can be asked only after the grant (R36).
         case("LOCK TABLE of two, ROLLBACK", [2, 2], rolled_back([tables])).after(FirstCost::IdleRange),
         case("LOCK TABLE of two, insert", [3, 3], committed([tables, insert])),
+        // Both are for taking the lock: its grant, and the commit of its record.
+        case(
+            "session advisory lock, unlock",
+            [2, 2],
+            each(["SELECT pg_advisory_lock(#)", "SELECT pg_advisory_unlock(#)"]),
+        ),
         case("advisory lock, ROLLBACK", [1, 1], rolled_back([advisory])),
         case("advisory lock, insert", [2, 2], committed([advisory, insert])),
         case(

@@ -145,3 +145,17 @@ async fn names_are_hashed_to_keys() {
         b: SELECT pg_try_advisory_lock(hashtext('room')), pg_try_advisory_lock(hashtext('hall')) => f|t";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn an_unawaited_release_precedes_the_next_requests() {
+    // The update commits only if the session has its record.
+    let script = "
+        a: SELECT pg_advisory_lock(1)
+        a: SELECT pg_advisory_unlock(1) => t
+        a: SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = $a => 0
+        b: SELECT pg_try_advisory_lock(1) => t
+        b: SELECT pg_advisory_unlock(1), pg_try_advisory_lock(1) => t|t
+        a: SELECT pg_try_advisory_lock(1) => f
+        b: UPDATE t SET n = 0 WHERE id = 1";
+    Sessions::with_far_owner().await.run(script).await;
+}

@@ -21,6 +21,8 @@ pub const CONCURRENT: u32 = u32::MAX - 1;
 /// The same, also for a release, but owners in other regions are not awaited. The answer names
 /// their locks. Nodes that do not know these two values await each owner.
 pub const UNAWAITED: u32 = u32::MAX - 2;
+/// How many requests the owners relay for one request for locks (R36).
+pub const MAX_RELAYED: usize = 64;
 
 impl From<KeyRange> for v1::KeySpan {
     fn from(range: KeyRange) -> Self {

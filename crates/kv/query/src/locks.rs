@@ -14,6 +14,7 @@
 //! | `request` | checks a request, and splits it by range |
 //! | `concurrent` | tries all ranges at once, or does not await those of other regions |
 //! | `owner` | one call to the owner of a range |
+//! | `relay` | has a far owner send what must follow its grant |
 //! | `listing` | the locks of all ranges, and the search for deadlocks in them |
 //! | `deadlock` | decides which member of a cycle gives up |
 
@@ -21,6 +22,7 @@ mod concurrent;
 mod deadlock;
 mod listing;
 mod owner;
+mod relay;
 mod request;
 
 use std::time::Duration;
@@ -207,7 +209,12 @@ impl Processor {
             if is_try && wanted == 0 && step.watched.is_empty() {
                 continue;
             }
-            let answer = self.ask_step(request, step, wanted, limits).await?;
+            let is_last = rest.as_slice().is_empty();
+            let relayed = is_last
+                .then(|| self.relayed(map, request, step, &watches, 1))
+                .flatten();
+            let part = step.request(request, wanted);
+            let (answer, is_complete) = self.ask_relaying(step, part, relayed, limits).await?;
             if answer.status() != Status::Done {
                 return Ok(unfinished(whole, answer, is_try));
             }
@@ -219,8 +226,11 @@ impl Processor {
                 true => whole.taken.extend(answer.taken.iter().filter_map(position)),
                 false => whole.taken.extend(&step.positions),
             }
-            if rest.as_slice().is_empty() {
-                watches = request::with_copies(map, request, &whole.taken[before..], watches);
+            if is_last {
+                watches = match is_complete {
+                    true => Vec::new(),
+                    false => request::with_copies(map, request, &whole.taken[before..], watches),
+                };
                 break;
             }
             self.copy_to_mirrors(map, request, &whole.taken[before..], limits)

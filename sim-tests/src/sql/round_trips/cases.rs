@@ -115,9 +115,9 @@ fn single() -> Vec<Case> {
             [1, 1],
             rolled_back(["LOCK TABLE stock, item"]),
         ),
-        // The mirrors of `scattered` can be asked only after the grant (R36).
-        case("LOCK TABLE of two, ROLLBACK", [2, 2], rolled_back([tables])).after(FirstCost::IdleRange),
-        case("LOCK TABLE of two, insert", [3, 3], committed([tables, insert])),
+        // The owner of `scattered` asks its mirrors after the grant (R36).
+        case("LOCK TABLE of two, ROLLBACK", [1, 1], rolled_back([tables])).after(FirstCost::IdleRange),
+        case("LOCK TABLE of two, insert", [2, 2], committed([tables, insert])),
         // Both are for taking the lock: its grant, and the commit of its record.
         case(
             "session advisory lock, unlock",

@@ -236,7 +236,9 @@ fn known(answer: Option<decision::Result>) -> Option<Option<u64>> {
         decision::Result::Refused(_) => Some(None),
         // Requests of this kind get neither of the last two answers.
         decision::Result::Unknown(_) | decision::Result::Decided(_) | decision::Result::Voted(_) => None,
-        decision::Result::Locked(_) | decision::Result::Locks(_) => panic!("no lock was asked for"),
+        decision::Result::Locked(_) | decision::Result::Locks(_) | decision::Result::Relayed(_) => {
+            panic!("no lock was asked for")
+        }
     }
 }
 

@@ -136,6 +136,7 @@ impl Processor {
                     | decision::Result::Decided(_)
                     | decision::Result::Voted(_)
                     | decision::Result::Locked(_)
+                    | decision::Result::Relayed(_)
                     | decision::Result::Locks(_),
                 )
                 | None,

@@ -83,13 +83,16 @@ impl Processor {
     ) -> Result<LockResponse, Failed> {
         let (is_try, trial) = (request.action() == Action::Try, trial(request));
         let watches = request::watch_concurrently(map, request, &mut steps);
-        let calls = steps
-            .iter()
-            .map(|step| self.ask_step(&trial, step, trial.wanted, limits));
+        let calls = steps.iter().map(|step| {
+            let relayed = self.relayed(map, request, step, &watches, steps.len());
+            self.ask_relaying(step, step.request(&trial, trial.wanted), relayed, limits)
+        });
         let answers = join_all(calls).await;
         let mut whole = response(Status::Done);
+        let mut are_complete = true;
         for (step, answer) in steps.iter().zip(answers) {
-            let answer = answer?;
+            let (answer, is_complete) = answer?;
+            are_complete &= is_complete;
             if answer.status() == Status::Done {
                 merge(&mut whole, &answer);
                 let taken = answer.taken.iter();
@@ -104,7 +107,10 @@ impl Processor {
         if !is_try && whole.taken.len() < request.locks.len() {
             return self.queue_after_trial(map, request, whole, limits).await;
         }
-        let watches = request::with_copies(map, request, &whole.taken, watches);
+        let watches = match are_complete {
+            true => Vec::new(),
+            false => request::with_copies(map, request, &whole.taken, watches),
+        };
         self.add_watches(request, whole, &watches, limits).await
     }
 

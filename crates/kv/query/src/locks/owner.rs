@@ -7,7 +7,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{RangeLockRequest, decision};
+use meridian_rpc::internal::{RangeLockRequest, RelayedLockRequest, decision};
 use meridian_rpc::owner::Owner;
 use meridian_rpc::v1::{ListLocksRequest, LockEntry, LockRequest, LockResponse};
 use meridian_types::StreamId;
@@ -42,7 +42,7 @@ impl Failed {
     }
 }
 
-fn unexpected() -> Failed {
+pub(super) fn unexpected() -> Failed {
     Failed::ForGood(KvError::internal("an adjudicator sent an unexpected answer"))
 }
 
@@ -56,7 +56,7 @@ impl Processor {
         deadline: Instant,
     ) -> Result<LockResponse, Failed> {
         match self
-            .ask_owner(stream, Request::Lock(request), wait, deadline)
+            .ask_owner(stream, Request::Lock(request), Vec::new(), wait, deadline)
             .await?
         {
             decision::Result::Locked(response) => Ok(response),
@@ -92,6 +92,7 @@ impl Processor {
             stream: stream.0,
             wait_ms: 0,
             request: Some(Request::Lock(request())),
+            relayed: Vec::new(),
         };
         let until = Instant::now() + Duration::from_millis(self.config.outcome_attempt_ms);
         let (adjudicators, owners) = (self.adjudicators.clone(), self.owners.clone());
@@ -118,16 +119,20 @@ impl Processor {
         deadline: Instant,
     ) -> Result<Vec<LockEntry>, Failed> {
         let request = Request::List(request);
-        match self.ask_owner(stream, request, Instant::now(), deadline).await? {
+        match self
+            .ask_owner(stream, request, Vec::new(), Instant::now(), deadline)
+            .await?
+        {
             decision::Result::Locks(response) => Ok(response.entries),
             _ => Err(unexpected()),
         }
     }
 
-    async fn ask_owner(
+    pub(super) async fn ask_owner(
         &self,
         stream: StreamId,
         request: Request,
+        relayed: Vec<RelayedLockRequest>,
         wait: Instant,
         deadline: Instant,
     ) -> Result<decision::Result, Failed> {
@@ -145,6 +150,7 @@ impl Processor {
             stream: stream.0,
             wait_ms: u64::try_from(wait.as_millis()).unwrap_or_default(),
             request: Some(request),
+            relayed,
         };
         let silence = Duration::from_millis(self.config.outcome_attempt_ms);
         let until = deadline.min(now + wait + silence);

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Mutex, Once};
 
 use tracing::field::Field;
+use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
@@ -20,6 +21,9 @@ struct GroupLog;
 impl Subscriber for GroupLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target() == "meridian_sql::engine::group"
+    }
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::DEBUG)
     }
     fn event(&self, event: &Event<'_>) {
         let mut fields = BTreeMap::new();
@@ -40,7 +44,11 @@ impl Subscriber for GroupLog {
 /// Runs a script in which the first group of `b` must get the locks of so many later statements.
 async fn run(script: &str, later: usize) {
     static INSTALL: Once = Once::new();
-    INSTALL.call_once(|| tracing::subscriber::set_global_default(GroupLog).unwrap());
+    INSTALL.call_once(|| {
+        tracing::subscriber::set_global_default(GroupLog).unwrap();
+        // Another test may have reached the event during that call, and cached it as disabled.
+        tracing::callsite::rebuild_interest_cache();
+    });
     let mut sessions = Sessions::with_far_owner().await;
     let pid = answer(sessions.client("b"), "SELECT pg_backend_pid()").await;
     sessions.run(script).await;

@@ -1,7 +1,7 @@
 //! Which locks on tables and views a schema change needs.
 //!
-//! They are PostgreSQL's, except that a table with a new version needs at least SHARE ROW
-//! EXCLUSIVE: its writers check that version, and two changes of one descriptor cannot be merged.
+//! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
+//! writers, which check that version.
 //! So is their order: the named relations come first, and then those that the change reaches.
 
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ impl Ddl<'_> {
     pub(super) fn note_locks(&self, statement: &ast::Ddl, named: Vec<(Oid, LockMode)>) {
         // On an older node, a new version also fails the holders of rows.
         let for_version = match Feature::WeakLocks.is_enabled(&*self.run.txn) {
+            true if self.tag == "ALTER DOMAIN" || named.iter().any(|(_, mode)| *mode == Share) => Share,
             true => ShareRowExclusive,
             false => Exclusive,
         };
@@ -76,11 +77,14 @@ impl Ddl<'_> {
 
     /// The same for a statement that has found violating rows, which a writer may be repairing.
     pub(super) fn note_locks_after_violation(&self, named: Vec<(Oid, LockMode)>) {
-        let locks = named.into_iter().map(|(relation, mode)| {
-            // The next attempt would have to upgrade SHARE, which could deadlock.
-            SchemaLock::Relation(relation, if mode == Share { ShareRowExclusive } else { mode })
-        });
-        self.run.transaction.locks.add_schema_locks(locks);
+        let locks = &self.run.transaction.locks;
+        for (relation, mode) in named {
+            locks.add_schema_locks([SchemaLock::Relation(relation, mode)]);
+            if mode == Share {
+                // Otherwise the next attempt would wait for its turn while it holds the table.
+                locks.add_schema_locks([SchemaLock::Descriptor(relation, LockMode::ForKeyShare)]);
+            }
+        }
     }
 
     fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {

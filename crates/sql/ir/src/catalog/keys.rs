@@ -533,6 +533,12 @@ pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
 }
 
+/// A key that is only locked: by a transaction that changes the table's descriptor under SHARE.
+/// That mode admits a second change, and two changes of one descriptor cannot be merged.
+pub fn change_turn(storage: u32) -> Bytes {
+    lock_marker(storage, u64::MAX - 1)
+}
+
 /// The lowest number for the markers of a mode. They follow the markers of rows, in an order that
 /// keeps those of conflicting modes together.
 pub fn first_marker(mode: LockMode) -> u64 {

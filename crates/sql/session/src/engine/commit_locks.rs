@@ -6,6 +6,8 @@
 //! A schema change that writes all keys that it would lock first tries a *cautious* commit, which
 //! passes only if nobody holds them. That saves a round trip.
 
+mod turn;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +19,7 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
+pub(super) use self::turn::take_for_change;
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
 use super::locks::new_parents;
@@ -88,12 +91,24 @@ impl TransactionState {
 
     /// The locks at the owners for those that schema changes have noted, in the order of waiting.
     fn schema_locks(&self, noted: Vec<SchemaLock>) -> Vec<Lock> {
+        let described = noted.iter().filter_map(|lock| match lock {
+            SchemaLock::Descriptor(oid, _) => Some(*oid),
+            SchemaLock::Relation(..) => None,
+        });
+        let changed: BTreeSet<_> = described.collect();
         let mut locks = Vec::new();
         for lock in noted {
-            let (SchemaLock::Relation(oid, mode) | SchemaLock::Descriptor(oid, mode)) = lock;
+            let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock;
             let Some((storage, _)) = lock_target(&self.before, oid) else {
                 continue;
             };
+            if mode == LockMode::Share && changed.contains(&oid) {
+                if self.may_change_under_share(storage) {
+                    locks.push(lock_on(keys::change_turn(storage), LockMode::ForUpdate));
+                } else {
+                    mode = LockMode::ShareRowExclusive;
+                }
+            }
             locks.push(match lock {
                 SchemaLock::Relation(..) => table_lock(storage, mode),
                 SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
@@ -115,7 +130,17 @@ impl TransactionState {
         locks
     }
 
-    /// READ COMMITTED: waits for the locks of the schema changes of a statement, in one request.
+    /// Whether SHARE is enough for a change of this table. Its commit then passes the other holders
+    /// of SHARE (R24), so all its writes to the table must wait for them first.
+    fn may_change_under_share(&self, storage: u32) -> bool {
+        match self.locks_writes() {
+            true => !self.has_written(storage),
+            // The deferred triggers of any table may write this one.
+            false => self.is_read_committed() && self.scope.written_tables.lock().is_empty(),
+        }
+    }
+
+    /// READ COMMITTED: waits for the locks of the schema changes of a statement.
     /// `is_concurrent`: the statement has CONCURRENTLY, so new writers must not wait with it.
     pub(super) async fn lock_changed_tables(&self, context: &Context, is_concurrent: bool) -> SqlResult<()> {
         let locks = self.schema_locks(self.scope.locks.take_schema_locks());
@@ -135,10 +160,7 @@ impl TransactionState {
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(context);
-        let grant = match is_concurrent {
-            true => held.take_intermittently(locks, watched, waiting).await?,
-            false => held.take(locks, watched, waiting).await?,
-        };
+        let grant = take_for_change(held, locks, watched, waiting, is_concurrent).await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
         }
@@ -233,10 +255,11 @@ impl TransactionState {
     }
 }
 
-/// Whether a lock is on a gate or in the catalog. The holder of a table may need these, so they
-/// must not be held while the table is waited for.
+/// Whether a lock is on a gate, a turn or the catalog. The holder of a table may need these, so
+/// they must not be held while the table is waited for.
 fn follows_table(lock: &Lock) -> bool {
-    keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
+    keys::storage(&lock.key.0)
+        .is_none_or(|storage| [share_gate(storage), keys::change_turn(storage)].contains(&lock.key.0))
 }
 
 /// Whether a key is locked in the modes of tables, which can hold up its checks too.

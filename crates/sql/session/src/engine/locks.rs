@@ -32,6 +32,7 @@ use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockMode, LockWait};
 
+use super::commit_locks::take_for_change;
 use super::transaction::TransactionState;
 
 /// How many locked rows are read in one batch.
@@ -324,10 +325,8 @@ impl TransactionState {
         };
         let mut locks = Vec::new();
         for storage in storages {
-            locks.push(table_lock(
-                *storage,
-                self.mode_for_cluster(LockMode::ShareRowExclusive),
-            ));
+            locks.push(table_lock(*storage, self.mode_for_cluster(LockMode::Share)));
+            locks.push(lock_on(keys::change_turn(*storage), LockMode::ForUpdate));
             let descriptor = self
                 .shared_table(*storage)
                 .map(|table| keys::descriptor(table.oid));
@@ -339,7 +338,7 @@ impl TransactionState {
             timeout_ms: 0,
         };
         let held = &self.scope.held;
-        let grant = held.take_intermittently(locks, Vec::new(), waiting).await?;
+        let grant = take_for_change(held, locks, Vec::new(), waiting, true).await?;
         held.prepare_commit(&*self.txn);
         let outdated = grant
             .map(|grant| grant.newest.0)

@@ -1,6 +1,6 @@
 //! Crosses schema changes with the modes of LOCK TABLE. `schema_locks.txt` has the verdicts.
 
-use super::script::Sessions;
+use super::script::{Sessions, read_committed};
 
 const MODES: [&str; 8] = [
     "ACCESS SHARE",
@@ -15,7 +15,9 @@ const MODES: [&str; 8] = [
 
 /// Runs each statement while another session holds all modes that it passes, and at first also the
 /// weakest one that it waits for. A request that conflicts with that one conflicts with the others.
-async fn cross(mut sessions: Sessions, is_postgres: bool) {
+/// `waiting`: the verdicts with which these sessions wait.
+async fn cross(mut sessions: Sessions, waiting: &str) {
+    let is_postgres = waiting.contains('p');
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/waits/schema_locks.txt");
     let cases = std::fs::read_to_string(path).unwrap();
     for line in cases
@@ -26,7 +28,7 @@ async fn cross(mut sessions: Sessions, is_postgres: bool) {
             sessions.run(&format!("b: {line}")).await;
             continue;
         };
-        let waits = |verdict| verdict == 'X' || verdict == if is_postgres { 'p' } else { 'm' };
+        let waits = |verdict: char| waiting.contains(verdict);
         let locks = |is_awaited: bool| {
             let modes = MODES.iter().zip(verdicts.chars());
             modes
@@ -52,14 +54,79 @@ async fn cross(mut sessions: Sessions, is_postgres: bool) {
 
 #[tokio::test]
 async fn schema_changes_wait_for_table_locks_by_default() {
-    cross(Sessions::by_default().await, false).await;
+    cross(Sessions::by_default().await, "Xmd").await;
 }
 
 #[tokio::test]
 async fn schema_changes_wait_for_table_locks_under_read_committed() {
     cross(
         Sessions::read_committed().await,
-        std::env::var("POSTGRES").is_ok(),
+        if std::env::var("POSTGRES").is_ok() {
+            "Xp"
+        } else {
+            "Xm"
+        },
     )
     .await;
+}
+
+/// ROLLBACK TO rules out a replay, which would hide a conflict.
+#[tokio::test]
+async fn a_new_index_and_a_holder_of_share_commit_in_either_order() {
+    let script = "
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK t IN SHARE MODE
+        b: CREATE UNIQUE INDEX ON t ((n > 0)) => error 23505
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE INDEX ON t (n, u)
+        b: SELECT mode FROM pg_locks WHERE pid = $b AND relation = 't'::regclass => ShareLock
+        a: COMMIT
+        b: COMMIT
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE UNIQUE INDEX ON t (n)
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK t IN SHARE MODE
+        a: INSERT INTO t VALUES (5, 50) => waits
+        b: COMMIT
+        a resumes
+        a: COMMIT
+        c: INSERT INTO t VALUES (6, 50) => error 23505";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn an_online_build_ends_beside_a_holder_of_share() {
+    let script = "
+        a: INSERT INTO child SELECT generate_series(1, 2100)
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK child IN SHARE MODE
+        b: CREATE INDEX ON child (parent)
+        a: COMMIT";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_writes_after_a_new_index_wait_for_a_holder_of_share() {
+    let change = "CREATE INDEX ON t (n); UPDATE t SET n = n + 1";
+    let scripts = [
+        format!("BEGIN; {change}; COMMIT"),
+        format!("DO 'BEGIN {change}; END'"),
+    ]
+    .map(|change| {
+        format!(
+            "
+            a: BEGIN; LOCK t IN SHARE MODE
+            b: {change} => waits
+            a: COMMIT
+            b resumes"
+        )
+    });
+    read_committed(&scripts.concat()).await;
+}
+
+#[tokio::test]
+async fn a_writer_creates_an_index_ahead_of_one_that_waits_for_it() {
+    let script = "
+        a: BEGIN; LOCK t IN ROW EXCLUSIVE MODE
+        b: BEGIN; CREATE UNIQUE INDEX ON t (n) => waits
+        a: CREATE INDEX ON t (n, u); INSERT INTO t VALUES (5, 50); COMMIT
+        b resumes
+        b: COMMIT
+        c: INSERT INTO t VALUES (6, 50) => error 23505";
+    read_committed(script).await;
 }

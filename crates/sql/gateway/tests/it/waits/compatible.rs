@@ -233,6 +233,33 @@ async fn a_writer_follows_unique_constraints_that_come_and_go() {
 }
 
 #[tokio::test]
+async fn a_refit_reads_large_values_unless_another_writer_has_replaced_them() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: CREATE TABLE x AS SELECT 1 AS n, repeat('a', 200000) AS body
+        a: {BEGIN}; UPDATE x SET body = body || 'b'
+        b: CREATE INDEX ON x (length(body))
+        a: COMMIT
+        a: {BEGIN}; UPDATE x SET n = 2"
+    );
+    sessions.run(&script).await;
+    // With a token, the refit precedes the check of the row.
+    sessions
+        .client("a")
+        .batch_execute("SHOW meridian.commit_token")
+        .await
+        .unwrap();
+    sessions.verify().await;
+    let script = "
+        b: UPDATE x SET body = ''
+        b: CREATE INDEX ON x (n)
+        a: COMMIT => error 40001";
+    sessions.run(script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
 async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
     let script = format!(
         "

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use meridian_sql_executor::{Effects, ExecutionContext, Refit, RefitPass, SequenceState};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_types::error::Refusal;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
@@ -118,6 +118,8 @@ fn as_conflict(error: SqlError) -> SqlError {
             error.message
         )),
         Some("22" | "42" | "P0") => changed_schema(),
+        // Another writer of the row has deleted a large value that this version has kept.
+        _ if error.code == state::DATA_CORRUPTED => changed_schema(),
         _ => error,
     }
 }

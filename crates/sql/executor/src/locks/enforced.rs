@@ -46,6 +46,8 @@ struct State {
     uses: Vec<TableUse>,
     /// The storage ids of the tables whose written rows lack a refit.
     unfitted: BTreeSet<u32>,
+    /// Whether a savepoint precedes the last refit.
+    is_refit_undoable: bool,
     read: BTreeSet<u32>,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
@@ -99,6 +101,12 @@ impl State {
     fn table_use(&mut self, storage: u32, mode: LockMode) -> Option<&mut TableUse> {
         let mut uses = self.uses.iter_mut();
         uses.rfind(|used| (used.lock.storage, used.lock.mode) == (storage, mode))
+    }
+
+    fn require_refit(&mut self) {
+        let uses = self.uses.iter();
+        let unfitted = uses.filter(|used| used.compatibility == Compatibility::NeedsRefit);
+        self.unfitted = unfitted.map(|used| used.lock.storage).collect();
     }
 
     /// A statement relies on a table's indexes. If they lack its rows, a refit would come too late.
@@ -273,17 +281,33 @@ impl Locks {
         for used in &mut uses {
             used.compatibility = compare(used).max(used.compatibility);
         }
-        let mut state = self.0.lock();
-        let unfitted = uses
-            .iter()
-            .filter(|used| used.compatibility == Compatibility::NeedsRefit);
-        state.unfitted = unfitted.map(|used| used.lock.storage).collect();
-        state.uses = uses;
+        self.0.lock().uses = uses;
     }
 
-    /// The commit refits all rows before it reads any.
-    pub fn begin_refit(&self) {
-        self.0.lock().unfitted.clear();
+    /// Its statements use the compared catalog from now on, whose new indexes lack its rows.
+    pub fn require_refit(&self) {
+        self.0.lock().require_refit();
+    }
+
+    /// Whether an index that its statements can use may lack its rows.
+    pub fn has_unfitted_rows(&self) -> bool {
+        !self.0.lock().unfitted.is_empty()
+    }
+
+    /// All indexes have its rows. `is_undoable`: until it rolls back to a savepoint.
+    pub fn note_refit(&self, is_undoable: bool) {
+        let mut state = self.0.lock();
+        state.unfitted.clear();
+        state.is_refit_undoable = is_undoable;
+    }
+
+    /// Its rows do not fit the new indexes, so only a replay can commit.
+    pub fn abandon_refit(&self) {
+        let mut state = self.0.lock();
+        while let Some(storage) = state.unfitted.first().copied() {
+            state.rely_on_indexes(storage);
+            state.unfitted.remove(&storage);
+        }
     }
 
     /// Records what a writer does to the rows of its table.
@@ -403,6 +427,9 @@ impl Locks {
         state.markers.truncate(markers);
         state.schema.truncate(schema);
         state.uses.truncate(uses);
+        if state.is_refit_undoable {
+            state.require_refit();
+        }
         state.strongest.clear();
         for (position, row) in state.rows.iter_mut().enumerate() {
             row.is_written = false;

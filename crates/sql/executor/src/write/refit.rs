@@ -138,7 +138,7 @@ impl<'r> Refit<'r> {
     }
 
     /// As in `claims`, a row gives up only its own entry, and each key is written. But a row may
-    /// hold its entry already, if a later statement has inserted it.
+    /// hold its entry already, from a later statement or an earlier refit.
     async fn write_unique(&self, pass: RefitPass, entries: Vec<Entry>) -> SqlResult<()> {
         let txn = &*self.writer.run.txn;
         let wanted: Vec<Bytes> = entries.iter().map(|entry| entry.key.clone()).collect();

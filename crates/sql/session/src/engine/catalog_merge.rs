@@ -21,6 +21,7 @@ impl TransactionState {
             return latest.version == before.version;
         }
         self.compare_definitions(latest);
+        self.scope.locks.require_refit();
         self.replace_catalogs(|own| match own.version == before.version {
             true => Some(latest.clone()),
             false => catalog::merge(&before, own, latest, &mentioned).map(Arc::new),

@@ -260,6 +260,21 @@ async fn a_refit_reads_large_values_unless_another_writer_has_replaced_them() {
 }
 
 #[tokio::test]
+async fn a_writer_that_finds_a_new_table_still_passes_a_new_index() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: {BEGIN}; UPDATE t SET n = 11 WHERE id = 1
+        b: CREATE INDEX ON t (n); CREATE TABLE x (n int)
+        a: SELECT n FROM x
+        a: UPDATE t SET n = 12 WHERE n = 11; COMMIT
+        b: SELECT id FROM t WHERE n = 12 => 1"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
 async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
     let script = format!(
         "

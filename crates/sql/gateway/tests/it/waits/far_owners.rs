@@ -125,7 +125,24 @@ async fn a_replay_compares_only_the_queries_after_the_first_write() {
 }
 
 #[tokio::test]
-async fn only_inserts_may_use_an_index_that_lacks_earlier_rows() {
+async fn later_statements_find_earlier_rows_in_a_new_index() {
+    let script = "
+        b: SET enable_seqscan = off
+        a: BEGIN; CREATE UNIQUE INDEX ON item (parent)
+        b: BEGIN; INSERT INTO item (parent) VALUES (1), (2)
+        b: SAVEPOINT s
+        a: COMMIT
+        b: SELECT parent FROM item WHERE parent = 1 => 1
+        b: ROLLBACK TO s
+        b: UPDATE item SET parent = 3 WHERE parent = 1 RETURNING parent => 3
+        b: DELETE FROM item WHERE parent = 2
+        b: COMMIT
+        a: SELECT parent FROM item => 3";
+    run(script).await;
+}
+
+#[tokio::test]
+async fn earlier_rows_must_fit_a_new_unique_index() {
     let script = "
         a: BEGIN; CREATE UNIQUE INDEX ON item (parent)
         b: BEGIN; INSERT INTO item (parent) VALUES (1)

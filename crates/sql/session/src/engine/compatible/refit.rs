@@ -2,11 +2,14 @@
 //!
 //! The refit belongs to one attempt to commit, so a redo undoes and repeats it. It may take the old
 //! rows from that attempt's snapshot: if one has changed since it was written, the commit fails.
+//!
+//! Under READ COMMITTED, statements may use a new index before the commit, so its entries are also
+//! written before them. Repeating that changes nothing.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, ExecutionContext, Refit, RefitPass, SequenceState};
+use meridian_sql_executor::{Effects, Refit, RefitPass, SequenceState};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::{Refusal, state};
@@ -14,11 +17,39 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use crate::engine::Engine;
+use crate::engine::client::EngineSession;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
 /// How many written keys are handled in one batch.
 const CHUNK: usize = 256;
+
+impl EngineSession {
+    /// Between statements: adds the written rows to the indexes that a new snapshot has brought.
+    pub(in crate::engine) async fn refit_entries(&mut self) -> SqlResult<()> {
+        let Some(open) = self
+            .open
+            .as_ref()
+            .filter(|open| open.scope.locks.has_unfitted_rows())
+        else {
+            return Ok(());
+        };
+        let passes = [RefitPass::Remove, RefitPass::Add];
+        // The rows may precede SET TRANSACTION READ ONLY.
+        open.workspace.set_read_only(false);
+        let refitted = self
+            .engine
+            .refit_rows(open, &passes, &self.context, &self.sequences)
+            .await;
+        open.workspace.set_read_only(self.refuses_all_writes());
+        match refitted.map_err(as_conflict) {
+            Ok(()) => open.scope.locks.note_refit(!open.savepoints.is_empty()),
+            Err(error) if error.refusal() == Some(&Refusal::Outdated) => open.scope.locks.abandon_refit(),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
 
 impl Engine {
     /// Fails with [`Refusal::Outdated`] if the rows do not fit. Those of a replay still may.
@@ -28,15 +59,41 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        let env = Env::new(context.clone(), open.catalog.clone());
-        let mut run = self.new_run(open, sequences, Effects::default());
-        // The commit follows immediately, and validates what the checks read.
-        run.locking.locks_writes = false;
-        open.scope.locks.begin_refit();
-        open.refit_rows(&run, &env).await.map_err(as_conflict)?;
+        // Only the last pass reads indexes, and they have all rows by then.
+        open.scope.locks.note_refit(false);
+        self.refit_rows(open, &RefitPass::ALL, context, sequences)
+            .await
+            .map_err(as_conflict)?;
         for storage in open.refined.changed_tables.keys() {
             if let Some(table) = open.shared_table(*storage) {
                 open.delete_dropped_entries(table).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn refit_rows(
+        &self,
+        open: &TransactionState,
+        passes: &[RefitPass],
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<()> {
+        let env = Env::new(context.clone(), open.catalog.clone());
+        let mut run = self.new_run(open, sequences, Effects::default());
+        // The commit validates the unique keys, and what the checks read.
+        run.locking.locks_writes = false;
+        let mut refits = Vec::new();
+        for (table, earlier) in open.outdated_tables()? {
+            refits.push((Refit::new(&run, table, earlier, &env)?, rows_of(table)));
+        }
+        let committed = open.workspace.committed();
+        for pass in passes {
+            for (refit, rows) in &mut refits {
+                let mut rest: (Bytes, Bytes) = rows.clone();
+                while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
+                    refit.apply(*pass, written, &committed).await?;
+                }
             }
         }
         Ok(())
@@ -68,23 +125,6 @@ impl TransactionState {
             }
         }
         Ok(tables)
-    }
-
-    async fn refit_rows(&self, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
-        let mut refits = Vec::new();
-        for (table, earlier) in self.outdated_tables()? {
-            refits.push((Refit::new(run, table, earlier, env)?, rows_of(table)));
-        }
-        let committed = self.workspace.committed();
-        for pass in RefitPass::ALL {
-            for (refit, rows) in &mut refits {
-                let mut rest: (Bytes, Bytes) = rows.clone();
-                while let Some(written) = self.workspace.next_writes(&mut rest, CHUNK).await? {
-                    refit.apply(pass, written, &committed).await?;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Garbage collection may be done with a dropped index, so later entries would stay forever.

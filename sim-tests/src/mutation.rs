@@ -232,7 +232,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::GuardKey => "SQL: parents are deleted without writing their guard keys",
         Rule::SharedMarker => "SQL: exclusive holders of a row miss shared holders that commit first",
         Rule::UnawaitedReference => "R23b: a reference whose lock was not awaited is not checked again",
-        Rule::CompatibleChange => "SQL: a writer passes new indexes and constraints that concern its rows",
+        Rule::CompatibleChange => "SQL: a writer passes new indexes and constraints without a refit",
         Rule::KeyShare => "SQL: the holder of FOR KEY SHARE passes a change of its row's key",
         Rule::VoidReserved => "SQL: values that were reserved ahead outlive setval and RESTART",
         Rule::PinnedHorizon => "storage drops versions that a pinned snapshot reads",

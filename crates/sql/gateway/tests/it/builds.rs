@@ -218,6 +218,74 @@ async fn an_index_has_all_entries_though_others_write_and_builders_die() {
     }
 }
 
+/// Leaves a write open in a transaction that cannot be replayed.
+async fn open_writer(engine: &Arc<Engine>, write: &str) -> EngineSession {
+    let mut session = engine.session("me", &[]).unwrap();
+    let text = format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {write}");
+    run(&mut session, &text).await.unwrap();
+    session
+}
+
+#[tokio::test]
+async fn a_writer_from_before_an_index_commits_at_any_moment_of_its_build() {
+    for kind in ["", "UNIQUE"] {
+        for turn in 1..40 {
+            let cluster = FakeCluster::new();
+            let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+            let writing = engine(store(), 0);
+            let mut user = writing.session("me", &[]).unwrap();
+            let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int);
+                INSERT INTO t SELECT n, n, 0 FROM generate_series(0, 20) n";
+            run(&mut user, schema).await.unwrap();
+            let write = "UPDATE t SET a = 20 - a WHERE id % 4 = 0; UPDATE t SET b = 1 WHERE id % 4 = 1;
+                DELETE FROM t WHERE id % 4 = 2; INSERT INTO t VALUES (-1, 18, 0), (30, 2, 0)";
+            let mut writer = open_writer(&writing, write).await;
+            let create = format!("CREATE {kind} INDEX ASYNC built ON t (a) INCLUDE (b)");
+            run(&mut user, &create).await.unwrap();
+            let (watched, mut held) = WatchedStore::new(store());
+            let builder = engine(watched, 1);
+            let work = async {
+                builder.continue_building().await.unwrap();
+            };
+            let mut moments = 0;
+            let on_held = async |_: Moment| {
+                moments += 1;
+                if moments == turn {
+                    run(&mut writer, "COMMIT").await.unwrap();
+                }
+                true
+            };
+            watched::run(work, &mut held, on_held).await;
+            let valid = "SELECT 1 FROM pg_index WHERE indisvalid AND indexrelid = 'built'::regclass";
+            assert_eq!(run(&mut user, valid).await.unwrap().len(), 1, "{kind} {turn}");
+            assert_eq!(writing.verify().await.unwrap(), [""; 0], "{kind} {turn}");
+            if moments <= turn {
+                assert!(turn > 2, "the build has several steps");
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
+    let cluster = FakeCluster::new();
+    let writing = engine(
+        ClientStore::new(cluster.client_with(Builder::default().changes_tables())),
+        0,
+    );
+    let mut user = writing.session("me", &[]).unwrap();
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, a int); CREATE UNIQUE INDEX gone ON t (a);
+        INSERT INTO t VALUES (1, 1)";
+    run(&mut user, schema).await.unwrap();
+    let mut writer = open_writer(&writing, "UPDATE t SET a = 2").await;
+    run(&mut user, "DROP INDEX gone").await.unwrap();
+    writing.collect_garbage().await.unwrap();
+    let collected = entries(&cluster).await.len();
+    run(&mut writer, "COMMIT").await.unwrap();
+    assert_eq!((collected, entries(&cluster).await.len()), (1, 1));
+}
+
 #[tokio::test]
 async fn a_unique_index_is_complete_or_removed() {
     let mut removed = 0;

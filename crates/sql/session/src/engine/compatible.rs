@@ -80,7 +80,6 @@ impl TransactionState {
                 return Compatibility::Unchanged;
             };
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
-            let writes = writes.filter(|_| !is_broken(Rule::CompatibleChange));
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             let found = before.compatibility(latest, table, writes, is_checked);
             if writes.is_some() && found > used.compatibility {

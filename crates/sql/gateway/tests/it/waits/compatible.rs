@@ -275,6 +275,24 @@ async fn a_writer_that_finds_a_new_table_still_passes_a_new_index() {
 }
 
 #[tokio::test]
+async fn writers_meet_each_other_in_a_new_exclusion_constraint() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: CREATE TABLE x (nights int4range); INSERT INTO x VALUES ('[1,3)')
+        a: {BEGIN}; UPDATE x SET nights = '[2,6)'
+        c: {BEGIN}; INSERT INTO x VALUES ('[5,7)')
+        b: ALTER TABLE x ADD EXCLUDE USING gist (nights WITH &&)
+        b: {BEGIN}; INSERT INTO x VALUES ('[4,5)')
+        a: COMMIT
+        b: COMMIT => error 40001
+        c: COMMIT => error 40001"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
 async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
     let script = format!(
         "

@@ -14,6 +14,7 @@ use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
 use crate::engine::Engine;
@@ -79,12 +80,16 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
+        if is_broken(Rule::CompatibleChange) {
+            return Ok(());
+        }
         let env = Env::new(context.clone(), open.catalog.clone());
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit validates the unique keys, and what the checks read.
         run.locking.locks_writes = false;
         let mut refits = Vec::new();
         for (table, earlier) in open.outdated_tables()? {
+            tracing::trace!(target: PATHS, path = "refit");
             refits.push((Refit::new(&run, table, earlier, &env)?, rows_of(table)));
         }
         let committed = open.workspace.committed();

@@ -233,6 +233,66 @@ async fn a_writer_follows_unique_constraints_that_come_and_go() {
 }
 
 #[tokio::test]
+async fn a_refit_reads_large_values_unless_another_writer_has_replaced_them() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: CREATE TABLE x AS SELECT 1 AS n, repeat('a', 200000) AS body
+        a: {BEGIN}; UPDATE x SET body = body || 'b'
+        b: CREATE INDEX ON x (length(body))
+        a: COMMIT
+        a: {BEGIN}; UPDATE x SET n = 2"
+    );
+    sessions.run(&script).await;
+    // With a token, the refit precedes the check of the row.
+    sessions
+        .client("a")
+        .batch_execute("SHOW meridian.commit_token")
+        .await
+        .unwrap();
+    sessions.verify().await;
+    let script = "
+        b: UPDATE x SET body = ''
+        b: CREATE INDEX ON x (n)
+        a: COMMIT => error 40001";
+    sessions.run(script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn a_writer_that_finds_a_new_table_still_passes_a_new_index() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: {BEGIN}; UPDATE t SET n = 11 WHERE id = 1
+        b: CREATE INDEX ON t (n); CREATE TABLE x (n int)
+        a: SELECT n FROM x
+        a: UPDATE t SET n = 12 WHERE n = 11; COMMIT
+        b: SELECT id FROM t WHERE n = 12 => 1"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn writers_meet_each_other_in_a_new_exclusion_constraint() {
+    let mut sessions = Sessions::by_default().await;
+    let script = format!(
+        "
+        a: CREATE TABLE x (nights int4range); INSERT INTO x VALUES ('[1,3)')
+        a: {BEGIN}; UPDATE x SET nights = '[2,6)'
+        c: {BEGIN}; INSERT INTO x VALUES ('[5,7)')
+        b: ALTER TABLE x ADD EXCLUDE USING gist (nights WITH &&)
+        b: {BEGIN}; INSERT INTO x VALUES ('[4,5)')
+        a: COMMIT
+        b: COMMIT => error 40001
+        c: COMMIT => error 40001"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
 async fn a_deletion_conflicts_with_the_children_of_a_new_foreign_key() {
     let script = format!(
         "

@@ -2,6 +2,7 @@
 
 mod ahead;
 pub(super) mod expiry;
+mod guarded;
 mod intermittent;
 mod take;
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, KeyRange, Lock, LockWait};
 
+use super::guarded::guarded_rows;
 use super::{HeldLocks, State, Tenure, Waiting};
 
 impl State {
@@ -21,15 +22,15 @@ impl State {
 }
 
 impl HeldLocks {
-    /// Takes the locks if all their owners are in this region. `None`: they are not, and
-    /// [`Self::try_ahead`] must follow.
+    /// Takes the locks if all their owners are in this region. `None`: they are not, or it may
+    /// not simply wait for them in order, and [`Self::try_ahead`] must follow.
     pub(crate) async fn take_if_near(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
     ) -> SqlResult<Option<Grant>> {
-        if self.state.lock().may_hold_out_of_turn() {
+        if self.state.lock().may_hold_out_of_turn() || guarded_rows(&locks).next().is_some() {
             return Ok(None);
         }
         let locks = self.state.lock().missing(locks, waiting.tenure);

@@ -16,6 +16,7 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 
+use super::guarded::guarded_rows;
 use super::{HeldLocks, Hold, State, Tenure, Waiting, lock_timeout};
 
 impl Hold {
@@ -105,7 +106,9 @@ impl HeldLocks {
         }
         let mut locks = self.state.lock().missing(locks, tenure);
         let mut newest = Timestamp::ZERO;
-        if !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
+        if waiting.wait == LockWait::Patiently && guarded_rows(&locks).next().is_some() {
+            newest = Box::pin(self.take_guarded(&mut locks, &watched, waiting)).await?;
+        } else if !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
             newest = Box::pin(self.try_first(&mut locks, watched.clone(), waiting)).await?;
         }
         let Some(mut grant) = self.request(&locks, watched, waiting, true).await? else {
@@ -155,7 +158,7 @@ impl HeldLocks {
 
     /// Takes the locks up to the first that is not free, and leaves the others to wait for. Returns
     /// the newest write of the grant.
-    async fn try_first(
+    pub(super) async fn try_first(
         &self,
         locks: &mut Vec<Lock>,
         watched: Vec<KeyRange>,

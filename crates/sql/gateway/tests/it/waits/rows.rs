@@ -186,3 +186,32 @@ async fn a_retried_deletion_queues_behind_key_share() {
         a: COMMIT";
     by_default(script).await;
 }
+
+#[tokio::test]
+async fn a_waiter_holds_neither_a_row_nor_its_guard() {
+    let mut sessions = Sessions::read_committed().await;
+    // The guards have the owner of only one of these rows.
+    sessions
+        .run("a: INSERT INTO t VALUES (-1000000), (1000000)")
+        .await;
+    for id in [-1_000_000, 1_000_000] {
+        let insert = format!("INSERT INTO child VALUES (1, {id})");
+        let update = format!("UPDATE t SET n = 7 WHERE id = {id}");
+        let script = format!(
+            "a: BEGIN; {insert}
+             b: BEGIN; DELETE FROM t WHERE id = {id} => waits
+             a: {update}; COMMIT
+             b resumes => error 23503
+             b: ROLLBACK; DELETE FROM child
+             a: BEGIN; {update}
+             b: BEGIN; SELECT n FROM t WHERE id = {id} FOR UPDATE => waits
+             c: BEGIN; {insert}
+             a: COMMIT
+             b waits for c
+             c: {update}; ROLLBACK
+             b resumes => 7
+             b: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+}

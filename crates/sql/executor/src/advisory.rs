@@ -11,6 +11,8 @@
 
 mod session;
 
+use std::collections::{BTreeMap, VecDeque};
+
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::expr::Env;
@@ -107,6 +109,26 @@ pub(crate) enum AdvisoryCall {
     UnlockedAll,
 }
 
+/// These calls without the locks and unlocks that cancel each other.
+fn net_changes(calls: VecDeque<AdvisoryCall>) -> Vec<AdvisoryCall> {
+    let (mut changes, mut balances) = (Vec::new(), BTreeMap::<SessionLock, isize>::new());
+    for call in calls {
+        match call {
+            AdvisoryCall::Locked(named) => *balances.entry(named).or_default() += 1,
+            AdvisoryCall::Unlocked(named) => *balances.entry(named).or_default() -= 1,
+            AdvisoryCall::UnlockedAll => changes.push(call),
+        }
+    }
+    for (named, balance) in balances {
+        let call = match balance > 0 {
+            true => AdvisoryCall::Locked(named),
+            false => AdvisoryCall::Unlocked(named),
+        };
+        changes.extend(std::iter::repeat_n(call, balance.unsigned_abs()));
+    }
+    changes
+}
+
 impl ExecutionContext {
     /// Whether an earlier run has made this change.
     fn repeats(&self, call: AdvisoryCall) -> bool {
@@ -119,12 +141,14 @@ impl ExecutionContext {
     }
 
     /// Releases the locks that an earlier attempt of the statement has taken and this one has not:
-    /// the client does not know of them.
+    /// the client does not know of them. Skipped unlocks stay on record, as a later attempt may
+    /// reach them.
     pub async fn release_unreported(&self) -> SqlResult<()> {
         let earlier = std::mem::take(&mut self.statement.advisory_calls.lock().earlier);
-        for call in earlier {
-            if let AdvisoryCall::Locked(taken) = call {
-                self.session.locks.release(taken, self.since()).await?;
+        for call in net_changes(earlier) {
+            match call {
+                AdvisoryCall::Locked(taken) => _ = self.session.locks.release(taken, self.since()).await?,
+                AdvisoryCall::Unlocked(_) | AdvisoryCall::UnlockedAll => self.note_call(call),
             }
         }
         Ok(())

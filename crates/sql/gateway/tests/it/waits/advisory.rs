@@ -159,3 +159,27 @@ async fn an_unawaited_release_precedes_the_next_requests() {
         b: UPDATE t SET n = 0 WHERE id = 1";
     Sessions::with_far_owner().await.run(script).await;
 }
+
+#[tokio::test]
+async fn an_unlock_takes_effect_once_although_the_second_of_three_runs_skips_it() {
+    for (calls, left) in [
+        ("pg_advisory_unlock(1)", "t|f|f"),
+        ("pg_try_advisory_lock(1) AND pg_advisory_unlock(1)", "t|t|f"),
+    ] {
+        let script = format!(
+            "b: SELECT pg_try_advisory_lock(1), pg_try_advisory_lock(1) => t|t
+             a: UPDATE t SET n = 1 WHERE id = 4
+             a: BEGIN; UPDATE t SET n = 2 WHERE id IN (1, 4)
+             c: BEGIN; UPDATE t SET n = 0 WHERE id = 2
+             b: BEGIN
+             b: UPDATE t SET n = CASE id WHEN 2 THEN 0 ELSE ({calls})::int END \
+                 WHERE id = (SELECT n FROM t WHERE id = 4) RETURNING id => waits
+             a: COMMIT
+             b waits for c
+             c: UPDATE t SET n = 3 WHERE id = 4; COMMIT
+             b resumes => 3
+             b: SELECT pg_advisory_unlock(1), pg_advisory_unlock(1), pg_advisory_unlock(1) => {left}"
+        );
+        read_committed(&script).await;
+    }
+}

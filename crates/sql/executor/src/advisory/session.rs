@@ -8,7 +8,7 @@
 //! is terminated when a claim has expired, a second before others may take the lock. That relies on
 //! clocks, so each commit that changes data also checks that the records are still the session's.
 //!
-//! The client does not await the release of an exclusive lock:
+//! The client does not await the commit that releases an exclusive lock:
 //!
 //! ```text
 //! lock the exit key ──> answer ──> delete the record ──> release the lock and the exit key
@@ -137,8 +137,8 @@ struct Held {
 }
 
 impl Held {
-    /// Locks the exit key, without awaiting another region. Returns whether it has done so. Shared
-    /// holders would wait for each other there.
+    /// Locks the exit key, and returns whether it has done so. Shared holders would wait for each
+    /// other there. It awaits even a far owner, which a try from another node could reach first.
     async fn announce_release(&self, named: SessionLock) -> bool {
         if named.is_shared {
             return false;
@@ -149,18 +149,18 @@ impl Held {
             tenure: Tenure::Yielding,
             timeout_ms: 0,
         };
-        let asked = self.at_owner.take_unawaited(vec![exit], Vec::new(), waiting);
+        let asked = self.at_owner.take(vec![exit], Vec::new(), waiting);
         matches!(asked.await, Ok(Some(_)))
     }
 
     /// Releases the lock at its owner, once its record is deleted.
-    async fn end(self, named: SessionLock, snapshot: u64, released: &Released) {
+    async fn end(self, named: SessionLock, snapshot: u64, released: &Released, is_announced: bool) {
+        let mut waiting = Waiting {
+            wait: TRY,
+            tenure: Tenure::Firm,
+            timeout_ms: 0,
+        };
         if snapshot > 0 && self.snapshot == snapshot {
-            let waiting = Waiting {
-                wait: TRY,
-                tenure: Tenure::Firm,
-                timeout_ms: 0,
-            };
             let watched = super::traces(named.name, true);
             let asked = self.at_owner.take(vec![named.at_owner()], watched, waiting);
             let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
@@ -171,6 +171,13 @@ impl Held {
             all.extend(newest.map(|newest| (named.name, newest)));
         }
         self.at_owner.release_all().await;
+        if !is_announced {
+            // A release does not await a far owner, but arrives there before the next request.
+            waiting.tenure = Tenure::Yielding;
+            let exit = lock_on(exit_key(named.name), LockMode::AccessShare);
+            self.at_owner.take(vec![exit], Vec::new(), waiting).await.ok();
+            self.at_owner.release_all().await;
+        }
     }
 }
 
@@ -474,8 +481,12 @@ impl SessionLocks {
 
     async fn release_held(&self, locks: Vec<(SessionLock, Held)>, snapshot: u64) -> SqlResult<()> {
         let mut is_announced = self.still_releasing().len() + locks.len() <= MAX_RELEASING;
-        for (named, held) in &locks {
-            is_announced = is_announced && held.announce_release(*named).await;
+        if is_announced {
+            let mut calls = Vec::new();
+            for (named, held) in &locks {
+                calls.push(held.announce_release(*named));
+            }
+            is_announced = !join_all(calls).await.contains(&false);
         }
         let names: Vec<SessionLock> = locks.iter().map(|(named, _)| *named).collect();
         let records: Vec<_> = names.iter().map(|named| (self.owner, *named)).collect();
@@ -492,7 +503,7 @@ impl SessionLocks {
             join_all(
                 locks
                     .into_iter()
-                    .map(|(named, held)| held.end(named, snapshot, &released)),
+                    .map(|(named, held)| held.end(named, snapshot, &released, is_announced)),
             )
             .await;
             Ok(())
@@ -501,6 +512,10 @@ impl SessionLocks {
             return work.await;
         }
         let release = self.store.spawn(work).map(drop).boxed().shared();
+        // A store without tasks begins the work only when it is polled.
+        if release.clone().now_or_never().is_some() {
+            return Ok(());
+        }
         self.releasing
             .lock()
             .extend(names.into_iter().map(|named| (named, release.clone())));

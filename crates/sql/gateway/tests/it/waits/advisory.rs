@@ -156,7 +156,12 @@ async fn an_unawaited_release_precedes_the_next_requests() {
         b: SELECT pg_try_advisory_lock(1) => t
         b: SELECT pg_advisory_unlock(1), pg_try_advisory_lock(1) => t|t
         a: SELECT pg_try_advisory_lock(1) => f
-        b: UPDATE t SET n = 0 WHERE id = 1";
+        b: UPDATE t SET n = 0 WHERE id = 1
+        b: SELECT pg_advisory_unlock(1) => t
+        a: SELECT pg_try_advisory_lock(1) => t
+        b: SELECT pg_advisory_lock_shared(2)
+        b: SELECT pg_advisory_unlock_shared(2) => t
+        a: SELECT pg_try_advisory_lock(2) => t";
     Sessions::with_far_owner().await.run(script).await;
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response};
 use meridian_rpc::KvError;
+use meridian_rpc::direct::ValuesAt;
 use meridian_rpc::v1::access_client::AccessClient;
 use meridian_rpc::v1::admin_client::AdminClient;
 use meridian_rpc::v1::archive_client::ArchiveClient;
@@ -252,6 +253,19 @@ impl Client {
             .next()
             .flatten()
             .map(|found| found.value))
+    }
+
+    /// For services of a node: reads keys within this process, in the present or in the snapshot of
+    /// an earlier answer. `None` if that would wait or fail, which [`Self::execute`] handles.
+    #[doc(hidden)]
+    pub fn read_now(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt> {
+        let session = self.inner.pool.current()?;
+        let read = session.read_now.as_ref()?;
+        let found = read(keys, at)?;
+        if at.is_none() {
+            self.inner.succeeded();
+        }
+        Some(found)
     }
 
     /// Sets a key.

@@ -21,7 +21,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
-use meridian_rpc::direct::{self, Inbox, Messages};
+use meridian_rpc::direct::{self, Inbox, Messages, ReadNow};
 use meridian_rpc::network::links::SLOW_SESSION;
 use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
@@ -106,6 +106,8 @@ pub(crate) struct Session {
     queue: mpsc::Sender<Outgoing>,
     /// Takes the operations instead of `queue`, if the query processor is in this process.
     local: Option<Inbox<(SessionOp, Carried, OwnedSemaphorePermit)>>,
+    /// Such a query processor also offers this.
+    pub(crate) read_now: Option<ReadNow>,
     room: Arc<Semaphore>,
     /// Limits the operations in flight.
     slots: Arc<Slots>,
@@ -170,12 +172,13 @@ impl Session {
             let response = kv.session(request).await?;
             let is_slow = response.metadata().contains_key(SLOW_SESSION);
             let local = response.extensions().get().cloned();
+            let read_now = response.extensions().get::<ReadNow>().cloned();
             let mut replies = direct::replies(response);
             let first = replies.try_next().await?;
-            Ok::<_, Status>((replies, first, is_slow, local))
+            Ok::<_, Status>((replies, first, is_slow, local, read_now))
         };
         let name = &target.name;
-        let (replies, first, is_slow, local) = timeout(HELLO_TIMEOUT, greeted)
+        let (replies, first, is_slow, local, read_now) = timeout(HELLO_TIMEOUT, greeted)
             .await
             .map_err(|_| KvError::unavailable(format!("{name} does not answer")))?
             .map_err(|status| {
@@ -197,6 +200,7 @@ impl Session {
             opened: Instant::now(),
             queue,
             local,
+            read_now,
             slots,
             room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)),
             shared,

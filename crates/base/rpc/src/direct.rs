@@ -14,8 +14,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
+use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -26,6 +28,13 @@ pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
 /// Answers a request in the caller's task. `None`: the answer would have to wait, so the request
 /// must take the stream.
 pub type Shortcut<Q, R> = Arc<dyn Fn(&Q) -> Option<R> + Send + Sync>;
+
+/// A query processor's shortcut for stateless reads. It reads keys in the present, or in the
+/// snapshot of an earlier answer.
+pub type ReadNow = Arc<dyn Fn(&[Bytes], Option<Timestamp>) -> Option<ValuesAt> + Send + Sync>;
+
+/// The values of some keys, and their snapshot.
+pub type ValuesAt = (Vec<Option<Bytes>>, Timestamp);
 
 /// Takes a message in the sender's task, without waiting. As an extension of a request or a
 /// response, it arrives only within a process.
@@ -157,7 +166,6 @@ impl Responder {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tonic::service::Routes;
     use tower::ServiceExt;
 

@@ -108,6 +108,7 @@ pub(crate) fn open(
     let mut response = responder.respond(messages.boxed());
     if is_local {
         response.extensions_mut().insert(driver.inbox());
+        response.extensions_mut().insert(driver.reader());
     }
     carry::spawn(driver.run(input, permit));
     Ok(response)

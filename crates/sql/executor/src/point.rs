@@ -1,7 +1,7 @@
 //! Point queries: single rows by unique keys, also joined by them. They run without a transaction.
 //!
-//! A plan is evaluated on the values of one snapshot. If it needs further keys, all are read again
-//! in a new snapshot, and the evaluation starts over. So no result mixes two snapshots.
+//! A plan is evaluated on the values of one snapshot. If it needs further keys, these are read in
+//! that snapshot, or all in a new one, and the evaluation starts over. So no result mixes two.
 
 use std::borrow::Cow;
 use std::ptr;
@@ -32,7 +32,7 @@ pub const MAX_KEYS: usize = 32;
 pub enum Evaluated {
     /// The result of the query.
     Rows(Vec<Row>),
-    /// The keys that the next evaluation needs after the [`first_keys`].
+    /// The keys that the next evaluation needs too.
     Needs(Vec<Bytes>),
 }
 
@@ -94,13 +94,13 @@ impl PointQuery {
             first: Some((first_keys, first_values)),
             keys,
             values,
-            used: Vec::new(),
-            unknown: 0,
+            used: 0,
+            unknown: Vec::new(),
             counted: [None; MAX_READS],
         };
         let rows = evaluation.rows(&self.plan, env)?;
-        if evaluation.unknown > 0 {
-            return Some(Evaluated::Needs(evaluation.used));
+        if !evaluation.unknown.is_empty() {
+            return Some(Evaluated::Needs(evaluation.unknown));
         }
         for (scan, searches, found) in evaluation.counted.into_iter().flatten() {
             Reads::of(env).scan(scan, searches.max(1), found, found);
@@ -229,9 +229,10 @@ struct Evaluation<'a> {
     first: Option<(&'a [Bytes], &'a [Option<Bytes>])>,
     keys: &'a [Bytes],
     values: &'a [Option<Bytes>],
-    used: Vec<Bytes>,
-    /// How many of the used keys were not read. Unless it is 0, rows only lead to further keys.
-    unknown: usize,
+    /// How many keys it has looked for after the first ones.
+    used: usize,
+    /// Those that were not read. If there are any, rows only lead to further keys.
+    unknown: Vec<Bytes>,
     /// Each scan, with how many keys it has looked for, and how many it has found.
     counted: [Option<(&'a TableScan, usize, usize)>; MAX_READS],
 }
@@ -260,14 +261,13 @@ impl<'a> Evaluation<'a> {
 
     /// A key with its value, if it was read and has one.
     fn get(&mut self, key: impl AsRef<[u8]> + Into<Bytes>) -> Option<(&'a Bytes, &'a Bytes)> {
+        self.used += 1;
         let wanted: &[u8] = key.as_ref();
         let mut entries = self.keys.iter().zip(self.values);
         let Some((known, value)) = entries.find(|(known, _)| known[..] == *wanted) else {
-            self.used.push(key.into());
-            self.unknown += 1;
+            self.unknown.push(key.into());
             return None;
         };
-        self.used.push(known.clone());
         Some((known, value.as_ref()?))
     }
 
@@ -289,7 +289,7 @@ impl<'a> Evaluation<'a> {
         };
         let searches = first.map_or(wanted.len(), |(keys, _)| keys.len());
         for position in 0..searches {
-            if self.used.len() >= MAX_KEYS {
+            if self.used >= MAX_KEYS {
                 return None;
             }
             let entry = match first {
@@ -301,7 +301,7 @@ impl<'a> Evaluation<'a> {
                 let row_key = row_keys_of(&scan.table, scan.index, std::slice::from_ref(value)).pop()?;
                 match self.get(row_key) {
                     Some((_, row)) => value = row,
-                    None if self.unknown > 0 => continue,
+                    None if !self.unknown.is_empty() => continue,
                     None => return None,
                 }
             }
@@ -320,7 +320,7 @@ impl<'a> Evaluation<'a> {
     fn join(&mut self, join: &'a Join, env: &Env) -> Option<Vec<Row>> {
         let mut joined = Vec::new();
         for left in self.rows(&join.left, env)? {
-            let (left, unknown) = (Arc::new(left), self.unknown);
+            let (left, unknown) = (Arc::new(left), self.unknown.len());
             let mut is_matched = false;
             for right in self.rows(right_of(join)?, &env.inside(left.clone()))? {
                 if !has_equal_keys(&join.keys, &left, &right, env).ok()? {
@@ -340,7 +340,7 @@ impl<'a> Evaluation<'a> {
                 (JoinKind::Semi, true) | (JoinKind::Anti | JoinKind::Left, false)
             );
             // With the left row alone, later joins can name their keys for the same read.
-            if is_alone || !is_matched && self.unknown > unknown {
+            if is_alone || !is_matched && self.unknown.len() > unknown {
                 let mut row = Arc::unwrap_or_clone(left);
                 if join.kind.returns_right() {
                     row.resize(join.left_width + join.right_width, Datum::Null);

@@ -1,4 +1,4 @@
-//! Batches the reads of several sessions into one request.
+//! Batches the reads of several sessions into one request, if they have to wait for storage.
 //!
 //! The first reader opens a group, yields once, closes the group and then sends the request. So the
 //! snapshot is chosen after each member has asked, and is as recent as one of its own would be.

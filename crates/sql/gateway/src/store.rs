@@ -12,7 +12,7 @@ use meridian_client::{
     Client, Error, Key, KvError, Lock, LockEntry, LockOutcome, LockRequest, Locker, LockerId, Timestamp,
 };
 use meridian_sql::error::{Refusal, state};
-use meridian_sql::store::{self, Begin, Committed, LogHold, Outcome, Store, Transaction};
+use meridian_sql::store::{self, Begin, Committed, Found, LogHold, Outcome, Store, Transaction};
 use meridian_sql::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -59,10 +59,19 @@ impl Store for ClientStore {
         })
     }
 
-    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+    fn read(&self, keys: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
         async move {
+            // A caller that reads in a loop must still yield to other tasks.
+            tokio::task::consume_budget().await;
+            if let Some((values, at)) = self.client.read_now(&keys, at.map(Timestamp)) {
+                let at = Some(at.0);
+                return Ok(Some(Found { values, at }));
+            }
+            if at.is_some() {
+                return Ok(None);
+            }
             match self.reads.read(&keys).await {
-                Ok(values) => Ok(Some(values)),
+                Ok(values) => Ok(Some(Found { values, at: None })),
                 // A transaction can read the rows in several steps.
                 Err(error) if exceeds_limit(&error) => Ok(None),
                 Err(failed) => Err(error(failed)),

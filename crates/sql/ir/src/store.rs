@@ -439,13 +439,21 @@ pub struct LogHold {
     pub safe_bytes: u64,
 }
 
+/// The answer of [`Store::read`].
+pub struct Found {
+    /// In the order of the keys.
+    pub values: Vec<Option<Bytes>>,
+    /// Their snapshot, if further reads may name it.
+    pub at: Option<u64>,
+}
+
 /// A store.
 pub trait Store: Send + Sync {
     /// Begins a transaction.
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>>;
-    /// The values of keys in the latest snapshot, without a transaction. `None`: only a transaction
-    /// can read them.
-    fn read(&self, _keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+    /// The values of keys without a transaction: in the latest snapshot, or `at` that of an
+    /// earlier answer. `None`: only a transaction can read them there.
+    fn read(&self, _keys: Vec<Bytes>, _at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
         Box::pin(async { Ok(None) })
     }
     /// A holder of locks. `None`: the store has none.

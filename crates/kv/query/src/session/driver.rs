@@ -16,13 +16,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
-use meridian_rpc::direct::{Inbox, Messages};
+use meridian_rpc::direct::{Inbox, Messages, ReadNow};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::running::Running;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{SessionClosing, SessionOp, SessionRequest};
+use meridian_types::Timestamp;
 use meridian_types::mutation::PATHS;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -84,6 +86,23 @@ impl Driver {
                 let room = Some(room);
                 driver.call(Received { op, carried, room });
             }
+        })
+    }
+
+    /// Answers the stateless reads of a local client that need not wait, while its session lasts.
+    pub(super) fn reader(self: &Arc<Self>) -> ReadNow {
+        let driver = Arc::downgrade(self);
+        let rights = self.0.lock().session.client.rights.clone();
+        Arc::new(move |keys: &[Bytes], at: Option<Timestamp>| {
+            let driver = driver.upgrade()?;
+            let mut state = driver.0.lock();
+            state.was_called = true;
+            if state.session.input_ended {
+                return None;
+            }
+            let processor = state.session.processor.clone();
+            drop(state);
+            processor.read_now(keys, at, &rights)
         })
     }
 

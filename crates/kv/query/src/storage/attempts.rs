@@ -13,14 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
-use meridian_rpc::internal::{StorageRead, StorageReadReply};
+use meridian_rpc::internal::{GetKeys, StorageRead, StorageReadReply};
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::shorten::ShortKey;
+use meridian_rpc::v1::GetResponse;
 use meridian_rpc::{KvError, Network};
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, Timestamp};
@@ -28,7 +30,7 @@ use tokio::time::{Instant, timeout};
 
 use super::hedging::Kind;
 use super::routes::{Holders, Node, Routes};
-use super::{StorageNodes, unexpected};
+use super::{StorageNodes, unexpected, values_of};
 use crate::mux::CallError;
 use crate::retry::remaining_ms;
 use crate::trace::{Span, storage_hops};
@@ -71,13 +73,7 @@ struct Order<'a> {
 
 impl<'a> Order<'a> {
     fn new(Holders { near, far }: &'a Holders, is_placed: bool, network: &Network) -> Self {
-        let fitness = |node: &Arc<Node>| {
-            if node.name == *network.node() {
-                Fitness::Steady
-            } else {
-                network.links().fitness(&node.name)
-            }
-        };
+        let fitness = |node: &Arc<Node>| fitness_of(node, network);
         let fitness_for_reads = |node: &Arc<Node>| {
             if node.is_stalled() {
                 fitness(node).max(Fitness::Unsteady)
@@ -137,7 +133,38 @@ impl<'a> Order<'a> {
     }
 }
 
+fn fitness_of(node: &Node, network: &Network) -> Fitness {
+    if node.name == *network.node() {
+        Fitness::Steady
+    } else {
+        network.links().fitness(&node.name)
+    }
+}
+
 impl StorageNodes {
+    /// Reads keys of one part from its preferred holder, if that is healthy, is in this process and
+    /// has the values at once. Otherwise the caller needs [`Self::get`], which tries the others.
+    pub(crate) fn get_now(&self, at: Timestamp, keys: &[Bytes]) -> Option<Vec<GetResponse>> {
+        let routes = self.routes();
+        let node = routes.holders(keys.first()?)?.near.first()?;
+        let shortcut = node.reads.shortcut()?;
+        let is_healthy = !node.is_avoided() && fitness_of(node, &self.network) == Fitness::Steady;
+        if !is_healthy || !routes.shards.are_together(keys) {
+            return None;
+        }
+        let began = self.reads.begin();
+        let reply = shortcut(&StorageRead {
+            at: at.0,
+            read: Some(Read::Get(GetKeys { keys: keys.to_vec() })),
+            ..StorageRead::default()
+        })?;
+        let values = values_of(reply.result?, keys.len()).ok()?;
+        node.note_answer(at);
+        self.hedging.note(Kind::Keys, false);
+        self.reads.end(began);
+        Some(values)
+    }
+
     /// Reads from a node that holds `key`. All requested keys must lie in the same part. Returns
     /// `None` if an attempt has failed and the read has to begin anew: there are newer routes,
     /// whose parts may differ, or another region comes first.

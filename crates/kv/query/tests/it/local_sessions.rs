@@ -3,10 +3,12 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{FutureExt, poll};
 use meridian_client::{Client, KvError, TxnOptions};
 use meridian_query::Config;
+use meridian_types::KeyRange;
 use tokio::task::unconstrained;
 use tonic::service::Routes;
 
@@ -159,4 +161,22 @@ async fn a_stateless_read_counts_against_the_limit_of_transactions() {
     assert_eq!(cluster.figure("refused_overloaded"), 1);
     assert_eq!(read.await.unwrap().unwrap(), "1");
     assert_eq!(cluster.figure("transactions_open"), 0);
+}
+
+#[tokio::test]
+async fn an_immediate_read_sees_the_present_or_an_earlier_snapshot_until_the_node_drains() {
+    let cluster = Cluster::with_storage(&[KeyRange::all()]).await;
+    cluster.world.core().has_shortcut = true;
+    let client = connect(&cluster).await;
+    let read = |at| client.read_now(&[Bytes::from("a")], at);
+    // The shortcut comes with the stream to storage, which this opens.
+    assert_eq!(client.get("a").await.unwrap(), None);
+    let (_, before) = read(None).unwrap();
+    cluster.world.until(|_| cluster.clock.now().latest > before).await;
+    client.put("a", "1").await.unwrap();
+    assert_eq!(read(None).unwrap().0, [Some(Bytes::from("1"))]);
+    assert_eq!(read(Some(before)), Some((vec![None], before)));
+    assert_eq!(client.read_now(&[Bytes::new()], None), None);
+    cluster.shutdown.cancel();
+    assert_eq!(read(None), None);
 }

@@ -14,6 +14,7 @@ use meridian_protocol::adjudication::{
 };
 use meridian_rpc::KvError;
 use meridian_rpc::convert::range_from_bytes;
+use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_server::Storage;
 use meridian_rpc::internal::{
     CheckpointPart, CheckpointRequest, ClosedAnswer, Committed, DecideRequest, GetKeys, GotKeys,
@@ -141,6 +142,8 @@ pub struct Core {
     pub cut_at: Option<Timestamp>,
     /// Most rows in one page of a scan.
     pub page_rows: usize,
+    /// Whether new streams of reads offer a shortcut for single keys.
+    pub has_shortcut: bool,
     /// The number of answered reads by node.
     pub answered: BTreeMap<&'static str, usize>,
 }
@@ -572,8 +575,26 @@ impl Storage for FakeStorage {
                 }
             }
         });
-        Ok(Response::new(ReceiverStream::new(replies).boxed()))
+        let mut response = Response::new(ReceiverStream::new(replies).boxed());
+        if self.world.core().has_shortcut {
+            response.extensions_mut().insert(shortcut(self.world.clone()));
+        }
+        Ok(response)
     }
+}
+
+fn shortcut(world: World) -> Shortcut<StorageRead, StorageReadReply> {
+    Arc::new(move |read: &StorageRead| {
+        let Some(storage_read::Read::Get(get)) = &read.read else {
+            return None;
+        };
+        let value = |key: &Bytes| world.core().read(key, Timestamp(read.at));
+        let values = get.keys.iter().map(value).collect();
+        Some(StorageReadReply {
+            result: Some(storage_read_reply::Result::Got(GotKeys { values })),
+            ..StorageReadReply::default()
+        })
+    })
 }
 
 pub fn new_core() -> Core {
@@ -611,6 +632,7 @@ pub fn new_core() -> Core {
         records: 0,
         cut_at: None,
         page_rows: 3,
+        has_shortcut: false,
         answered: BTreeMap::new(),
     }
 }

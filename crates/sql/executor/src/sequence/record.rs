@@ -82,8 +82,8 @@ impl Record {
 
     /// The latest state.
     pub(super) async fn read(store: &dyn Store, oid: Oid) -> SqlResult<Option<Self>> {
-        if let Some(values) = store.read(Self::keys(oid)).await? {
-            return Self::decode(oid, &values);
+        if let Some(found) = store.read(Self::keys(oid), None).await? {
+            return Self::decode(oid, &found.values);
         }
         let txn = store.begin(Begin::default()).await?;
         let values = txn.get(Self::keys(oid), false).await?;

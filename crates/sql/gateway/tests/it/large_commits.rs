@@ -12,7 +12,7 @@ use meridian_sql::SqlResult;
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
-use meridian_sql::store::{Begin, Locker, Store, Transaction};
+use meridian_sql::store::{Begin, Found, Locker, Store, Transaction};
 use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::ClientStore;
 use meridian_types::{LockEntry, LockerId};
@@ -43,8 +43,8 @@ impl Store for PausingStore {
         self.0.begin(begin)
     }
 
-    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
-        self.0.read(keys)
+    fn read(&self, keys: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
+        self.0.read(keys, at)
     }
 
     fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {

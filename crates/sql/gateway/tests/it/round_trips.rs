@@ -13,7 +13,7 @@ use meridian_client::{Builder, KvError};
 use meridian_sql::catalog::{self, Catalog};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::session::{Execution, Session};
-use meridian_sql::store::{Begin, KeyValue, Pages, Scan, Store, Transaction, Validation};
+use meridian_sql::store::{Begin, Found, KeyValue, Pages, Scan, Store, Transaction, Validation};
 use meridian_sql::{Datum, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
@@ -39,10 +39,10 @@ impl Store for Counting<ClientStore> {
         self.1.transactions.fetch_add(1, Relaxed);
         self.0.begin(begin).map_ok(wrap).boxed()
     }
-    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+    fn read(&self, keys: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
         self.1.calls.fetch_add(1, Relaxed);
         self.1.keys.fetch_add(keys.len(), Relaxed);
-        self.0.read(keys)
+        self.0.read(keys, at)
     }
 }
 

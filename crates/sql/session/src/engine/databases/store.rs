@@ -11,8 +11,8 @@ use futures::stream::BoxStream;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
-    Begin, ChecksSince, CommitOptions, Committed, Hop, KeyValue, Locker, LogHold, OnCommit, Outcome, Pages,
-    ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
+    Begin, ChecksSince, CommitOptions, Committed, Found, Hop, KeyValue, Locker, LogHold, OnCommit, Outcome,
+    Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
 };
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -37,9 +37,9 @@ impl Store for DatabaseStore {
         .boxed()
     }
 
-    fn read(&self, keys: Vec<Bytes>) -> BoxFuture<'_, SqlResult<Option<Vec<Option<Bytes>>>>> {
+    fn read(&self, keys: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
         let outer = |key| keys::outer(self.database.number, key);
-        self.inner.read(keys.iter().map(outer).collect())
+        self.inner.read(keys.iter().map(outer).collect(), at)
     }
 
     fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {

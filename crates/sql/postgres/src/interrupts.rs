@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use meridian_sql_types::SqlError;
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
@@ -104,9 +105,22 @@ impl Interrupts {
         (self.job.clone(), self.causes.clone())
     }
 
-    /// Waits until the session must end.
+    /// Waits until the session must end. Meanwhile it wakes the task at each phase of a shutdown.
     pub(crate) fn revoked(&self) -> impl Future<Output = SqlError> + use<> {
-        self.causes.revoked.clone()
+        let Shutdown { draining, expired } = self.shutdown.clone();
+        let phases = async move {
+            for phase in [draining, expired] {
+                phase.cancelled().await;
+                // The task may have looked for it just before, in the same poll.
+                tokio::task::yield_now().await;
+            }
+            pending::<SqlError>().await
+        };
+        // The set polls only a future that was woken, so a message takes none of their locks.
+        let mut rare = FuturesUnordered::new();
+        rare.push(self.causes.revoked.clone().boxed());
+        rare.push(phases.boxed());
+        async move { rare.select_next_some().await }
     }
 
     /// Whether a statement has ended because its client has gone.
@@ -154,7 +168,7 @@ impl Interrupts {
             };
             tokio::select! {
                 biased;
-                () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
+                () = reached(&self.shutdown.expired) => Err(Stop::shutdown()),
                 never = timeout => never,
                 done = self.unless_failed(work, false) => done,
             }
@@ -205,7 +219,7 @@ impl Interrupts {
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
-            () = self.shutdown.draining.cancelled() => Err(Stop::shutdown()),
+            () = reached(&self.shutdown.draining) => Err(Stop::shutdown()),
             done = wait => done,
             () = after(timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_SESSION_TIMEOUT,
@@ -222,7 +236,7 @@ impl Interrupts {
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
-            () = self.shutdown.expired.cancelled() => Err(Stop::shutdown()),
+            () = reached(&self.shutdown.expired) => Err(Stop::shutdown()),
             done = wait => done,
             () = after(transaction_timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
@@ -230,6 +244,15 @@ impl Interrupts {
             ))),
         }
     }
+}
+
+/// Waits for a phase of the shutdown. It registers no waker, because [`Interrupts::revoked`] has
+/// one for the whole connection.
+fn reached(phase: &CancellationToken) -> impl Future<Output = ()> {
+    poll_fn(move |_| match phase.is_cancelled() {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    })
 }
 
 /// Waits for so long; forever if it is 0.

@@ -92,9 +92,13 @@ impl OpenSessions {
     /// The open session with the fewest users. One that its server wants to close is used only if
     /// there is no other.
     fn ready(&self) -> Option<Arc<Session>> {
-        self.sessions
-            .iter()
-            .flatten()
+        let all = || self.sessions.iter().flatten();
+        // Each test of a session takes a lock, and nearly always the least used one passes.
+        let least_used = all().min_by_key(|session| Arc::strong_count(session))?;
+        if !least_used.is_lost() && !least_used.is_closing() {
+            return Some(least_used.clone());
+        }
+        all()
             .filter(|session| !session.is_lost())
             .min_by_key(|session| (session.is_closing(), Arc::strong_count(session)))
             .cloned()

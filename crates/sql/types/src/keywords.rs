@@ -96,6 +96,19 @@ static KEYWORDS: LazyLock<Vec<Keyword>> = LazyLock::new(|| {
     keywords
 });
 
+/// A hash table of the key words, because the lexer looks up every word.
+static BUCKETS: LazyLock<Vec<Vec<&'static Keyword>>> = LazyLock::new(|| {
+    let mut buckets = vec![Vec::new(); BUCKET_COUNT];
+    all().for_each(|keyword| buckets[bucket_of(keyword.word)].push(keyword));
+    buckets
+});
+const BUCKET_COUNT: usize = 1_024;
+
+fn bucket_of(word: &str) -> usize {
+    let add = |hash: usize, byte: u8| hash.wrapping_mul(31).wrapping_add(usize::from(byte));
+    word.bytes().take(16).fold(0, add) % BUCKET_COUNT
+}
+
 /// All key words, in alphabetical order.
 pub fn all() -> impl Iterator<Item = &'static Keyword> {
     KEYWORDS.iter()
@@ -103,7 +116,8 @@ pub fn all() -> impl Iterator<Item = &'static Keyword> {
 
 /// The key word that a word in lower case is.
 pub fn lookup(word: &str) -> Option<&'static Keyword> {
-    KEYWORDS.get(KEYWORDS.binary_search_by(|keyword| keyword.word.cmp(word)).ok()?)
+    let bucket = BUCKETS.get(bucket_of(word))?;
+    bucket.iter().copied().find(|keyword| keyword.word == word)
 }
 
 /// An identifier, with quotes only if it needs them.

@@ -94,6 +94,8 @@ struct Values {
     masked: BTreeMap<Text, Text>,
     search_path: Vec<String>,
     slots: Slots,
+    /// The slots of `initial`. Each statement reads its login user there.
+    initial_slots: Slots,
 }
 
 impl Values {
@@ -144,12 +146,20 @@ impl Settings {
     }
 
     /// The value for which a stored one stands.
+    #[inline]
     fn resolved<'a>(&self, name: &str, value: &'a str) -> &'a str {
         match (name, value) {
-            (DEFAULT_ISOLATION, UNSET) if self.is_on(READ_COMMITTED) => "read committed",
-            (DEFAULT_ISOLATION, UNSET) => default_of(name),
+            (DEFAULT_ISOLATION, UNSET) => self.unset_isolation(),
             _ => value,
         }
+    }
+
+    fn unset_isolation(&self) -> &'static str {
+        static DEFAULT: LazyLock<&'static str> = LazyLock::new(|| default_of(DEFAULT_ISOLATION));
+        if self.is_on(READ_COMMITTED) {
+            return "read committed";
+        }
+        *DEFAULT
     }
 
     /// The value of a Boolean setting.
@@ -190,8 +200,13 @@ impl Settings {
     }
 
     /// The value to which RESET returns.
+    #[inline]
     pub fn reset_value(&self, name: &str) -> &str {
-        self.resolved(name, stored(&self.0.initial, name))
+        let value = match self.0.initial_slots.get(name) {
+            Some((text, _)) => text.as_str(),
+            None => stored(&self.0.initial, name),
+        };
+        self.resolved(name, value)
     }
 
     /// Where that value comes from, unless it is the default.
@@ -233,6 +248,7 @@ impl Settings {
     pub fn keep_as_initial(&mut self, sources: BTreeMap<String, Source>) {
         let values = Arc::make_mut(&mut self.0);
         values.sources = Arc::new(sources);
+        values.initial_slots = values.slots.clone();
         values.initial = Arc::new(values.current.clone());
     }
 

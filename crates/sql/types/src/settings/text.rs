@@ -43,6 +43,7 @@ impl Text {
     }
 
     /// The text itself.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.text
     }

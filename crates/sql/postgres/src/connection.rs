@@ -118,15 +118,9 @@ impl Connection {
         self.is_due = true;
     }
 
+    /// Sends the responses that are due, and waits for the next message.
     async fn next(&mut self) -> Result<Request, Stop> {
-        self.channel.follow_encoding();
         let Channel { io, session, .. } = &mut self.channel;
-        // Most messages arrive together with the one before them.
-        if !self.is_due
-            && let Some(request) = io.arrived()?
-        {
-            return Ok(request);
-        }
         let is_in_transaction = session.status() != meridian_sql_types::session::TransactionStatus::Idle;
         let timeout_ms = match (self.is_ready, is_in_transaction) {
             (true, true) => session.timeout_ms("idle_in_transaction_session_timeout"),
@@ -136,7 +130,7 @@ impl Connection {
         let is_due = std::mem::take(&mut self.is_due);
         let is_notified = self.is_listening && self.is_ready && !is_in_transaction;
         let inbox = &session.context().objects.inbox;
-        let next = async {
+        let next = pin!(async {
             if is_due {
                 io.flush().await?;
             } else {
@@ -146,7 +140,7 @@ impl Connection {
                 true => Box::pin(notifications::request(io, inbox)).await,
                 false => io.request().await,
             }
-        };
+        });
         match self.is_ready && !is_in_transaction {
             true => self.interrupts.between_transactions(timeout_ms, next).await,
             false => self.interrupts.idle(timeout_ms, next).await,
@@ -156,9 +150,16 @@ impl Connection {
     /// Handles one message. Fails when the connection ends.
     async fn step(&mut self) -> Result<(), Stop> {
         let is_answered = self.is_ready || self.is_due;
-        let request = match self.interrupts.transaction_deadline {
-            None => self.next().await?,
-            Some(deadline) => until(deadline, Box::pin(self.next())).await?,
+        self.channel.follow_encoding();
+        // Most messages arrive together with the one before them, and need no future that waits.
+        let arrived = match self.is_due {
+            true => None,
+            false => self.channel.io.arrived()?,
+        };
+        let request = match (arrived, self.interrupts.transaction_deadline) {
+            (Some(request), _) => request,
+            (None, None) => self.next().await?,
+            (None, Some(deadline)) => until(deadline, Box::pin(self.next())).await?,
         };
         self.check_not_terminated()?;
         if is_answered {

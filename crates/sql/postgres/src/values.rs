@@ -41,13 +41,16 @@ impl Format {
 }
 
 /// The formats of `count` values. The client gives none, one for all, or one for each.
-fn formats(codes: &[i16], count: usize) -> Option<SqlResult<Vec<Format>>> {
-    match codes {
-        [] => Some(Ok(vec![Format::Text; count])),
-        [code] => Some(Format::new(*code).map(|format| vec![format; count])),
-        each if each.len() == count => Some(each.iter().map(|code| Format::new(*code)).collect()),
-        _ => None,
+fn formats(codes: &[i16], count: usize) -> Option<SqlResult<impl Iterator<Item = Format>>> {
+    if codes.len() > 1 && codes.len() != count {
+        return None;
     }
+    let format = move |index: usize| match codes.get(index).or(codes.first()) {
+        Some(code) if *code == Format::Binary.code() => Format::Binary,
+        _ => Format::Text,
+    };
+    let checked = codes.iter().try_for_each(|code| Format::new(*code).map(|_| ()));
+    Some(checked.map(|()| (0..count).map(format)))
 }
 
 /// The formats of a result's columns.
@@ -58,11 +61,12 @@ pub(crate) fn result_formats(codes: &[i16], prepared: &Prepared) -> SqlResult<Ve
     if count == 0 {
         return Ok(Vec::new());
     }
-    formats(codes, count).unwrap_or_else(|| {
+    let formats = formats(codes, count).unwrap_or_else(|| {
         Err(violation(format!(
             "bind message has {given} result formats but query has {count} columns"
         )))
-    })
+    })?;
+    Ok(formats.collect())
 }
 
 /// Reads the parameters of a statement.
@@ -83,12 +87,14 @@ pub(crate) fn parameters(bind: &Bind, prepared: &Prepared, context: &Context) ->
         )));
     }
     let values = bind.parameters.iter().zip(formats).zip(types);
-    values
-        .map(|((value, format), oid)| match value {
-            Some(value) => parameter(value, format, *oid, context),
-            None => Ok(Datum::Null),
-        })
-        .collect()
+    let mut read = Vec::with_capacity(count);
+    for ((value, format), oid) in values {
+        read.push(match value {
+            Some(value) => parameter(value, format, *oid, context)?,
+            None => Datum::Null,
+        });
+    }
+    Ok(read)
 }
 
 fn parameter(value: &Bytes, format: Format, oid: Oid, context: &Context) -> SqlResult<Datum> {

@@ -74,6 +74,9 @@ impl Processor {
             request.max_answer_bytes = answer_bytes;
         }
         let atomics = take_atomics(&mut request)?;
+        if is_plain_read(&request) {
+            return Box::pin(self.execute_read(request, client, deadline)).await;
+        }
         let mut begin = BeginRequest {
             txn_id: request.txn_id.clone(),
             isolation: request.isolation,
@@ -81,10 +84,6 @@ impl Processor {
             trace: request.trace,
             ..BeginRequest::default()
         };
-        if is_plain_read(&request) {
-            let (values, committed) = Box::pin(self.read(&begin, request.reads, client, deadline)).await?;
-            return Ok(executed(values, committed, None));
-        }
         let mut backoff = self.retry.backoff();
         let mut attempts = 0;
         loop {
@@ -123,6 +122,22 @@ impl Processor {
             }
             begin.min_start = begin.min_start.max(min_start.0);
         }
+    }
+
+    /// The same for a request that [`is_plain_read`]. Its future is far smaller.
+    pub(crate) async fn execute_read(
+        &self,
+        request: ExecuteRequest,
+        client: &Client,
+        deadline: Instant,
+    ) -> KvResult<ExecuteResponse> {
+        let begin = BeginRequest {
+            txn_id: request.txn_id,
+            isolation: request.isolation,
+            ..BeginRequest::default()
+        };
+        let (values, committed) = self.read(&begin, request.reads, client, deadline).await?;
+        Ok(executed(values, committed, None))
     }
 
     /// Runs the transaction once. Errors of the commit are in [`RunResult::ending`], earlier ones
@@ -274,8 +289,8 @@ impl Processor {
 }
 
 /// Whether a request only reads the present, so that it needs no transaction.
-fn is_plain_read(request: &ExecuteRequest) -> bool {
-    let writes = !request.mutations.is_empty() || !request.expiries.is_empty();
+pub(crate) fn is_plain_read(request: &ExecuteRequest) -> bool {
+    let writes = !request.mutations.is_empty() || !request.atomics.is_empty() || !request.expiries.is_empty();
     !writes && request.preconditions.is_empty() && request.min_start == 0 && !request.trace
 }
 

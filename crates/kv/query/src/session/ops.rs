@@ -22,6 +22,7 @@ use super::table::{CompletedOp, Place, ScanSlot};
 use super::{Carried, Received, Session};
 use crate::atomic::Atomic;
 use crate::commit::{CommitOptions, CommitStep};
+use crate::execute::is_plain_read;
 use crate::figures::Operation;
 use crate::retry::deadline_in_ms;
 use crate::scan::{Scan, ScanSpec};
@@ -142,6 +143,12 @@ impl Session {
         let permit = self.processor.admit()?;
         let op = self.started(id, Place::NONE, Operation::Execute, Some(permit));
         let client = self.client.clone();
+        if is_plain_read(&request) {
+            return Ok(Box::pin(async move {
+                let executed = op.processor().execute_read(request, &client, deadline).await;
+                op.finish(executed.map(Reply::Executed)).await
+            }));
+        }
         Ok(Box::pin(async move {
             // Clients that use sessions must accept the largest messages.
             let limit = limits::MAX_MESSAGE_BYTES as u64;

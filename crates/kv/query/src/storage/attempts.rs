@@ -81,11 +81,15 @@ impl<'a> Order<'a> {
                 fitness(node)
             }
         };
-        let best_near = near
-            .iter()
-            .map(fitness_for_reads)
-            .min()
-            .unwrap_or(Fitness::Failed);
+        let best_near = match near.first().map(fitness_for_reads) {
+            // None is better, so most reads look up no link.
+            Some(Fitness::Steady) => Fitness::Steady,
+            _ => near
+                .iter()
+                .map(fitness_for_reads)
+                .min()
+                .unwrap_or(Fitness::Failed),
+        };
         // A far node may answer probes promptly and still fail reads, for example while it catches
         // up.
         let can_stand_in = |node: &Arc<Node>| {

@@ -99,6 +99,9 @@ impl RecentWrites {
 
     /// The newest run after `since` that has a key in the ranges, and that key.
     pub(super) fn newest_run_in(&self, ranges: &[KeyRange], since: Timestamp) -> Option<(&Run, &[u8])> {
+        if self.runs.newest_at() <= since {
+            return None;
+        }
         let precedes = |a: &KeyRange, b: &KeyRange| {
             !a.is_empty() && !b.is_empty() && a.end.as_ref().is_some_and(|end| *end <= b.start)
         };
@@ -106,7 +109,10 @@ impl RecentWrites {
             let mut runs = self.runs.after(since);
             runs.find_map(|run| Some((run, run.first_in(ascending)?)))
         };
-        let found = ranges.chunk_by(precedes).filter_map(in_runs);
+        let found = ranges
+            .chunk_by(precedes)
+            .filter(|ascending| ascending.iter().any(|range| self.runs.may_overlap(range)))
+            .filter_map(in_runs);
         found.max_by_key(|(run, _)| run.at)
     }
 }

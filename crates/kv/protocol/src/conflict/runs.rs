@@ -7,9 +7,10 @@ use std::collections::hash_map::Entry as Slot;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 
-use meridian_types::{Key, KeyRange, Timestamp, TxnId};
+use meridian_types::{Key, KeyRange, TableKey, Timestamp, TxnId};
 
 use super::entry::Entry;
+use super::is_one_key;
 
 /// The keys of one commit: at least one, in ascending order.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub(super) struct Run {
     bytes: Vec<u8>,
     /// For each key, its start and end offset in `bytes`, and its hash.
     slots: Vec<(usize, usize, u64)>,
+    /// The hashes of the prefixes of the SQL indexes in which it has keys.
+    indexes: Vec<u64>,
 }
 
 impl Run {
@@ -64,6 +67,12 @@ impl Run {
     }
 }
 
+/// The prefix of all keys of the SQL index to which this one belongs.
+fn index_prefix(key: &[u8]) -> Option<&[u8]> {
+    let (_, columns) = TableKey::parse(key)?.index()?;
+    key.get(..key.len() - columns.len())
+}
+
 /// For keys that are hashes already.
 #[derive(Default)]
 struct Unchanged(u64);
@@ -86,8 +95,8 @@ impl Hasher for Unchanged {
 
 /// Runs, from the oldest to the newest.
 ///
-/// Invariant: `newest` has the hash of each key of each run, with the number of the newest run in
-/// which a key has that hash. No result depends on the hashes.
+/// Invariant: `newest` has the hash of each key and index prefix of each run, with the number of
+/// the newest run in which one has that hash. No result depends on the hashes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Runs {
     runs: VecDeque<Run>,
@@ -128,9 +137,12 @@ impl Runs {
             (start, bytes.len(), self.hash_of(&key.0))
         };
         let slots: Vec<_> = sorted.iter().map(slot).collect();
+        let mut indexes: Vec<&[u8]> = sorted.iter().filter_map(|key| index_prefix(&key.0)).collect();
+        indexes.dedup();
+        let indexes: Vec<u64> = indexes.iter().map(|prefix| self.hash_of(prefix)).collect();
         let position = self.runs.len();
         // In a loop of its own, the cache misses in the table overlap.
-        for (_, _, hash) in &slots {
+        for hash in slots.iter().map(|(_, _, hash)| hash).chain(&indexes) {
             self.newest.insert(*hash, self.forgotten + position);
         }
         self.runs.push_back(Run {
@@ -138,6 +150,7 @@ impl Runs {
             txn,
             bytes,
             slots,
+            indexes,
         });
         &self.runs[position]
     }
@@ -146,7 +159,7 @@ impl Runs {
     pub(super) fn pop_through(&mut self, through: Timestamp) -> Option<Run> {
         self.runs.front().filter(|run| run.at <= through)?;
         let run = self.runs.pop_front()?;
-        for (_, _, hash) in &run.slots {
+        for hash in run.slots.iter().map(|(_, _, hash)| hash).chain(&run.indexes) {
             if let Slot::Occupied(slot) = self.newest.entry(*hash)
                 && *slot.get() == self.forgotten
             {
@@ -169,6 +182,18 @@ impl Runs {
             .find(|run| run.seek(key) == Some(key))
     }
 
+    /// False only if no run has a key in the range. Each grant of a row lock watches ranges that no
+    /// load writes, and must not search all runs for them.
+    pub(super) fn may_overlap(&self, range: &KeyRange) -> bool {
+        let start: &[u8] = &range.start.0;
+        let ends_within = |prefix: &&[u8]| range.end.as_ref().is_some_and(|end| end.0.starts_with(prefix));
+        let hashed = match is_one_key(range) {
+            true => Some(start),
+            false => index_prefix(start).filter(ends_within),
+        };
+        hashed.is_none_or(|bytes| self.newest.contains_key(&self.hash_of(bytes)))
+    }
+
     fn hash_of(&self, key: &[u8]) -> u64 {
         // Tests need keys with the same hash.
         self.hashing.hash_one(key) & if cfg!(test) { 7 } else { u64::MAX }
@@ -189,7 +214,34 @@ mod tests {
         Key::from(&[*number])
     }
 
+    /// A key of a table whose indexes have four keys each.
+    fn entry(number: &u8) -> Key {
+        let bytes = [
+            b"\xffSt\0\0\0\x01\0\0\0".as_slice(),
+            [number / 4, number % 4].as_slice(),
+        ]
+        .concat();
+        Key::from(bytes.as_slice())
+    }
+
     proptest! {
+        #[test]
+        fn no_range_with_a_key_of_a_run_is_skipped(commits in vec(btree_set(0..16_u8, 1..3), 1..6)) {
+            let mut runs = Runs::default();
+            for (commit, at) in commits.iter().zip(1_u64..) {
+                runs.push(&commit.iter().map(entry).collect::<Vec<_>>(), TxnId(Uuid::nil()), Timestamp(at));
+                runs.pop_through(Timestamp(at - 1));
+                for number in commit {
+                    prop_assert!(runs.may_overlap(&KeyRange::point(entry(number))));
+                    for start in 0..=*number {
+                        prop_assert!(runs.may_overlap(&KeyRange::new(entry(&start), entry(&(number + 1)))));
+                    }
+                }
+            }
+            runs.pop_through(Timestamp::MAX);
+            prop_assert!(runs.newest.is_empty());
+        }
+
         #[test]
         fn keys_with_the_same_hash_are_told_apart(commits in vec(btree_set(0..30_u8, 1..9), 1..12)) {
             let mut runs = Runs::default();

@@ -38,6 +38,7 @@ const PATHS: &[(&str, u64)] = &[
     ("direct-call", 24),
     ("shortcut", 24),
     ("local-closure", 24),
+    ("local-grant", 200),
     ("hole-skipped", 200),
     ("row-lookup", 200),
     ("sweep", 24),

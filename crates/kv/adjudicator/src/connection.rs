@@ -2,6 +2,7 @@
 //! and hands them to the streams' tasks.
 
 mod check;
+mod shortcut;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::registry::Registry;
 use crate::request::{CommitWork, LockWork, ReplyTo, Work, overloaded, wrong_epoch};
 use crate::request_trace::RequestTrace;
 use check::{check_decide, check_locks, check_prepare};
+pub(crate) use shortcut::with_shortcut;
 
 /// When to try again after the queue was full, in milliseconds.
 const QUEUE_FULL_DELAY_MS: u64 = 50;

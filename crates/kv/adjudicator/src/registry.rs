@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use meridian_rpc::closure_streams::CloseNow;
+use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::{AppendReply, AppendRequest, Closure, Entry};
-use meridian_rpc::v1::OwnedRangeStatus;
+use meridian_rpc::v1::{LockResponse, OwnedRangeStatus};
 use meridian_types::{Epoch, LogBase, Position, StreamId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 use crate::log_ahead::LogAhead;
 use crate::meter::Meter;
 use crate::peer_message::PeerMessage;
-use crate::request::{Budget, KnownOwner, Question, Work};
+use crate::request::{Budget, KnownOwner, LockCall, Question, Work};
 
 /// One message of a stream's owner to a journal node.
 pub(crate) enum LinkMessage {
@@ -81,6 +82,7 @@ pub(crate) struct StreamHandle {
     /// Votes and decisions from other adjudicators.
     pub(crate) peer_messages: mpsc::Sender<PeerMessage>,
     pub(crate) close_now: CloseNow,
+    pub(crate) lock_now: Shortcut<LockCall, LockResponse>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) meter: Arc<Meter>,
     pub(crate) status: Arc<Mutex<OwnedRangeStatus>>,
@@ -130,6 +132,12 @@ impl Registry {
             let close_now = registry.inner.lock().streams.get(&stream)?.close_now.clone();
             close_now(request)
         })
+    }
+
+    /// Grants locks in the caller's task, if that needs no wait.
+    pub(crate) fn lock_now(&self, stream: StreamId, call: &LockCall) -> Option<LockResponse> {
+        let lock_now = self.inner.lock().streams.get(&stream)?.lock_now.clone();
+        lock_now(call)
     }
 
     pub(crate) fn streams(&self) -> Vec<(StreamId, StreamHandle)> {

@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use contention::Contention;
-pub(crate) use locks::{LockCall, LockQuestion, LockWork};
+pub(crate) use locks::{LockCall, LockQuestion, LockWork, done_response};
 pub(crate) use meridian_rpc::owner::Owner as KnownOwner;
 
 /// A request of a query processor. All go through one queue, so a lock that is released before a
@@ -446,6 +446,11 @@ impl Budget {
             self.release(bytes);
         }
         fits
+    }
+
+    /// Whether the stream's task has taken all requests.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.used.load(Ordering::Relaxed) == 0
     }
 
     pub(crate) fn release(&self, bytes: usize) {

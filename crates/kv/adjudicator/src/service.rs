@@ -177,10 +177,12 @@ impl Adjudicator for AdjudicatorService {
         let (requests, responder) = direct::accept(request);
         let (answers, queue) = mpsc::channel(self.ctx.config.connection_requests);
         let (ctx, registry) = (self.ctx.clone(), self.registry.clone());
+        let (requests, shortcut) = connection::with_shortcut(&ctx, &registry, requests);
         carry::spawn(connection::run(ctx, registry, requests, answers, region));
         let size = |_: &Decision| 1;
         let batches = Batches::new(queue, MAX_ANSWERS, MAX_ANSWERS, size);
-        Ok(responder.respond(Box::pin(batches.map(|decisions| Ok(DecisionBatch { decisions })))))
+        let replies = batches.map(|decisions| Ok(DecisionBatch { decisions }));
+        Ok(responder.respond_with(replies.boxed(), shortcut))
     }
 
     async fn close_through(

@@ -58,13 +58,15 @@ pub(crate) fn task(
     let (commits, commit_inbox) = mpsc::channel(ctx.config.queue_requests);
     let (peer_messages, peer_inbox) = mpsc::channel(PEER_MESSAGES);
     let idle_owner = IdleOwner::default();
+    let budget = Arc::new(Budget::new(ctx.config.queue_bytes));
     let handle = StreamHandle {
         link_events,
         questions,
         commits,
         peer_messages,
         close_now: idle_owner.shortcut(),
-        budget: Arc::new(Budget::new(ctx.config.queue_bytes)),
+        lock_now: idle_owner.lock_shortcut(budget.clone()),
+        budget,
         status: Arc::new(Mutex::new(OwnedRangeStatus::default())),
         meter: Arc::new(Meter::new(stream, ctx.env.rng())),
         fenced_epoch: Arc::default(),

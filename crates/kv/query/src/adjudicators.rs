@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
     RangeLockRequest, decision,
 };
+use meridian_rpc::v1::LockResponse;
 use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{NodeName, StreamId, limits};
 use parking_lot::Mutex;
@@ -87,18 +89,30 @@ impl Protocol for Decide {
         });
         let request = direct::request(batches.boxed());
         async move {
-            let replies = direct::replies(client(transport).decide(request).await?);
+            let response = client(transport).decide(request).await?;
+            let shortcut = direct::shortcut(&response).map(for_locks);
+            let replies = direct::replies(response);
             let replies = replies.map(|batch| {
                 let decisions = batch?.decisions.into_iter();
                 Ok(decisions.map(|decision| (decision.id, decision.result)).collect())
             });
             Ok(Opened {
                 incoming: replies.boxed(),
-                shortcut: None,
+                shortcut,
             })
         }
         .boxed()
     }
+}
+
+/// The shortcut of an adjudicator of this process, which only grants locks.
+fn for_locks(
+    lock_now: Shortcut<RangeLockRequest, LockResponse>,
+) -> Shortcut<DecideMessage, Option<decision::Result>> {
+    Arc::new(move |message| match message {
+        DecideMessage::Lock(request) => Some(Some(decision::Result::Locked(lock_now(request)?))),
+        DecideMessage::Decide(_) | DecideMessage::Prepare(_) => None,
+    })
 }
 
 /// A question about an outcome.
@@ -176,9 +190,11 @@ impl Adjudicators {
         request: RangeLockRequest,
         deadline: Instant,
     ) -> Result<Option<decision::Result>, CallError> {
-        self.stream(node)
-            .call(DecideMessage::Lock(request), deadline)
-            .await
+        let (stream, message) = (self.stream(node), DecideMessage::Lock(request));
+        if let Some(answer) = stream.shortcut_in_order().and_then(|lock_now| lock_now(&message)) {
+            return Ok(answer);
+        }
+        stream.call(message, deadline).await
     }
 
     /// Like [`Self::lock`], but its first poll puts the request into the stream, or fails.

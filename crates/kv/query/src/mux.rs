@@ -267,6 +267,16 @@ impl<P: Protocol> Mux<P> {
         self.state.lock().connection.as_ref()?.shortcut.get().cloned()
     }
 
+    /// The same, but only if the stream has taken all earlier requests.
+    pub(crate) fn shortcut_in_order(&self) -> Option<Shortcut<P::Request, P::Reply>> {
+        let state = self.state.lock();
+        let Connection { queue, shortcut, .. } = state.connection.as_deref()?;
+        shortcut
+            .get()
+            .filter(|_| queue.capacity() == queue.max_capacity())
+            .cloned()
+    }
+
     /// Makes a call. Waits for room in the queue and for the answer, both until `deadline`.
     pub(crate) async fn call(
         self: &Arc<Self>,

@@ -42,22 +42,25 @@ impl LockWork {
     }
 }
 
+/// The answer DONE. `is_doubtful`: the table may have had no room to record the locks.
+pub(crate) fn done_response(grant: &Grant, is_doubtful: bool) -> LockResponse {
+    let taken = grant
+        .taken
+        .iter()
+        .filter_map(|position| u32::try_from(*position).ok());
+    LockResponse {
+        status: Status::Done.into(),
+        taken: taken.collect(),
+        pause_ms: is_doubtful.into(),
+        newest: grant.newest.0,
+        newest_skipped: grant.newest_skipped.0,
+        ..LockResponse::default()
+    }
+}
+
 impl ReplyTo {
-    /// `is_doubtful`: the table may have had no room to record the locks.
-    pub(crate) fn done(self, grant: &Grant, is_doubtful: bool) {
-        let taken = grant
-            .taken
-            .iter()
-            .filter_map(|position| u32::try_from(*position).ok());
-        let response = LockResponse {
-            status: Status::Done.into(),
-            taken: taken.collect(),
-            pause_ms: is_doubtful.into(),
-            newest: grant.newest.0,
-            newest_skipped: grant.newest_skipped.0,
-            delays: self.delays(),
-            ..LockResponse::default()
-        };
+    pub(crate) fn done(self, mut response: LockResponse) {
+        response.delays = self.delays();
         self.send_about_locks("done", decision::Result::Locked(response));
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use meridian_adjudicator::Config;
+use meridian_rpc::direct::{self, Shortcut};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
@@ -456,4 +458,44 @@ async fn the_journal_holds_the_values_of_repeated_additions() {
         .filter_map(|write| write.value)
         .collect();
     assert_eq!(values, ["value", "9", "value", "10", "value", "11"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_grants_only_uncontended_locks_and_overtakes_no_request() {
+    // The connection stops reading while this many answers are open.
+    let config = Config {
+        connection_requests: 1,
+        ..Config::default()
+    };
+    let mut range = Range::start(config).await;
+    let (batches, requests) = futures::channel::mpsc::unbounded::<DecideBatch>();
+    let mut client = range.cluster.client("a1");
+    let response = client.decide(direct::request(requests.boxed())).await.unwrap();
+    let shortcut: Shortcut<RangeLockRequest, LockResponse> = direct::shortcut(&response).unwrap();
+    let message = |session: u64, action: Action, key: &'static str| RangeLockRequest {
+        id: 1,
+        stream: STREAM,
+        wait_ms: 0,
+        request: Some(Request::Lock(request(session, action, key))),
+    };
+    let take = |session: u64, key: &'static str| shortcut(&message(session, Action::WaitPatiently, key));
+    let writer = range.txn("free");
+    let commit = range.commit_with(&writer, DecideRequest::default()).await;
+
+    assert_eq!(take(2, "free").unwrap().newest, commit);
+    assert_eq!((take(3, "free"), take(3, "k")), (None, None));
+    assert_eq!(range.list().await.len(), 2, "a declined call joins no queue");
+    let stranger = range.txn("free");
+    assert_eq!(range.decider.refusal(&stranger).await.0, Reason::Locked);
+
+    let releases = DecideBatch {
+        locks: vec![message(2, Action::Release, "free"); 2],
+        ..DecideBatch::default()
+    };
+    batches.unbounded_send(releases).unwrap();
+    range
+        .cluster
+        .until("the first release is read", |_| take(2, "other").is_none())
+        .await;
+    assert_eq!(take(2, "free"), None, "the second release would end it");
 }

@@ -88,6 +88,15 @@ impl LockTable {
         locker.is_some_and(|locker| locker.held.contains(lock))
     }
 
+    /// Whether the locker would get this lock at once, and that would concern no waiter.
+    pub fn is_uncontended(&self, locker: LockerId, lock: &Lock) -> bool {
+        let is_held = self.holders.get(&lock.key).is_some_and(|holders| {
+            let mut conflicting = holders.of(|mode| mode.conflicts_with(lock.mode));
+            conflicting.any(|(_, hold)| obstructs(hold.locker, locker))
+        });
+        !is_held && !self.queues.contains_key(&lock.key)
+    }
+
     /// A brief wait meets the holders that conflict with the lock. Returns when the last yields.
     pub(super) fn meet_holders(&mut self, locker: LockerId, lock: &Lock) -> Option<Duration> {
         let now = self.now;

@@ -15,11 +15,11 @@ use super::ops::Work;
 use super::table::CompletedOp;
 use crate::locks::{check_request, response};
 
-/// The requests of a session that take or renew locks and are in progress.
+/// The requests of a session about locks that are in progress.
 pub(super) struct LockCalls {
     /// Permits to wait at an owner. Waiters must leave room for the operations of the holders.
     waits: Arc<Semaphore>,
-    /// Dropping a sender interrupts its request.
+    /// Dropping a sender interrupts its request, unless that is a release.
     running: Vec<(Option<Locker>, oneshot::Sender<()>)>,
 }
 
@@ -30,12 +30,19 @@ impl LockCalls {
             running: Vec::new(),
         }
     }
+
+    /// Whether an earlier request of the same locker is in progress.
+    pub(super) fn has_earlier(&self, request: &LockRequest) -> bool {
+        self.running
+            .iter()
+            .any(|(locker, call)| *locker == request.locker && !call.is_closed())
+    }
 }
 
 impl Session {
     /// A release interrupts the earlier requests of its locker, which are answered with WAITING.
-    /// They run in the session's task, so they send nothing more. What they have sent is ahead of
-    /// the release in the streams to the owners.
+    /// It then runs in the session's task like them, so they send nothing more. What they have sent
+    /// is ahead of the release in the streams to the owners.
     pub(super) fn lock(&mut self, id: u64, request: LockRequest, deadline: Instant) -> KvResult<Work> {
         check_request(&request, &self.client.rights)?;
         let is_release = request.action() == Action::Release;
@@ -54,9 +61,7 @@ impl Session {
             .running
             .retain(|(locker, call)| !(call.is_closed() || is_release && *locker == request.locker));
         let (interrupt, interrupted) = oneshot::channel();
-        if !is_release {
-            calls.running.push((request.locker, interrupt));
-        }
+        calls.running.push((request.locker, interrupt));
         let output = self.output.clone();
         Ok(Box::pin(async move {
             let answer = tokio::select! {

@@ -13,13 +13,16 @@ use meridian_protocol::adjudication::{HandedOver, Refusal};
 use meridian_protocol::conflict::NewestWrite;
 use meridian_protocol::locks::{CommitKeys, LONGEST_TURN_WAIT, LockAction, LockStep, LockerRequest};
 use meridian_rpc::internal::Refused;
-use meridian_types::mutation::{Rule, is_broken};
+use meridian_rpc::v1::LockResponse;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, LOCK_LEASE, LockWait, LockerId, Timestamp};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::Owner;
-use crate::request::{KnownOwner, LockCall, LockQuestion, LockWork, ReplyTo, to_wire, wrong_epoch};
+use crate::request::{
+    KnownOwner, LockCall, LockQuestion, LockWork, ReplyTo, done_response, to_wire, wrong_epoch,
+};
 use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
 
 /// The memory for the locks of a range: about 150,000 of them.
@@ -54,18 +57,58 @@ impl Owner {
         }
     }
 
+    /// Grants uncontended locks in the task of a caller of this process. After `None` the request
+    /// takes the stream, like a repeated one.
+    ///
+    /// The owner's task is not woken. So the range must be one that it closes periodically, which
+    /// also lets it notice the locker's lease and the use of the range.
+    pub(in crate::stream) fn lock_now(&mut self, call: &LockCall) -> Option<LockResponse> {
+        let request = &call.request;
+        if !self.closes_periodically(Instant::now())
+            || !self.takes_requests()
+            || self.adjudication.is_sealed()
+        {
+            return None;
+        }
+        self.update_locks();
+        let is_free = matches!(request.action, LockAction::Take(_))
+            && !self.locks.is_too_early(request)
+            && !self.locks.awaits_layer(request.locker, &call.watched)
+            && request
+                .locks
+                .iter()
+                .all(|lock| self.locks.is_uncontended(request.locker, lock));
+        if !is_free {
+            return None;
+        }
+        let LockStep::Done(grant) = self.apply_to_table(request) else {
+            return None;
+        };
+        let NewestWrite { at, open } = self.newest_write(call, &grant);
+        if !open.is_empty() {
+            return None;
+        }
+        self.note_use(self.ctx.now());
+        self.ctx.metrics.lock_answers.count("done");
+        tracing::trace!(target: PATHS, path = "local-grant");
+        Some(self.granted(call, grant, at))
+    }
+
     /// Brings the table to the present.
     fn update_locks(&mut self) {
         self.locks.advance(self.ctx.started.elapsed());
         self.answer_ended_waits();
     }
 
-    fn apply_locks(&mut self, call: LockCall, mut reply: ReplyTo) {
+    fn apply_to_table(&mut self, request: &LockerRequest) -> LockStep {
         let recent = self.adjudication.recent();
-        let step = self
-            .locks
-            .apply(&call.request, |key| recent.newest([key], &[]).at);
+        let step = self.locks.apply(request, |key| recent.newest([key], &[]).at);
         self.log_lock_changes();
+        step
+    }
+
+    fn apply_locks(&mut self, call: LockCall, mut reply: ReplyTo) {
+        let step = self.apply_to_table(&call.request);
         if !matches!(step, LockStep::Done(_))
             && let Some(key) = self.locks.awaited_key(&call.request)
         {
@@ -105,14 +148,14 @@ impl Owner {
             LockAction::Confirm | LockAction::Release => false,
         };
         if !names_newest {
-            return reply.done(&grant, false);
+            return reply.done(done_response(&grant, false));
         }
         if self.locks.awaits_layer(call.request.locker, &call.watched) {
             return reply.waiting(PAUSE);
         }
         let NewestWrite { at, open } = self.newest_write(&call, &grant);
         if open.is_empty() {
-            self.answer_done(&call, grant, at, reply);
+            reply.done(self.granted(&call, grant, at));
         } else if let Some((reply, _room)) = self.room_to_wait(&call, reply) {
             let what = Granted { call, grant, open };
             self.parked.add_granted(Parked { what, reply, _room });
@@ -129,13 +172,14 @@ impl Owner {
         }
     }
 
-    fn answer_done(&self, call: &LockCall, grant: Grant, mut newest: Timestamp, reply: ReplyTo) {
+    /// The answer to a request that has its locks.
+    fn granted(&self, call: &LockCall, grant: Grant, mut newest: Timestamp) -> LockResponse {
         if call.request.action == LockAction::Renew {
             // 0 would say that the watched keys were ignored.
             newest = newest.max(Timestamp(1));
         }
         self.log_lock_answer(call, granted_keys(&call.request, &grant), newest);
-        reply.done(&Grant { newest, ..grant }, self.locks.is_short_of_memory());
+        done_response(&Grant { newest, ..grant }, self.locks.is_short_of_memory())
     }
 
     /// Continues the requests whose waits the table has ended.
@@ -183,7 +227,7 @@ impl Owner {
         };
         for Parked { what, reply, .. } in self.parked.take_granted(has_voted) {
             let newest = self.newest_write(&what.call, &what.grant).at;
-            self.answer_done(&what.call, what.grant, newest, reply);
+            reply.done(self.granted(&what.call, what.grant, newest));
         }
         for overdue in self.parked.take_granted(|granted| granted.call.deadline <= at) {
             overdue.reply.waiting(Duration::ZERO);

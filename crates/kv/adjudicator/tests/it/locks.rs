@@ -475,8 +475,8 @@ async fn a_call_grants_only_uncontended_locks_and_overtakes_no_request() {
     let message = |session: u64, action: Action, key: &'static str| RangeLockRequest {
         id: 1,
         stream: STREAM,
-        wait_ms: 0,
         request: Some(Request::Lock(request(session, action, key))),
+        ..RangeLockRequest::default()
     };
     let take = |session: u64, key: &'static str| shortcut(&message(session, Action::WaitPatiently, key));
     let writer = range.txn("free");

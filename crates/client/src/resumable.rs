@@ -77,6 +77,18 @@ impl Resumable {
         self.shared.read(read).await
     }
 
+    /// For the SQL engine of a node: reads keys in a snapshot that is already fixed, without an
+    /// operation of the session. `None`: that needs [`Self::batch_get`].
+    ///
+    /// The query processor's transaction does not learn of the read. So it counts as idle, and no
+    /// atomic operation on these keys may follow.
+    #[doc(hidden)]
+    pub fn get_now(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let (main, at) = self.shared.lock().mere_snapshot()?;
+        let read = main.txn.open.session.read_now.as_ref()?;
+        read(keys, Some(at)).map(|(values, _)| values)
+    }
+
     /// As [`Txn::count`].
     pub async fn count(&self, range: &KeyRange) -> Result<u64> {
         self.shared.note_readable(|| range.clone());

@@ -108,6 +108,13 @@ impl State {
         Some(txn)
     }
 
+    /// The transaction that has fixed the present snapshot, if it has nothing but that snapshot.
+    pub fn mere_snapshot(&mut self) -> Option<(Arc<Source>, Timestamp)> {
+        let at = *self.view.at.get().filter(|_| !self.is_attached)?;
+        self.last_used = Instant::now();
+        Some((self.main.clone()?, at))
+    }
+
     /// Reads that are under way keep their transaction until they end.
     fn drop_unusable(&mut self) {
         self.main.take_if(|main| !self.is_attached && !main.is_usable());

@@ -87,6 +87,13 @@ impl ClientTransaction {
 
     /// Reads in large batches, and in smaller ones when an answer would be too large.
     async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+        if keys.len() <= SAFE_BATCH
+            && let Some(found) = self.txn.get_now(keys)
+        {
+            // A loop of such reads would never yield otherwise.
+            tokio::task::coop::consume_budget().await;
+            return Ok(found);
+        }
         let mut found: Vec<Option<Bytes>> = Vec::new();
         let mut batch_size = BATCH;
         while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {

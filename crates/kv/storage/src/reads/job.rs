@@ -193,21 +193,12 @@ fn check_keys(get: &GetKeys) -> KvResult<()> {
     check_limit("key length in bytes", longest, limits::MAX_KEY_BYTES)
 }
 
-/// Reads one key, notes its version for R4, and reports it to the trace checker.
+/// Notes the version that a lookup has found for R4, and reports it to the trace checker.
 #[inline]
-pub(super) fn look_up(
-    store: &dyn VersionStore,
-    key: &[u8],
-    at: Timestamp,
-    consulted: &mut Consulted,
-) -> Result<Option<Version<Bytes>>, StoreError> {
-    let version = store.newest(key, at)?;
-    let newest = version
-        .as_ref()
-        .map_or(Timestamp::ZERO, |version| version.timestamp);
+pub(super) fn note_lookup(key: &[u8], at: Timestamp, found: Option<Timestamp>, consulted: &mut Consulted) {
+    let newest = found.unwrap_or(Timestamp::ZERO);
     consulted.note(newest);
     tracing::trace!(target: events::TARGET, event = "looked_up", at = at.0, key, newest = newest.0);
-    Ok(version)
 }
 
 /// A read of single keys.
@@ -236,7 +227,9 @@ impl Get {
     fn step(&mut self, store: &dyn VersionStore, at: Timestamp, steps: usize) -> Result<Step, StoreError> {
         for _ in 0..steps.max(1) {
             let Some(key) = self.keys.pop_front() else { break };
-            let version = look_up(store, &key, at, &mut self.consulted)?;
+            let version = store.newest(&key, at)?;
+            let found = version.as_ref().map(|version| version.timestamp);
+            note_lookup(&key, at, found, &mut self.consulted);
             let (timestamp, value) = match version {
                 Some(Version {
                     timestamp,

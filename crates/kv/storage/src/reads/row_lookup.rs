@@ -11,7 +11,7 @@ use meridian_rpc::v1::Row;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{FoundRow, Key, KeyRange, RowKeys, Timestamp};
 
-use super::job::look_up;
+use super::job::note_lookup;
 use crate::error::StoreError;
 use crate::shared::Shared;
 
@@ -59,16 +59,22 @@ impl Rows {
             if output.len() >= max_bytes || (is_disk_slow && !store.is_cached(&self.key, at)) {
                 break;
             }
-            let version = look_up(store, &self.key, at, consulted)?;
-            let Some(row) = version.and_then(|version| version.value) else {
+            let (before, mut timestamp) = (output.len(), None);
+            store.visit_newest(&self.key, &self.held, at, &mut |version| {
+                timestamp = Some(version.timestamp);
+                if let Some(row) = version.value.as_deref() {
+                    let found = FoundRow {
+                        entry_key: &entry.key,
+                        primary_key,
+                        row,
+                    };
+                    found.append(&mut output);
+                }
+            })?;
+            note_lookup(&self.key, at, timestamp, consulted);
+            if output.len() == before {
                 break;
-            };
-            let found = FoundRow {
-                entry_key: &entry.key,
-                primary_key,
-                row: &row,
-            };
-            found.append(&mut output);
+            }
             if resolved == 0 {
                 tracing::trace!(target: PATHS, path = "row-lookup");
                 output.reserve(max_bytes.min(output.len() * readable));

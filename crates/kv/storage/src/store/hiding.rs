@@ -23,8 +23,8 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::RwLock;
 
 use super::{
-    AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitRef,
-    VisitVersion, base,
+    AppliedBatch, Base, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit,
+    VisitNewest, VisitRef, VisitVersion, base,
 };
 use crate::error::StoreError;
 
@@ -128,6 +128,21 @@ impl VersionStore for HidingStore {
         };
         let newest = self.newest_stored(key, at)?;
         Ok(newest.map(|version| hide(version, live.newest(key, at))))
+    }
+
+    fn visit_newest(
+        &self,
+        key: &[u8],
+        among: &KeyRange,
+        at: Timestamp,
+        visit: &mut VisitNewest<'_>,
+    ) -> Result<()> {
+        let may_be_hidden = self.live().is_some_and(|live| live.newest(key, at).is_some());
+        if self.base.is_none() && !may_be_hidden {
+            return self.store.visit_newest(key, among, at, visit);
+        }
+        self.newest(key, at)?.iter().for_each(visit);
+        Ok(())
     }
 
     fn is_cached(&self, key: &[u8], at: Timestamp) -> bool {

@@ -176,6 +176,10 @@ pub type Visit<'a> = dyn FnMut(Key, Version<Bytes>) -> ControlFlow<()> + 'a;
 /// longer than reading it.
 pub type VisitRef<'a> = dyn FnMut(&Key, &Version<Bytes>) -> ControlFlow<()> + 'a;
 
+/// Called for the visible version of a key, if it has one. It must not call the store, which may
+/// hold a lock.
+pub type VisitNewest<'a> = dyn FnMut(&Version<Bytes>) + 'a;
+
 /// Called for each version.
 pub type VisitVersion<'a> = dyn FnMut(VersionRef<'_>) -> ControlFlow<()> + 'a;
 
@@ -197,6 +201,19 @@ pub trait VersionStore: Send + Sync + 'static {
 
     /// R6: the newest version with `timestamp <= at`, which may be a tombstone.
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError>;
+
+    /// [`Self::newest`] for a visitor that keeps nothing, and that looks up many keys in the range
+    /// `among`. A cache may read ahead there.
+    fn visit_newest(
+        &self,
+        key: &[u8],
+        _among: &KeyRange,
+        at: Timestamp,
+        visit: &mut VisitNewest<'_>,
+    ) -> Result<(), StoreError> {
+        self.newest(key, at)?.iter().for_each(visit);
+        Ok(())
+    }
 
     /// Whether [`Self::newest`] is known to need no disk for this key. Only a hint.
     fn is_cached(&self, _key: &[u8], _at: Timestamp) -> bool {

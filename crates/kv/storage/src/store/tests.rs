@@ -70,6 +70,14 @@ fn batch(writes: &[(&str, u64, Option<&str>)]) -> AppliedBatch {
     }
 }
 
+/// What [`VersionStore::visit_newest`] shows.
+fn visited(store: &dyn VersionStore, key: &[u8], at: Timestamp) -> Option<Version<Bytes>> {
+    let mut found = None;
+    let mut visit = |version: &Version<Bytes>| found = Some(version.clone());
+    store.visit_newest(key, &KeyRange::all(), at, &mut visit).unwrap();
+    found
+}
+
 type Row = (Key, u64, Option<Bytes>);
 
 /// Walks a whole range in chunks of `max_steps`. Breaks after every `rows` rows and resumes, as a
@@ -544,7 +552,10 @@ fn run_step(store: &dyn VersionStore, model: &mut Model, now: &mut u64, step: &S
         }
         Step::Get { key, back } => {
             let at = now.saturating_sub(back).max(model.horizon);
-            let found = store.newest(&key, Timestamp(at)).unwrap();
+            let found = match at % 2 {
+                0 => store.newest(&key, Timestamp(at)).unwrap(),
+                _ => visited(store, &key, Timestamp(at)),
+            };
             let found = found.map(|version| (Key(key.clone().into()), version.timestamp.0, version.value));
             let expected = model.rows(&KeyRange::point(Key(key.into())), at);
             let keep = |rows| without_old_tombstones(rows, model.horizon);

@@ -4,6 +4,7 @@
 //! newest(k, at) ── cached, not newer than at ─> the answer
 //!               ── cached, but newer ─────────> the engine's answer at `at`, not cached
 //!               ── not cached ── the engine's newest of all ── cached, if nothing changed meanwhile
+//! visit_newest  ── the same, but a miss reads ahead while the cache has room
 //! walk          ── the same for spans of neighbouring keys, in the other half of the memory
 //! walk_values   ── the same, but it skips holes: ranges that have only tombstones
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
@@ -40,13 +41,13 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
-    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitRef,
-    VisitVersion,
+    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitNewest,
+    VisitRef, VisitVersion, stop_if,
 };
 use crate::error::StoreError;
 use holes::Holes;
 use reverse::ReverseWalk;
-use shard::{CacheLookup, Shard};
+use shard::{Miss, Shard};
 use spans::Spans;
 use walk::Walk;
 
@@ -56,6 +57,9 @@ type Result<T> = std::result::Result<T, StoreError>;
 const SHARDS: u64 = 16;
 /// Smaller caches have a single shard, because the parts would hold almost nothing.
 const MIN_SHARDED_BYTES: u64 = 1 << 20;
+/// The most versions, and about the most bytes of values, that one miss reads ahead.
+const READ_AHEAD_STEPS: usize = 32;
+const READ_AHEAD_BYTES: usize = 8 << 10;
 
 /// Counts the lookups of keys.
 #[derive(Debug, Default)]
@@ -97,9 +101,72 @@ impl CachedStore {
         self.holes.lock().resize(capacity);
     }
 
+    fn shard_index(&self, key: &[u8]) -> usize {
+        usize::try_from(crc32c::crc32c(key)).unwrap_or_default() % self.shards.len()
+    }
+
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {
-        let index = usize::try_from(crc32c::crc32c(key)).unwrap_or_default() % self.shards.len();
-        self.shards[index].lock()
+        self.shards[self.shard_index(key)].lock()
+    }
+
+    fn count_lookup(&self, is_hit: bool) {
+        let count = match is_hit {
+            true => &self.lookups.hits,
+            false => &self.lookups.misses,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Asks the engine after a miss, and caches the key if it was absent.
+    fn read_through(&self, key: &[u8], at: Timestamp, miss: Miss) -> Result<Option<Version<Bytes>>> {
+        let Miss::Absent { changes } = miss else {
+            return self.engine.newest(key, at);
+        };
+        // Ask for the newest of all, not for the newest at `at`: only that one may be cached.
+        let newest_of = if is_broken(Rule::CacheNewest) {
+            at
+        } else {
+            Timestamp::MAX
+        };
+        let newest = self.engine.newest(key, newest_of)?;
+        self.shard(key).keep(key, newest.as_ref(), changes);
+        match newest {
+            Some(version) if version.timestamp > at => self.engine.newest(key, at),
+            newest => Ok(newest),
+        }
+    }
+
+    /// Caches some keys from `first` on, up to one that is cached already. The engine needs far
+    /// longer to find a key than to go on to the next.
+    fn read_ahead(&self, first: &[u8], among: &KeyRange) -> Result<()> {
+        let changes: Vec<u64> = self.shards.iter().map(|shard| shard.lock().changes()).collect();
+        let keys = KeyRange {
+            start: Key::from(first),
+            end: among.end.clone(),
+        };
+        let (mut found, mut bytes) = (Vec::with_capacity(READ_AHEAD_STEPS), 0_usize);
+        let mut collect = |key: Key, version: Version<Bytes>| {
+            let index = self.shard_index(&key.0);
+            let is_wanted = self.shards[index].lock().may_read_ahead(&key.0);
+            bytes += version.value.as_ref().map_or(0, Bytes::len);
+            if is_wanted {
+                found.push((index, key, version));
+            }
+            stop_if(!is_wanted || bytes >= READ_AHEAD_BYTES)
+        };
+        self.engine.walk(
+            &keys,
+            Timestamp::MAX,
+            Direction::Forward,
+            READ_AHEAD_STEPS,
+            &mut collect,
+        )?;
+        for (index, key, version) in found {
+            self.shards[index]
+                .lock()
+                .keep(&key.0, Some(&version), changes[index]);
+        }
+        Ok(())
     }
 
     /// Updates the cache after a change of the engine. If the change failed, the engine's content
@@ -189,33 +256,41 @@ impl VersionStore for CachedStore {
     }
 
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>> {
-        let found = self.shard(key).look_up(key, at);
-        let count = match found {
-            CacheLookup::Hit(_) => &self.lookups.hits,
-            _ => &self.lookups.misses,
+        let found = self.shard(key).look_up(key, at).cloned();
+        self.count_lookup(found.is_ok());
+        found.or_else(|miss| self.read_through(key, at, miss))
+    }
+
+    fn visit_newest(
+        &self,
+        key: &[u8],
+        among: &KeyRange,
+        at: Timestamp,
+        visit: &mut VisitNewest<'_>,
+    ) -> Result<()> {
+        let mut visit_cached = || -> Option<Miss> {
+            let shard = self.shard(key);
+            let found = shard.look_up(key, at);
+            if let Ok(Some(version)) = found {
+                visit(version);
+            }
+            found.err()
         };
-        count.fetch_add(1, Ordering::Relaxed);
-        let changes = match found {
-            CacheLookup::Hit(newest) => return Ok(newest),
-            CacheLookup::Bypass => return self.engine.newest(key, at),
-            CacheLookup::Miss { changes } => changes,
-        };
-        // Ask for the newest of all, not for the newest at `at`: only that one may be cached.
-        let newest_of = if is_broken(Rule::CacheNewest) {
-            at
-        } else {
-            Timestamp::MAX
-        };
-        let newest = self.engine.newest(key, newest_of)?;
-        self.shard(key).keep(key, newest.as_ref(), changes);
-        match newest {
-            Some(version) if version.timestamp > at => self.engine.newest(key, at),
-            newest => Ok(newest),
+        let mut miss = visit_cached();
+        self.count_lookup(miss.is_none());
+        let reads_ahead = miss.is_some() && self.shard(key).may_read_ahead(key);
+        if reads_ahead {
+            self.read_ahead(key, among)?;
+            miss = visit_cached();
         }
+        if let Some(miss) = miss {
+            self.read_through(key, at, miss)?.iter().for_each(visit);
+        }
+        Ok(())
     }
 
     fn is_cached(&self, key: &[u8], at: Timestamp) -> bool {
-        matches!(self.shard(key).look_up(key, at), CacheLookup::Hit(_))
+        self.shard(key).look_up(key, at).is_ok()
     }
 
     fn walk(

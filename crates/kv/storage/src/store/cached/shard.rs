@@ -9,6 +9,7 @@ use meridian_types::Timestamp;
 use meridian_types::mutation::{Rule, is_broken};
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
+use smallvec::SmallVec;
 
 use crate::store::VersionWrite;
 
@@ -16,11 +17,14 @@ use crate::store::VersionWrite;
 /// with colliding hashes can slow down one shard.
 type Hashing = BuildHasherDefault<DefaultHasher>;
 
+/// Most keys fit into the slot of their entry, which spares a lookup one wait for the memory.
+type CachedKey = SmallVec<[u8; 24]>;
+
 /// The newest version of a key; `None` if it has no version.
 type Newest = Option<Version<Bytes>>;
 
-/// The approximate memory of an entry without its key and value: a slot in the table and three heap
-/// allocations.
+/// The approximate memory of an entry without its key and value: a slot in the table and up to
+/// three heap allocations.
 const ENTRY_BYTES: u64 = 192;
 /// The assumed average size of an entry. It determines how many evicted keys the cache remembers by
 /// their hashes, which takes about a tenth of the capacity on top.
@@ -28,15 +32,13 @@ const USUAL_ENTRY_BYTES: u64 = 512;
 /// One entry takes at most this fraction of a shard.
 const LARGEST_PART: u64 = 4;
 
-/// The result of a lookup.
-#[derive(Debug)]
-pub(super) enum CacheLookup {
-    /// The answer that the engine would give.
-    Hit(Newest),
+/// Why a lookup has no answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Miss {
     /// Ask the engine, and do not cache its answer.
     Bypass,
     /// The key is not cached. `changes` is the current count of changes.
-    Miss { changes: u64 },
+    Absent { changes: u64 },
 }
 
 pub(super) struct Shard {
@@ -44,7 +46,7 @@ pub(super) struct Shard {
     changes: u64,
     is_off: bool,
     largest: u64,
-    newest: Cache<Box<[u8]>, Newest, EntryWeight, Hashing>,
+    newest: Cache<CachedKey, Newest, EntryWeight, Hashing>,
 }
 
 impl Shard {
@@ -65,17 +67,29 @@ impl Shard {
         self.newest.set_capacity(capacity);
     }
 
-    pub fn look_up(&self, key: &[u8], at: Timestamp) -> CacheLookup {
+    /// The answer that the engine would give.
+    pub fn look_up(&self, key: &[u8], at: Timestamp) -> Result<&Newest, Miss> {
         if self.is_off {
-            return CacheLookup::Bypass;
+            return Err(Miss::Bypass);
         }
         match self.newest.get(key) {
-            None => CacheLookup::Miss {
+            None => Err(Miss::Absent {
                 changes: self.changes,
-            },
-            Some(Some(version)) if version.timestamp > at => CacheLookup::Bypass,
-            Some(newest) => CacheLookup::Hit(newest.clone()),
+            }),
+            Some(Some(version)) if version.timestamp > at => Err(Miss::Bypass),
+            Some(newest) => Ok(newest),
         }
+    }
+
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Whether it lacks the key, and has room for keys that nobody has asked for. Its last quarter
+    /// is not for them, so that they evict no others.
+    pub fn may_read_ahead(&self, key: &[u8]) -> bool {
+        let has_room = self.newest.weight() + self.largest < self.newest.capacity();
+        !self.is_off && has_room && self.newest.peek(key).is_none()
     }
 
     /// Caches the engine's newest version, unless the shard has changed since `changes` was read:
@@ -83,7 +97,7 @@ impl Shard {
     pub fn keep(&mut self, key: &[u8], newest: Option<&Version<Bytes>>, changes: u64) {
         let is_stale = self.changes != changes && !is_broken(Rule::CacheNewest);
         if !is_stale && self.fits(key, newest.and_then(|version| version.value.as_ref())) {
-            self.newest.insert(key.into(), newest.map(own));
+            self.newest.insert(CachedKey::from_slice(key), newest.map(own));
         }
     }
 
@@ -101,7 +115,9 @@ impl Shard {
                     value: write.value.as_ref().map(copy),
                 };
                 // A write does not count as a use of the entry.
-                let replaced = self.newest.replace(key.into(), Some(version), true);
+                let replaced = self
+                    .newest
+                    .replace(CachedKey::from_slice(key), Some(version), true);
                 debug_assert!(replaced.is_ok(), "it was there");
             }
             Some(_) => {
@@ -138,8 +154,8 @@ impl Shard {
 #[derive(Clone)]
 struct EntryWeight;
 
-impl Weighter<Box<[u8]>, Newest> for EntryWeight {
-    fn weight(&self, key: &Box<[u8]>, newest: &Newest) -> u64 {
+impl Weighter<CachedKey, Newest> for EntryWeight {
+    fn weight(&self, key: &CachedKey, newest: &Newest) -> u64 {
         bytes(key, newest.as_ref().and_then(|version| version.value.as_ref()))
     }
 }

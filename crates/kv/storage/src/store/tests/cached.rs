@@ -91,6 +91,39 @@ fn a_write_during_a_lookup_is_not_missed() {
 }
 
 #[test]
+fn read_ahead_caches_the_newest_versions_unless_a_write_overtakes_it() {
+    for is_overtaken in [false, true] {
+        let (cached, engine) = Engine::cached(SMALL);
+        cached.apply(&batch(&[("j", 10, Some("x"))])).unwrap();
+        cached.apply(&write(10)).unwrap();
+        match is_overtaken {
+            true => engine.next(Meanwhile::AppliedWhileRead(write(20))),
+            false => cached.apply(&write(20)).unwrap(),
+        }
+        assert!(visited(&*cached, b"j", Timestamp(15)).is_some());
+        assert_eq!(cached.is_cached(b"k", Timestamp(25)), !is_overtaken);
+        assert_eq!((found(&*cached, 25), found(&*cached, 15)), (Some(20), Some(10)));
+    }
+}
+
+#[test]
+fn read_ahead_ends_before_the_cache_is_full() {
+    let (cached, _) = Engine::cached(SMALL);
+    let key = |number: u32| format!("{number:03}");
+    for number in 0..200 {
+        cached
+            .apply(&batch(&[(key(number).as_str(), 10, Some("x"))]))
+            .unwrap();
+    }
+    let caches_next = |number: u32| {
+        assert!(visited(&*cached, key(number).as_bytes(), Timestamp(10)).is_some());
+        cached.is_cached(key(number + 1).as_bytes(), Timestamp(10))
+    };
+    let [first, .., last] = [0, 50, 100, 150].map(caches_next);
+    assert!(first && !last);
+}
+
+#[test]
 fn scans_are_cached_unless_a_write_overtakes_them() {
     let (cached, engine) = Engine::cached(SMALL);
     let count = |at| {

@@ -78,7 +78,8 @@ pub(super) fn check(name: &str, store: &dyn VersionStore, model: &Model, at: Tim
         .collect();
     let mut found = Vec::new();
     for number in 0..8 {
-        let version = store.newest(key(number).as_ref(), at).unwrap();
+        let version = visited(store, key(number).as_ref(), at);
+        assert_eq!(version, store.newest(key(number).as_ref(), at).unwrap(), "{name}");
         let version = version.filter(|version| version.value.is_some());
         found.extend(version.map(|version| (key(number), version.timestamp.0, version.value)));
     }

@@ -214,9 +214,10 @@ impl Session {
                 self.connection = Some(connection);
                 answer
             }
-            Err(end) if may_commit && end.code == state::CONNECTION_FAILURE => {
-                Err(SqlError::new(state::TRANSACTION_RESOLUTION_UNKNOWN, end.message))
-            }
+            Err(end) if may_commit && end.code == state::CONNECTION_FAILURE => Err(SqlError::new(
+                state::TRANSACTION_RESOLUTION_UNKNOWN,
+                end.into_fields().message,
+            )),
             Err(end) => Err(end),
         }
     }

@@ -138,7 +138,11 @@ fn parse(what: &str, url: &str) -> Result<Conninfo, Failure> {
 
 fn misuse(what: &str, error: SqlError) -> Failure {
     let failure = Failure::usage(format!("{what}: {}", error.message));
-    error.hint.into_iter().fold(failure, Failure::advise)
+    error
+        .into_fields()
+        .hint
+        .into_iter()
+        .fold(failure, Failure::advise)
 }
 
 /// The first database, on the host of an endpoint.

@@ -115,6 +115,7 @@ impl From<Note> for Failure {
 
 impl From<SqlError> for Failure {
     fn from(error: SqlError) -> Self {
+        let error = error.into_fields();
         Self {
             code: Some(error.code.to_owned()),
             detail: error.detail,

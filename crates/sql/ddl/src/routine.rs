@@ -30,12 +30,6 @@ fn is_aggregate(routine: &Routine) -> SqlError {
     SqlError::wrong_object(format!("\"{}\" is an aggregate function", routine.name))
 }
 
-/// A position in a body means nothing in the statement.
-fn without_position(mut error: SqlError) -> SqlError {
-    error.position = None;
-    error
-}
-
 impl Ddl<'_> {
     pub(super) async fn routine(&mut self, statement: &RoutineStatement) -> SqlResult<()> {
         match statement {
@@ -158,7 +152,10 @@ impl Ddl<'_> {
         self.set_signature(&mut routine, parameters, returns.as_ref())?;
         self.apply_options(&mut routine, options)?;
         if let Some(body) = standard_body {
-            routine.standard_body = Some(self.stored_body(&routine, body).map_err(without_position)?);
+            routine.standard_body = Some(
+                self.stored_body(&routine, body)
+                    .map_err(SqlError::without_position)?,
+            );
         }
         // The body may call the routine itself.
         let routine = self.put_routine(routine, *or_replace).await?;
@@ -169,7 +166,7 @@ impl Ddl<'_> {
             Language::Sql => self
                 .frame
                 .check_sql_body(&routine, &self.catalog)
-                .map_err(without_position),
+                .map_err(SqlError::without_position),
             Language::PlPgSql => {
                 let warnings = meridian_sql_plpgsql::check(&routine, &self.binder())?;
                 warnings.into_iter().for_each(|warning| self.warn(warning));

@@ -252,22 +252,12 @@ pub fn anonymous(block: &ast::Do, binder: &Binder<'_>) -> SqlResult<Routine> {
     check(&routine, binder).map(|_| routine)
 }
 
-/// Looks up the types of declarations.
+/// Looks up the types of declarations. Positions in the binder's text are not those of the body.
 struct Declared<'a>(&'a Binder<'a>);
-
-impl Declared<'_> {
-    /// Positions in the binder's text are not those of the body.
-    fn unplaced<T>(result: SqlResult<T>) -> SqlResult<T> {
-        result.map_err(|error| SqlError {
-            position: None,
-            ..error
-        })
-    }
-}
 
 impl Types for Declared<'_> {
     fn named(&self, name: &ast::TypeName) -> SqlResult<Shape> {
-        let ty = Self::unplaced(self.0.data_type(name))?;
+        let ty = self.0.data_type(name).map_err(SqlError::without_position)?;
         let is_pseudo = ty.oid.built_in().is_some_and(|found| {
             use meridian_sql_types::types::Category::{Pseudo, Unknown};
             matches!(found.category, Pseudo | Unknown) && ty.oid != Oid::RECORD
@@ -319,6 +309,6 @@ impl Types for Declared<'_> {
     }
 
     fn collation(&self, name: &ast::QualifiedName, ty: Oid) -> SqlResult<Collation> {
-        Self::unplaced(self.0.collation_for(name, ty))
+        self.0.collation_for(name, ty).map_err(SqlError::without_position)
     }
 }

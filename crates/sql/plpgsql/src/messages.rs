@@ -95,12 +95,9 @@ impl<S: Spi> Locals<'_, S> {
             (_, Some(_)) => state::SUCCESSFUL_COMPLETION,
         };
         let message = message.or(condition).unwrap_or_else(|| code.to_owned());
-        let error = SqlError {
-            detail,
-            hint,
-            ..SqlError::new(code, message)
-        }
-        .names(names);
+        let mut error = SqlError::new(code, message).names(names);
+        error.detail = detail;
+        error.hint = hint;
         let Some(severity) = *severity else {
             return Err(error);
         };

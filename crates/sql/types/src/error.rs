@@ -5,15 +5,21 @@ mod refusal;
 pub mod state;
 
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 
 pub use self::refusal::Refusal;
 
 /// Shorthand for results of the engine.
 pub type SqlResult<T> = Result<T, SqlError>;
 
-/// An error as a client of PostgreSQL gets it.
+/// An error as a client of PostgreSQL gets it. Its fields are boxed, because every result has room
+/// for an error, and a small result is returned in registers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SqlError {
+pub struct SqlError(Box<ErrorFields>);
+
+/// The contents of an [`SqlError`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorFields {
     /// The SQLSTATE, one of [`state`].
     pub code: &'static str,
     /// The primary message, in the words of PostgreSQL where it has the same error.
@@ -55,15 +61,21 @@ pub struct ErrorNames {
 
 impl SqlError {
     /// An error with a code and a message.
+    #[cold]
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self {
+        Self(Box::new(ErrorFields {
             code,
             message: message.into(),
             detail: None,
             hint: None,
             position: None,
             names: None,
-        }
+        }))
+    }
+
+    /// Its fields, for moving them out.
+    pub fn into_fields(self) -> ErrorFields {
+        *self.0
     }
 
     /// The error for something that PostgreSQL has and this engine does not.
@@ -97,6 +109,13 @@ impl SqlError {
         self
     }
 
+    /// Removes a position that does not refer to the client's text.
+    #[must_use]
+    pub fn without_position(mut self) -> Self {
+        self.position = None;
+        self
+    }
+
     /// Adds the names of the objects that it concerns.
     #[must_use]
     pub fn names(mut self, names: ErrorNames) -> Self {
@@ -121,6 +140,20 @@ impl SqlError {
             self.names.get_or_insert_default().internal_query = Some((text.to_owned(), position));
         }
         self
+    }
+}
+
+impl Deref for SqlError {
+    type Target = ErrorFields;
+
+    fn deref(&self) -> &ErrorFields {
+        &self.0
+    }
+}
+
+impl DerefMut for SqlError {
+    fn deref_mut(&mut self) -> &mut ErrorFields {
+        &mut self.0
     }
 }
 

@@ -50,10 +50,10 @@ impl Binder<'_> {
             {
                 self.catalog.schema_for(schema, self.context)?;
             }
-            match self.existing_relation(written).map_err(|error| SqlError {
-                position: None,
-                ..error
-            })? {
+            match self
+                .existing_relation(written)
+                .map_err(SqlError::without_position)?
+            {
                 // Only schema changes write these, and they conflict with each other anyway.
                 Found::System(relation) if mode == LockMode::AccessShare => {
                     self.require_readable(relation)?

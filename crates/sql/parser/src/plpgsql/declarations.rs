@@ -137,7 +137,9 @@ impl Compiler<'_> {
             Some(column) if !parts.is_empty() => {
                 let found = self.types.column_of(&QualifiedName::of_parts(parts)?, &column);
                 found.map_err(|error| match error.code {
-                    state::UNDEFINED_TABLE | state::UNDEFINED_COLUMN => invalid.detail(error.message),
+                    state::UNDEFINED_TABLE | state::UNDEFINED_COLUMN => {
+                        invalid.detail(error.into_fields().message)
+                    }
                     _ => error,
                 })
             }

@@ -79,7 +79,7 @@ fn outcomes(text: &str) -> Vec<String> {
     let outcome = |statement| match statement {
         Statement::Unsupported(unsupported) => match unsupported.outcome() {
             Ok((tag, notice)) => format!("{tag}: {}", notice.message),
-            Err(error) => error.message,
+            Err(error) => error.into_fields().message,
         },
         _ => "another statement".to_owned(),
     };

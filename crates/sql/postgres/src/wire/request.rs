@@ -123,7 +123,7 @@ pub(crate) fn next_length(input: &[u8]) -> Option<usize> {
 pub(crate) fn refused(input: &[u8], error: SqlError) -> Request {
     match input.first() {
         // Unlike an error, it is ignored after a COPY that has failed already.
-        Some(b'd') => Request::CopyFail(error.message),
+        Some(b'd') => Request::CopyFail(error.into_fields().message),
         kind => Request::Malformed {
             error,
             is_extended: kind.is_some_and(|kind| EXTENDED.contains(kind)),

@@ -66,9 +66,9 @@ impl Source {
         to.set("fallback_application_name", &subscription.name)?;
         let publisher = subscriber.connect(&to, &PARAMETERS).await;
         Ok(Self {
-            publisher: publisher.map_err(|error| SqlError {
-                code: state::CONNECTION_FAILURE,
-                ..failed("connect to", error)
+            publisher: publisher.map_err(|mut error| {
+                error.code = state::CONNECTION_FAILURE;
+                failed("connect to", error)
             })?,
             slot: subscription.slot.clone().unwrap_or_default(),
             publications: subscription.publications.clone(),

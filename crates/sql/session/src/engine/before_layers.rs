@@ -29,7 +29,7 @@ impl EngineSession {
                 open.begin_bulk_insert(table, &self.context, &path).await
             }
             (Err(NoReplay::Failed(error)), _) if error.code == state::OBJECT_IN_USE => {
-                Err(Refusal::Outdated.with_message(error.message))
+                Err(Refusal::Outdated.with_message(error.into_fields().message))
             }
             _ => Ok(false),
         }

@@ -382,9 +382,8 @@ pub(super) fn bind_argument(
     binder
         .coerce(bound, ty.into(), CastContext::Assignment)
         .map_err(|error| match error.code {
-            state::CANNOT_COERCE => {
-                SqlError::type_mismatch(error.message).hint("Cast the argument to the type of its parameter.")
-            }
+            state::CANNOT_COERCE => SqlError::type_mismatch(error.into_fields().message)
+                .hint("Cast the argument to the type of its parameter."),
             _ => error,
         })
 }

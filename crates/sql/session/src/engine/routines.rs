@@ -184,7 +184,7 @@ impl Routines for RoutineRuntime {
         Box::pin(guarded(async move {
             let spi = Spi::with_run(self, run, env, routine)?;
             let row = plpgsql::call_trigger(&spi, routine, call).await;
-            let row = row.map_err(without_position)?;
+            let row = row.map_err(SqlError::without_position)?;
             spi.leave().await.map(|()| row)
         }))
     }
@@ -218,7 +218,7 @@ impl Routines for RoutineRuntime {
             require_execute(run, env, &callee.routine)?;
             let spi = Spi::enter(self, run, env, &callee.routine)?;
             let value = plpgsql::call(&spi, callee, args, None).await;
-            let value = value.map_err(without_position)?;
+            let value = value.map_err(SqlError::without_position)?;
             spi.leave().await.map(|()| value)
         }))
     }
@@ -243,16 +243,10 @@ fn results(spi: Spi, callee: Arc<Callee>, args: Vec<Datum>) -> Rows<'static> {
                 Language::Sql => sql::call(&spi, &callee, args, &mut out).await,
                 Language::PlPgSql => plpgsql::call(&spi, &callee, args, Some(&mut out)).await.map(drop),
             };
-            result.map_err(without_position)?;
+            result.map_err(SqlError::without_position)?;
             spi.leave().await
         })
     })
-}
-
-/// A position in a body means nothing in the client's statement.
-fn without_position(mut error: SqlError) -> SqlError {
-    error.position = None;
-    error
 }
 
 impl TransactionState {

@@ -240,7 +240,7 @@ async fn temporary_files_have_limits() {
             .await
             .unwrap_err();
         assert!(error.code == "53400" && error.hint.is_some(), "{text}: {error:?}");
-        error.message
+        error.into_fields().message
     };
     for text in large_queries() {
         let message = refusal(&format!("SET temp_file_limit = '1MB'; {text}")).await;

@@ -347,7 +347,7 @@ async fn an_older_cluster_refuses_the_write_that_passes_its_limit() {
     txn.savepoint("s".into()).await.unwrap();
     txn.put(row(7, 0), number(2)).await.unwrap();
     let error = txn.put(row(9, 0), number(1)).await.unwrap_err();
-    assert!(error.hint.unwrap().contains("raise-version"));
+    assert!(error.into_fields().hint.unwrap().contains("raise-version"));
     txn.rollback_to("s".into()).await.unwrap();
     txn.commit().await.unwrap();
     assert_eq!(store.state().commits, 1);

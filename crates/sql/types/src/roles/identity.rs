@@ -76,7 +76,7 @@ impl Context {
         let checked = self.check_user(AUTHORIZATION, self.session_user());
         let checked = checked.and_then(|()| self.check_user(ROLE, self.settings.text(ROLE)));
         checked.map_err(|error| {
-            SqlError::new(state::INSUFFICIENT_PRIVILEGE, error.message)
+            SqlError::new(state::INSUFFICIENT_PRIVILEGE, error.into_fields().message)
                 .detail("The role was dropped or revoked after the session had become it.")
                 .hint("Use RESET SESSION AUTHORIZATION, or connect again.")
         })

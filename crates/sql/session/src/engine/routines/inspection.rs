@@ -62,7 +62,11 @@ fn check_routine(env: &Env, args: &[Datum]) -> SqlResult<Rows> {
     let found = routine.map(|routine| defects(routine, env).unwrap_or_else(|error| vec![(None, error)]));
     Ok(Box::new(found.into_iter().flatten().map(|(line, error)| {
         let line = line.map_or(Datum::Null, |line| Datum::Int4(line.cast_signed()));
-        Ok(vec![line, Datum::text(error.code), Datum::text(error.message)])
+        Ok(vec![
+            line,
+            Datum::text(error.code),
+            Datum::text(error.message.as_str()),
+        ])
     })))
 }
 

@@ -13,7 +13,7 @@ fn echo(text: &str, ty: impl Into<Type>) -> String {
             write(&value, ty, &Context::default(), &mut out);
             out
         }
-        Err(error) => match error.detail {
+        Err(error) => match &error.detail {
             Some(detail) => format!("{}: {} {detail}", error.code, error.message),
             None => format!("{}: {}", error.code, error.message),
         },

@@ -40,7 +40,7 @@ impl ExecutionContext {
             rows: Cursor::new(rows),
             max_rows: self.chunk_rows(max_rows, env),
             looks_ahead: true,
-            held: self.memory.hold(),
+            held: self.memory.hold().transient(),
         }
     }
 }

@@ -332,7 +332,7 @@ impl Modifier<'_> {
     /// Inserts the row of [`steps_of_row`]. Starting operators would cost more than computing it.
     async fn insert_row(&mut self, mut steps: Vec<&[Expr]>, conflict: Option<&OnConflict>) -> SqlResult<()> {
         let run = self.writer.run;
-        let (mut row, mut held) = (Row::new(), run.memory.hold());
+        let (mut row, mut held) = (Row::new(), run.memory.hold().transient());
         while let Some(exprs) = steps.pop() {
             row = run.eval_all(exprs, &row, &self.writer.env).await?;
             held.set(size::owned_row(&row))?;
@@ -348,7 +348,7 @@ impl Modifier<'_> {
             false => Vec::new(),
         };
         let mut targets = self.unwritten(rows, |row| row).await?.into_iter();
-        let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold());
+        let (mut changes, mut held) = (Vec::with_capacity(targets.len()), run.memory.hold().transient());
         for position in 0.. {
             if position % BATCH == 0 {
                 let next = targets.as_slice().chunks(BATCH).next().unwrap_or_default();

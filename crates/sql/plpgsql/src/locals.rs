@@ -50,7 +50,7 @@ impl<'a, S: Spi> Locals<'a, S> {
             spi,
             body,
             slots: body.program.variables.iter().map(local).collect(),
-            held: spi.hold(),
+            held: spi.hold().transient(),
             values: vec![Datum::Null; body.program.variables.len()],
             collation: None,
             env,

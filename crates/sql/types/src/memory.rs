@@ -34,6 +34,8 @@ const SMALL: usize = 1 << 20;
 const LARGE_VALUE: usize = 64 << 10;
 /// Smaller values are counted for each of their owners.
 const SHARED_VALUE: usize = 256;
+/// See [`Held::transient`].
+const ALLOWANCE: usize = 2 << 10;
 
 /// The memory that a statement may use.
 #[derive(Debug)]
@@ -73,6 +75,7 @@ impl Memory {
             account: self.account.clone(),
             bytes: 0,
             taken: 0,
+            allowance: 0,
             shared: HashSet::new(),
         }
     }
@@ -82,15 +85,25 @@ impl Memory {
 #[derive(Debug)]
 pub struct Held {
     account: Arc<Account>,
-    /// Invariant: `bytes <= taken`, which the account and the budget have counted.
+    /// Invariant: `bytes <= taken`. The account and the budget have counted `taken - allowance`.
     bytes: usize,
     taken: usize,
+    allowance: usize,
     /// The addresses of the counted values that have several owners. A join or `unnest` repeats one
     /// large value in many rows.
     shared: HashSet<usize>,
 }
 
 impl Held {
+    /// For an owner of which a running statement or call has only one. Like the owner itself, its
+    /// first bytes are not worth a change of the counters that all sessions share.
+    #[must_use]
+    pub fn transient(mut self) -> Self {
+        self.taken += ALLOWANCE - self.allowance;
+        self.allowance = ALLOWANCE;
+        self
+    }
+
     /// How much it counts.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -119,7 +132,7 @@ impl Held {
             self.shrink(bytes);
         } else if bytes > self.taken {
             // Reserve some slack, so that the shared counters are not touched for every row.
-            let more = (bytes - self.taken).saturating_add((bytes / 32).min(SMALL));
+            let more = (bytes - self.taken).saturating_add((bytes / 32).clamp(self.allowance, SMALL));
             let Account { used, limit, budget } = &*self.account;
             let total = add_within(used, more, *limit).ok_or_else(|| budget.too_large(*limit))?;
             if let Err(error) = budget.take(more, total) {
@@ -133,12 +146,13 @@ impl Held {
     }
 
     fn shrink(&mut self, bytes: usize) {
-        let spare = self.taken - bytes;
+        let kept = bytes.max(self.allowance);
+        let spare = self.taken - kept;
         if spare > 0 {
             self.account.used.fetch_sub(spare, Relaxed);
             self.account.budget.give_back(spare);
         }
-        (self.bytes, self.taken) = (bytes, bytes);
+        (self.bytes, self.taken) = (bytes, kept);
     }
 
     /// Counts a row that is kept, with `slot` bytes for its entry in a list or a hash table.
@@ -261,6 +275,21 @@ mod tests {
         drop(first);
         second.add(30 * MIB).unwrap();
         drop(second);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_transient_owner_counts_only_beyond_its_allowance() {
+        let budget = Arc::new(Budget::new(80 * MIB));
+        let mut held = Memory::within(budget.clone(), 2 * MIB).hold().transient();
+        held.add(ALLOWANCE).unwrap();
+        assert_eq!(budget.used(), 0);
+        held.add(MIB).unwrap();
+        assert!(budget.used() >= MIB && held.add(2 * MIB).is_err());
+        held.set(1).unwrap();
+        assert_eq!((held.bytes(), budget.used()), (1, 0));
+        held.set(MIB).unwrap();
+        drop(held);
         assert_eq!(budget.used(), 0);
     }
 

@@ -99,7 +99,20 @@ impl<'a, S: Spi> Locals<'a, S> {
     }
 
     /// Stores a value that has the type of its variable.
+    #[inline]
     pub(super) fn set(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
+        // Counters, sums and flags have nothing to check, to count or to free.
+        match (self.values.get_mut(slot), &value) {
+            (Some(Datum::Int4(old)), Datum::Int4(new)) => *old = *new,
+            (Some(Datum::Int8(old)), Datum::Int8(new)) => *old = *new,
+            (Some(Datum::Float8(old)), Datum::Float8(new)) => *old = *new,
+            (Some(Datum::Bool(old)), Datum::Bool(new)) => *old = *new,
+            _ => return self.store(slot, value),
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
         let variable = self.declared(slot)?;
         if variable.is_not_null && value.is_null() {
             let what = format!(

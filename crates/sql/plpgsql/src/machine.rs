@@ -17,6 +17,10 @@ use super::results::Results;
 use super::spi::Spi;
 use super::trace::Activation;
 
+/// So many instructions run between two interrupt points. Each counts as a row, and its expressions
+/// count their own work.
+const DIRECT_INSTRUCTIONS: usize = 64;
+
 /// What lasts while a part of the code runs.
 pub(super) enum Control<'a, S: Spi> {
     Block,
@@ -36,15 +40,19 @@ pub(super) struct Machine<'a, S: Spi> {
     pub(super) row_count: u64,
     /// The address of the next instruction.
     next: usize,
+    /// How many instructions may run before the next interrupt point.
+    until_pause: usize,
     direct: Direct,
 }
 
-/// How far an instruction has come without waiting.
-enum Progress {
-    /// It has ended, after as much work as so many rows.
-    Done(usize),
-    /// It takes the general way, perhaps with the value that it returns.
-    Pending(Option<Typed>),
+/// Why a run of instructions that need no future has stopped.
+enum Stop<'a> {
+    /// The body has no more instructions.
+    End,
+    /// An interrupt point is due.
+    Pause,
+    /// This one takes the general way, perhaps with the value that it returns.
+    At(&'a Op, Option<Typed>),
 }
 
 impl<'a, S: Spi> Machine<'a, S> {
@@ -57,21 +65,20 @@ impl<'a, S: Spi> Machine<'a, S> {
             controls: Vec::new(),
             row_count: 0,
             next: 0,
+            until_pause: DIRECT_INSTRUCTIONS,
         }
     }
 
     /// Runs the body, and returns the value of RETURN.
     pub(super) async fn run(mut self, results: &mut Results<'_>) -> SqlResult<Datum> {
-        let body = self.locals.body;
-        while let Some(instruction) = body.program.code.get(self.next) {
-            self.activation.reach(self.next);
-            let op = &instruction.op;
-            let error = match self.direct_step(op) {
-                Ok(Progress::Done(rows)) => {
-                    pace(rows).await;
+        loop {
+            let error = match self.run_directly() {
+                Ok(Stop::End) => return self.finish(results, None).await,
+                Ok(Stop::Pause) => {
+                    pace(DIRECT_INSTRUCTIONS).await;
                     continue;
                 }
-                Ok(Progress::Pending(known)) => match op {
+                Ok(Stop::At(op, known)) => match op {
                     Op::Return(sql) => match self.result(known, *sql).await {
                         Ok(value) => return self.finish(results, value).await,
                         Err(error) => self.activation.located(error),
@@ -93,7 +100,6 @@ impl<'a, S: Spi> Machine<'a, S> {
             self.direct.outdate();
             Box::pin(self.handle(error)).await?;
         }
-        self.finish(results, None).await
     }
 
     /// The value of RETURN or RETURN NEXT, if it has one.
@@ -110,36 +116,45 @@ impl<'a, S: Spi> Machine<'a, S> {
         results.last(&self.locals, value).await
     }
 
-    /// Moves past the next instruction, and runs it unless it may have to wait.
-    fn direct_step(&mut self, op: &'a Op) -> SqlResult<Progress> {
-        let address = self.next;
-        self.next += 1;
-        match op {
-            Op::Jump { to, controls } => {
-                self.unwind(*controls)?;
-                self.next = *to;
-                return Ok(Progress::Done(1));
-            }
-            Op::Next { targets, to } => {
-                match innermost(&mut self.controls)?.advance_directly(&mut self.locals, targets)? {
-                    Some(true) => {}
-                    Some(false) => self.leave_loop(*to)?,
-                    None => return Ok(Progress::Pending(None)),
+    /// Runs instructions, and moves past the first that may have to wait.
+    fn run_directly(&mut self) -> SqlResult<Stop<'a>> {
+        let body = self.locals.body;
+        let code = body.program.code.as_slice();
+        while self.until_pause > 0 {
+            self.until_pause -= 1;
+            let address = self.next;
+            let Some(instruction) = code.get(address) else {
+                return Ok(Stop::End);
+            };
+            self.activation.reach(address);
+            self.next += 1;
+            let op = &instruction.op;
+            match op {
+                Op::Jump { to, controls } => {
+                    if self.controls.len() > *controls {
+                        self.unwind(*controls)?;
+                    }
+                    self.next = *to;
                 }
-            }
-            Op::Block(None) => self.controls.push(Control::Block),
-            _ => {
-                match self.direct.run(&mut self.locals, address, op)? {
+                Op::Next { targets, to } => {
+                    match innermost(&mut self.controls)?.advance_directly(&mut self.locals, targets)? {
+                        Some(true) => {}
+                        Some(false) => self.leave_loop(*to)?,
+                        None => return Ok(Stop::At(op, None)),
+                    }
+                }
+                Op::Block(None) => self.controls.push(Control::Block),
+                _ => match self.direct.run(&mut self.locals, address, op)? {
                     Rest::Nothing => {}
                     Rest::Jump(to) => self.next = to,
                     Rest::Begin(begun) => self.controls.push(Control::Loop(begun)),
-                    Rest::Result(value) => return Ok(Progress::Pending(Some(value))),
-                    Rest::Everything => return Ok(Progress::Pending(None)),
-                }
-                return Ok(Progress::Done(STATEMENT_ROWS));
+                    Rest::Result(value) => return Ok(Stop::At(op, Some(value))),
+                    Rest::Everything => return Ok(Stop::At(op, None)),
+                },
             }
         }
-        Ok(Progress::Done(0))
+        self.until_pause = DIRECT_INSTRUCTIONS;
+        Ok(Stop::Pause)
     }
 
     fn leave_loop(&mut self, to: usize) -> SqlResult<()> {

@@ -141,6 +141,14 @@ impl<'a> Evaluator<'a> {
                 let args = self.counted(args, &mut scratch).await?;
                 self.run.call_routine(callee, args, self.env).await
             }),
+            Kind::Call { function, args } => Box::pin(async move {
+                let mut scratch = self.env.context.memory.scratch();
+                let args = self.counted(args, &mut scratch).await?;
+                match function.implementation {
+                    Implementation::Waiting(index) => waiting::call(index, self.run, self.env, &args).await,
+                    _ => expr.apply(args, self.env),
+                }
+            }),
             _ => Box::pin(self.combined(expr)),
         }
     }
@@ -165,11 +173,6 @@ impl<'a> Evaluator<'a> {
             let value = self.value(child).await?;
             scratch.add(size::owned(&value))?;
             values.push(value);
-        }
-        if let Kind::Call { function, .. } = &expr.kind
-            && let Implementation::Waiting(index) = function.implementation
-        {
-            return waiting::call(index, self.run, self.env, &values).await;
         }
         expr.apply(values, self.env)
     }

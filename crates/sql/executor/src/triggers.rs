@@ -121,9 +121,15 @@ impl Triggers {
         armed.filter_map(|(position, event)| Some((self.table.triggers.get(*position)?, *event)))
     }
 
-    /// In the order in which they fire.
-    fn having(&self, timing: Timing, is_for_rows: bool) -> Vec<(&Trigger, Event)> {
-        let is_wanted = |trigger: &Trigger| trigger.timing == timing && trigger.is_for_rows == is_for_rows;
+    /// An armed trigger, if it fires for each row at this time of this command.
+    fn for_row(&self, (position, armed): (usize, Event), timing: Timing, event: Event) -> Option<&Trigger> {
+        let trigger = self.table.triggers.get(position)?;
+        (armed == event && trigger.is_for_rows && trigger.timing == timing).then_some(trigger)
+    }
+
+    /// The statement triggers, in the order in which they fire.
+    fn for_statement(&self, timing: Timing) -> Vec<(&Trigger, Event)> {
+        let is_wanted = |trigger: &Trigger| trigger.timing == timing && !trigger.is_for_rows;
         self.all().filter(|(trigger, _)| is_wanted(trigger)).collect()
     }
 
@@ -140,7 +146,7 @@ impl Triggers {
 
     /// Fires BEFORE STATEMENT, once however many parts of the statement write the table.
     pub(crate) async fn begin(&self, run: &ExecutionContext) -> SqlResult<()> {
-        for (trigger, event) in self.having(Timing::Before, false) {
+        for (trigger, event) in self.for_statement(Timing::Before) {
             if run.after_events.begins(trigger.oid, event) && self.applies(run, trigger, None, None).await? {
                 run.call_trigger(self.call(trigger, event, None, None), None, &self.env)
                     .await?;
@@ -162,8 +168,11 @@ impl Triggers {
             true => Timing::InsteadOf,
             false => Timing::Before,
         };
-        for (trigger, armed) in self.having(timing, true) {
-            if armed != event || !self.applies(run, trigger, old, new.as_deref()).await? {
+        for armed in &self.armed {
+            let Some(trigger) = self.for_row(*armed, timing, event) else {
+                continue;
+            };
+            if !self.applies(run, trigger, old, new.as_deref()).await? {
                 continue;
             }
             let call = self.call(trigger, event, old, new.as_deref());
@@ -213,11 +222,15 @@ impl Triggers {
 
     /// A row without its hidden key, and without the values that follow those of the table.
     fn visible(&self, row: &[Datum]) -> Row {
-        let values = self.table.columns.iter().zip(row);
+        let mut values = Row::with_capacity(self.table.columns.len());
+        self.add_visible(row, &mut values);
         values
-            .filter(|(column, _)| !column.is_hidden)
-            .map(|(_, value)| value.clone())
-            .collect()
+    }
+
+    fn add_visible(&self, row: &[Datum], values: &mut Row) {
+        let all = self.table.columns.iter().zip(row);
+        let visible = all.filter(|(column, _)| !column.is_hidden);
+        values.extend(visible.map(|(_, value)| value.clone()));
     }
 
     fn call<'a>(
@@ -292,7 +305,7 @@ impl ExecutionContext {
         let Some(triggers) = Triggers::arm((&table, &rules), &[Event::Truncate], &[], env) else {
             return Ok(());
         };
-        for (trigger, event) in triggers.having(timing, false) {
+        for (trigger, event) in triggers.for_statement(timing) {
             if triggers.applies(self, trigger, None, None).await? {
                 self.call_trigger(triggers.call(trigger, event, None, None), None, env)
                     .await?;

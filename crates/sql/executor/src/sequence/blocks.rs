@@ -8,7 +8,7 @@
 //! began, so the values follow the order of the calls in all processes. Calls that wait for the
 //! same reservation share its commit.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -59,7 +59,7 @@ enum Ahead {
 /// The blocks of a process.
 #[derive(Default)]
 pub struct Sequences {
-    blocks: Mutex<HashMap<Oid, Arc<Slot>>>,
+    blocks: Mutex<BTreeMap<Oid, Arc<Slot>>>,
 }
 
 /// A call of `nextval`.
@@ -274,7 +274,6 @@ impl Sequences {
     pub async fn release_all(&self, store: &dyn Store) {
         let mut oids: Vec<Oid> = self.blocks.lock().keys().copied().collect();
         oids.retain(|oid| *oid != transaction_ids::COUNTER);
-        oids.sort_unstable();
         let release = |oid: Oid| async move {
             if let Err(error) = self.release(store, oid).await {
                 tracing::warn!(%error, sequence = oid.0, "could not give back unused sequence values");

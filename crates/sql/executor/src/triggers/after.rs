@@ -72,17 +72,20 @@ impl AfterEvents {
 
 /// An event as the queues keep it: the command, the acting user, whether that is fixed and whether
 /// it is restricted, and then the old row and the new one, if it has them.
-fn queued(call: TriggerCall<'_>, acting: &Acting) -> PendingCheck {
-    let context = &acting.context;
+fn queued(of: &Triggers, trigger: Oid, event: Event, rows: [Option<&[Datum]>; 2]) -> PendingCheck {
+    let context = &of.env.context;
     let head = [
-        Datum::Int4(call.event as i32),
+        Datum::Int4(event as i32),
         Datum::text(context.user.as_str()),
         Datum::Bool(context.is_definer),
         Datum::Bool(context.is_restricted),
     ];
-    let rows = call.old.into_iter().chain(call.new).flatten();
-    let id = (call.relation.oid(), call.trigger.oid);
-    PendingCheck::new(CheckKind::Trigger, id, head.into_iter().chain(rows).collect())
+    let mut values = Vec::with_capacity(head.len() + rows.iter().flatten().count() * of.table.columns.len());
+    values.extend(head);
+    for row in rows.into_iter().flatten() {
+        of.add_visible(row, &mut values);
+    }
+    PendingCheck::new(CheckKind::Trigger, (of.relation.oid(), trigger), values)
 }
 
 /// The reverse. `None`: its trigger was dropped.
@@ -149,11 +152,13 @@ impl Triggers {
         new: Option<&[Datum]>,
     ) -> SqlResult<()> {
         self.capture(run, event, [old, new])?;
-        for (trigger, armed) in self.having(Timing::After, true) {
-            if armed == event && self.applies(run, trigger, old, new).await? {
+        for armed in &self.armed {
+            if let Some(trigger) = self.for_row(*armed, Timing::After, event)
+                && self.applies(run, trigger, old, new).await?
+            {
                 let mut state = run.after_events.0.lock();
                 let queue = &mut state.get_or_insert_default().queue;
-                queue.push(queued(self.call(trigger, event, old, new), &self.env));
+                queue.push(queued(self, trigger.oid, event, [old, new]));
                 queue.limit(run, &self.env)?;
             }
         }
@@ -186,14 +191,14 @@ impl Triggers {
 
     /// Queues AFTER STATEMENT, for the commands in the reverse order of BEFORE STATEMENT.
     pub(crate) async fn end(&self, run: &ExecutionContext) -> SqlResult<()> {
-        let mut triggers = self.having(Timing::After, false);
+        let mut triggers = self.for_statement(Timing::After);
         triggers.sort_by_key(|(_, event)| Reverse(self.armed.iter().position(|(_, armed)| armed == event)));
         for (trigger, event) in triggers {
             if self.applies(run, trigger, None, None).await? {
                 let mut state = run.after_events.0.lock();
                 let State { queue, last, .. } = &mut **state.get_or_insert_default();
                 last.insert((trigger.oid, event), queue.len());
-                queue.push(queued(self.call(trigger, event, None, None), &self.env));
+                queue.push(queued(self, trigger.oid, event, [None; 2]));
             }
         }
         Ok(())

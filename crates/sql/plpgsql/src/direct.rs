@@ -128,6 +128,7 @@ impl Direct {
     }
 
     /// Runs the instruction at an address, as far as it has a direct form.
+    #[inline]
     pub(super) fn run(
         &mut self,
         locals: &mut Locals<'_, impl Spi>,
@@ -172,6 +173,12 @@ impl Present {
         match action {
             Action::Clear(slot) => locals.clear(*slot)?,
             Action::Assign(slot, value) => {
+                if value.cast.is_none()
+                    && let Some(number) = value.simple.expr.eval_integer(locals.values(), &self.env)
+                    && locals.replace_integer(*slot, number)
+                {
+                    return Ok(Rest::Nothing);
+                }
                 let value = self.value(value, locals)?;
                 locals.set(*slot, value)?;
             }

@@ -98,21 +98,20 @@ impl<'a, S: Spi> Locals<'a, S> {
         }
     }
 
-    /// Stores a value that has the type of its variable.
+    /// Replaces one integer with another, which leaves nothing to check, to count or to free.
+    /// Returns whether the variable has had one, and the new one fits.
     #[inline]
-    pub(super) fn set(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
-        // Counters, sums and flags have nothing to check, to count or to free.
-        match (self.values.get_mut(slot), &value) {
-            (Some(Datum::Int4(old)), Datum::Int4(new)) => *old = *new,
-            (Some(Datum::Int8(old)), Datum::Int8(new)) => *old = *new,
-            (Some(Datum::Float8(old)), Datum::Float8(new)) => *old = *new,
-            (Some(Datum::Bool(old)), Datum::Bool(new)) => *old = *new,
-            _ => return self.store(slot, value),
+    pub(super) fn replace_integer(&mut self, slot: Slot, new: i64) -> bool {
+        match (self.values.get_mut(slot), i32::try_from(new)) {
+            (Some(Datum::Int4(old)), Ok(narrow)) => *old = narrow,
+            (Some(Datum::Int8(old)), _) => *old = new,
+            _ => return false,
         }
-        Ok(())
+        true
     }
 
-    fn store(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
+    /// Stores a value that has the type of its variable.
+    pub(super) fn set(&mut self, slot: Slot, value: Datum) -> SqlResult<()> {
         let variable = self.declared(slot)?;
         if variable.is_not_null && value.is_null() {
             let what = format!(

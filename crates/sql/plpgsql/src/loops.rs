@@ -105,6 +105,7 @@ impl Loop {
     }
 
     /// Like [`Self::advance`]. `None`: the next item must be waited for, or converted.
+    #[inline]
     pub(super) fn advance_directly(
         &mut self,
         locals: &mut Locals<'_, impl Spi>,
@@ -115,10 +116,12 @@ impl Loop {
                 let value = i32::try_from(*next).ok();
                 let value = value.filter(|_| if *step > 0 { *next <= *last } else { *next >= *last });
                 *next += *step;
-                value
-                    .map(|value| locals.set(target.slot, Datum::Int4(value)))
-                    .transpose()?
-                    .is_some()
+                if let Some(value) = value
+                    && !locals.replace_integer(target.slot, i64::from(value))
+                {
+                    locals.set(target.slot, Datum::Int4(value))?;
+                }
+                value.is_some()
             }
             (Items::Rows { batch, columns, .. }, [Target { slot, field: None }])
                 if is_record(&locals.declared(*slot)?.ty) =>

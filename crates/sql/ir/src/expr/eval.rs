@@ -75,6 +75,17 @@ impl Expr {
         self.eval_with_operand(row, env, &Datum::Null)
     }
 
+    /// The value for a row, if it is plain arithmetic on integers. `None`, also for NULL and for
+    /// errors: only [`Self::eval`] can tell.
+    #[inline]
+    pub fn eval_integer(&self, row: &[Datum], env: &Env) -> Option<i64> {
+        let operand = &Datum::Null;
+        match self.ty.oid {
+            Oid::INT4 | Oid::INT8 => Evaluator { row, env, operand }.integer(self, quick::MAX_DEPTH),
+            _ => None,
+        }
+    }
+
     /// The value of an expression within the body of a [`Kind::Let`].
     #[inline]
     pub fn eval_with_operand(&self, row: &[Datum], env: &Env, operand: &Datum) -> SqlResult<Datum> {

@@ -14,7 +14,7 @@ use crate::function::{Comparison, Descriptor};
 
 /// How many levels of arithmetic one attempt covers. The work of an attempt that fails is repeated
 /// for the operands.
-const MAX_DEPTH: u32 = 4;
+pub(super) const MAX_DEPTH: u32 = 4;
 
 /// The result of an operator that compares two values.
 #[inline]
@@ -87,8 +87,9 @@ impl Evaluator<'_> {
         })
     }
 
-    #[inline]
-    fn integer(&self, expr: &Expr, depth: u32) -> Option<i64> {
+    /// Inlined into its own recursion, so that a leaf costs no call.
+    #[inline(always)]
+    pub(super) fn integer(&self, expr: &Expr, depth: u32) -> Option<i64> {
         match self.borrowed(expr) {
             Some(Datum::Int2(number)) => Some((*number).into()),
             Some(Datum::Int4(number)) => Some((*number).into()),

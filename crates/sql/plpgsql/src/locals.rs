@@ -50,7 +50,7 @@ impl<'a, S: Spi> Locals<'a, S> {
             spi,
             body,
             slots: body.program.variables.iter().map(local).collect(),
-            held: spi.hold(),
+            held: spi.hold().transient(),
             values: vec![Datum::Null; body.program.variables.len()],
             collation: None,
             env,
@@ -96,6 +96,18 @@ impl<'a, S: Spi> Locals<'a, S> {
             true => self.set_typed(slot, (Datum::Null, declared.clone())),
             false => self.set(slot, Datum::Null),
         }
+    }
+
+    /// Replaces one integer with another, which leaves nothing to check, to count or to free.
+    /// Returns whether the variable has had one, and the new one fits.
+    #[inline]
+    pub(super) fn replace_integer(&mut self, slot: Slot, new: i64) -> bool {
+        match (self.values.get_mut(slot), i32::try_from(new)) {
+            (Some(Datum::Int4(old)), Ok(narrow)) => *old = narrow,
+            (Some(Datum::Int8(old)), _) => *old = new,
+            _ => return false,
+        }
+        true
     }
 
     /// Stores a value that has the type of its variable.

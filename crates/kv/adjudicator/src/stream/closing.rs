@@ -38,14 +38,19 @@ const MAX_WAITING_READS: usize = 1_024;
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a journal node counts as followed by watches after they have said so.
 const FOLLOWED_FOR: Duration = Duration::from_secs(3);
+/// The same after a storage node's request. A reader of recent writes then finds them applied,
+/// while a job that reads once a second adds a message to few commits.
+const FOLLOWED_AFTER_READ: Duration = Duration::from_millis(25);
 
 /// The closed timestamps of one range.
 pub(super) struct Closing {
     ctx: Arc<Context>,
     stream: StreamId,
     lead_meter: LeadMeter,
-    /// Until when watches follow each journal node.
+    /// Until when each journal node learns of every commit at once, for watches or busy readers.
     followed: BTreeMap<usize, Timestamp>,
+    /// The last own entry for which a reader may hold a closed timestamp back (R14).
+    awaited: Lsn,
     /// How far past the present to close on demand while the range is not written.
     idle_lead: IdleLead,
     /// How far ahead of the present the range was last closed.
@@ -84,6 +89,7 @@ impl Closing {
         Self {
             lead_meter: LeadMeter::new(ctx.config.lead_policy()),
             followed: BTreeMap::new(),
+            awaited: Lsn(0),
             ctx,
             stream,
             idle_lead: IdleLead::new(now),
@@ -184,6 +190,7 @@ impl Closing {
     pub(super) fn on_read_through(&mut self, journal: &NodeName) {
         if let Some(journal) = self.ctx.journals.find(&journal.0) {
             self.lead_meter.on_read(journal, self.ctx.now());
+            self.follow(journal, FOLLOWED_AFTER_READ);
         }
     }
 
@@ -192,16 +199,28 @@ impl Closing {
         if !journal.0.is_empty()
             && let Some(journal) = self.ctx.journals.find(&journal.0)
         {
-            let until = self.ctx.now().latest.saturating_add(FOLLOWED_FOR);
-            self.followed.insert(journal, until);
+            self.follow(journal, FOLLOWED_FOR);
         }
     }
 
-    /// Whether this journal node may learn of commits late: no storage node or watch reads the
-    /// range through it, and the lead does not depend on that time.
-    pub(super) fn may_lag(&self, journal: usize, now: Interval) -> bool {
+    fn follow(&mut self, journal: usize, length: Duration) {
+        let until = self.followed.entry(journal).or_default();
+        *until = self.ctx.now().latest.saturating_add(length).max(*until);
+    }
+
+    /// Notes a closed timestamp that leaves for readers who may lack its entries.
+    fn on_sent(&mut self, closed_ts: Option<&Closure>) {
+        let mut after = closed_ts.into_iter().flat_map(|closed_ts| &closed_ts.after);
+        if let Some((_, lsn)) = after.find(|(stream, _)| *stream == self.stream) {
+            self.awaited = self.awaited.max(*lsn);
+        }
+    }
+
+    /// Whether a journal node may learn late of the commits after `known`: no closed timestamp of
+    /// its readers needs them, it is not followed, and the lead does not depend on that time.
+    pub(super) fn may_lag(&self, journal: usize, known: Lsn, now: Interval) -> bool {
         self.fixed_lead().is_some()
-            && !self.lead_meter.is_read(journal, now)
+            && (known >= self.awaited || !self.lead_meter.is_read(journal, now))
             && self
                 .followed
                 .get(&journal)
@@ -224,6 +243,7 @@ impl Closing {
     ) -> Option<(WaitingRead, Option<Closure>)> {
         let through = question.at;
         let closed_ts = self.close_on_demand(adjudication);
+        self.on_sent(closed_ts.as_ref());
         let waits = closed(closed_ts.as_ref()) < through
             && self.is_held_back(through, adjudication)
             && self.waiting_reads.len() < MAX_WAITING_READS;
@@ -263,6 +283,7 @@ impl Closing {
             return AnsweredReads::default();
         }
         let closed_ts = self.close_on_demand(adjudication);
+        self.on_sent(closed_ts.as_ref());
         let closed = closed(closed_ts.as_ref());
         let (reads, waiting) = std::mem::take(&mut self.waiting_reads)
             .into_iter()
@@ -297,6 +318,7 @@ impl Closing {
         let Some(closed_ts) = self.close(now, lead.close, adjudication) else {
             return;
         };
+        self.on_sent(Some(&closed_ts));
         let closed_ts = to_wire(closed_ts);
         for (journal, link) in links.iter_mut().enumerate() {
             if replication.is_replica(journal) && (is_for_all || self.lead_meter.is_read(journal, now)) {

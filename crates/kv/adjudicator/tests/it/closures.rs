@@ -154,6 +154,8 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
         (REGION, Waits::OtherRange, [true; 3]),
         (REGION, Waits::ReaderAt(""), [true; 3]),
         (REGION, Waits::ReaderAt("j2"), [false, true, false]),
+        // That reader has not asked again.
+        (REGION, Waits::Nothing, [false; 3]),
     ];
     for (region, waits, at_once) in cases {
         // Begin right after the range was closed periodically.
@@ -180,6 +182,45 @@ async fn journal_nodes_learn_of_a_commit_at_once_only_where_something_may_wait_f
         sleep(Duration::from_millis(100)).await;
         assert_eq!(knowing(), [true; 3]);
     }
+}
+
+/// R15.
+#[tokio::test(start_paused = true)]
+async fn a_reader_learns_at_once_of_the_next_commit_and_of_a_slow_one_that_it_awaits() {
+    let config = Config {
+        lead: Lead::Fixed { ms: 0 },
+        closed_interval_ms: 1_000,
+        lease_length_ms: 9_000,
+        ..Config::default()
+    };
+    let mut cluster = Cluster::start_with(&["a1"], config).await;
+    let (_, epoch) = cluster.locate("a1").await;
+    let mut decider = cluster.open_from(REGION, "a1", epoch).await;
+    decider
+        .commit(&Txn::writing(cluster.new_txn(), cluster.now(), "k"))
+        .await;
+    let closed_timestamps = cluster.journals[0].closed_timestamps().len();
+    let is_closed = |cluster: &Cluster| cluster.journals[0].closed_timestamps().len() > closed_timestamps;
+    cluster.until("a closed timestamp", is_closed).await;
+    let knowing =
+        |cluster: &Cluster, lsn: u64| [0, 1, 2].map(|index| cluster.journals[index].committed().0 >= lsn);
+
+    cluster.close_for_reader("a1", Timestamp::ZERO, "j2").await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "a");
+    let lsn = decider.commit(&txn).await.lsn;
+    sleep(Duration::from_millis(50)).await;
+    assert_eq!(knowing(&cluster, lsn), [false, true, false]);
+
+    for journal in &cluster.journals {
+        journal.set_delay(Duration::from_millis(60));
+    }
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), "b");
+    let id = decider.send(&txn).await;
+    sleep(Duration::from_millis(5)).await;
+    cluster.close_for_reader("a1", cluster.now(), "j2").await;
+    decider.answer(id).await;
+    sleep(Duration::from_millis(150)).await;
+    assert_eq!(knowing(&cluster, lsn + 1), [false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

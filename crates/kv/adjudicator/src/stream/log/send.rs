@@ -31,22 +31,23 @@ impl OwnerLog {
     /// newest closed timestamp.
     ///
     /// R15: an empty append announces commits. If nothing can wait for them at that node, and it
-    /// `may_lag`, they are left to the next append with entries or the next periodic announcement.
+    /// `may_lag` at the commit that it knows, they are left to the next append with entries or the
+    /// next periodic announcement.
     pub(in crate::stream) fn send(
         &mut self,
         links: &mut [ReplicaLink],
         now: Instant,
-        may_lag: impl Fn(usize) -> bool,
+        may_lag: impl Fn(usize, Lsn) -> bool,
     ) {
         for (replica, link) in links.iter_mut().enumerate() {
             if !self.replication.is_replica(replica) {
                 continue;
             }
+            let known = self.replication.known_committed(replica);
             let is_due = std::mem::take(&mut link.is_announcement_due)
-                || self.replication.known_committed(replica) < self.watched
-                || !may_lag(replica);
-            let mut announces =
-                is_due && self.replication.known_committed(replica) < self.replication.last().lsn;
+                || known < self.watched
+                || !may_lag(replica, known);
+            let mut announces = is_due && known < self.replication.last().lsn;
             while (announces || !self.replication.has_sent_all(replica))
                 && self.send_append(replica, link, now)
             {

@@ -18,7 +18,7 @@ impl Owner {
         }
         // If the range is not closed periodically, there is no later announcement.
         let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
-        let may_lag = |journal| is_closing && self.closing.may_lag(journal, time);
+        let may_lag = |journal, known| is_closing && self.closing.may_lag(journal, known, time);
         self.log.send(links, now, may_lag);
         let commit = self.log.last_commit_time();
         let is_near = |voter: usize| links.get(voter).is_some_and(|link| link.is_near(commit));

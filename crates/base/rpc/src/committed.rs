@@ -157,6 +157,11 @@ impl CommittedWatch {
             return;
         }
         state.last.insert(stream, position);
+        // A standby always waits for a distant entry, which no commit should pay for.
+        let first = state.waiters.get(&stream).and_then(Waiters::first_key_value);
+        if first.is_none_or(|((wanted, _), _)| *wanted > position) {
+            return;
+        }
         let mut answered = state.waiters.remove(&stream).unwrap_or_default();
         let still_waiting = answered.split_off(&(position, u64::MAX));
         if !still_waiting.is_empty() {

@@ -90,6 +90,7 @@ const PATHS: &[(&str, u64)] = &[
     ("version-passed", 300),
     ("keys-compared", 300),
     ("late-grant", 300),
+    ("refit", 300),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

@@ -98,6 +98,13 @@ impl EngineSession {
             {
                 return Ok(Some(Refusal::Outdated.error()));
             }
+            Err(error)
+                if open.needs_refit()
+                    && error.refusal() == Some(&Refusal::Outdated)
+                    && open.is_redoable() =>
+            {
+                return Ok(Some(error));
+            }
             attempt => attempt?,
         };
         assert!(!open.is_refreshing, "the catalog of a commit fits its snapshot");
@@ -296,6 +303,10 @@ impl Engine {
         // The commit reports what these cannot pass.
         open.pass_versions();
         self.renew_key_shares(open).await;
+        if open.needs_refit() {
+            // The checks may use indexes that lack its rows until then.
+            return Ok(());
+        }
         match self.check_deferred(open, None, context, sequences).await {
             // The constraint held in the snapshot of the writes.
             Err(error) if error.code.starts_with("23") => Err(Refusal::Outdated.error()),
@@ -312,6 +323,9 @@ impl Engine {
         is_block: bool,
         is_cautious: bool,
     ) -> SqlResult<Option<Lane>> {
+        if open.needs_refit() {
+            Box::pin(self.refit(open, context, sequences)).await?;
+        }
         self.check_deferred(open, None, context, sequences).await?;
         if context.temporary_schema.is_some() {
             Box::pin(open.delete_rows_on_commit()).await?;

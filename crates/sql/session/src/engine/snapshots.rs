@@ -97,6 +97,9 @@ impl EngineSession {
             return Ok(false);
         };
         if self.engine.refresh(open).await? {
+            if open.needs_refit() {
+                Box::pin(self.refit_entries()).await?;
+            }
             return Ok(true);
         }
         let Err(reason) = self.advance().await? else {

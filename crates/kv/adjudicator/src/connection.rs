@@ -2,6 +2,7 @@
 //! and hands them to the streams' tasks.
 
 mod check;
+mod relay;
 mod shortcut;
 
 use std::sync::Arc;
@@ -55,10 +56,11 @@ pub(crate) async fn run(
                 return;
             }
         };
-        for request in batch.locks {
-            let Some(reply) = reserve(&ctx, &answers, request.id, false, true).await else {
+        for mut request in batch.locks {
+            let Some(mut reply) = reserve(&ctx, &answers, request.id, false, true).await else {
                 return;
             };
+            relay::after_grant(&ctx, &mut request, &mut reply);
             match check_locks(&ctx, request) {
                 Ok((stream, question)) => {
                     enqueue(

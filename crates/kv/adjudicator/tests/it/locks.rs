@@ -9,7 +9,7 @@ use meridian_rpc::direct::{self, Shortcut};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, decision};
+use meridian_rpc::internal::{DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, RelayedLockRequest, decision};
 use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
@@ -44,6 +44,7 @@ async fn send(decider: &mut Decider, stream: u64, request: Request) -> u64 {
             stream,
             wait_ms: 60_000,
             request: Some(request),
+            relayed: Vec::new(),
         }],
         ..DecideBatch::default()
     };
@@ -498,4 +499,34 @@ async fn a_call_grants_only_uncontended_locks_and_overtakes_no_request() {
         .until("the first release is read", |_| take(2, "other").is_none())
         .await;
     assert_eq!(take(2, "free"), None, "the second release would end it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_relays_only_after_a_grant_and_says_whether_that_is_done() {
+    let mut range = Range::start(Config::default()).await;
+    for (key, node, is_relayed, held) in [
+        ("k", "a1", false, 1),
+        ("l", "a2", false, 2),
+        ("l", "unknown", false, 2),
+        ("l", "a1", true, 3),
+    ] {
+        let batch = |id| DecideBatch {
+            locks: vec![RangeLockRequest {
+                id,
+                stream: STREAM,
+                wait_ms: 0,
+                request: Some(Request::Lock(request(2, Action::Try, key))),
+                relayed: vec![RelayedLockRequest {
+                    node: node.to_owned(),
+                    stream: STREAM,
+                    lock: Some(LockRequest { wanted: 0, ..request(2, Action::Renew, "m") }),
+                }],
+            }],
+            ..DecideBatch::default()
+        };
+        let id = range.decider.send_part(batch).await;
+        let answer = range.decider.answer(id).await;
+        assert_eq!(matches!(answer, decision::Result::Relayed(_)), is_relayed, "{answer:?}");
+        assert_eq!(range.list().await.len(), held, "{key} to {node}");
+    }
 }

@@ -114,8 +114,9 @@ impl Driver {
         if session.input_ended {
             return;
         }
-        // A release must not overtake a request for locks that another thread is polling.
-        let may_run_here = !matches!(received.op.op, Some(Op::Lock(_)));
+        // A request about locks must not overtake one of its locker that the session's task polls.
+        let may_run_here =
+            !matches!(&received.op.op, Some(Op::Lock(request)) if session.lock_calls.has_earlier(request));
         let of_others = session.work.len();
         if session.backlog.is_empty() && session.has_room() {
             session.dispatch(received);

@@ -73,7 +73,7 @@ impl Writer<'_> {
             self.run.transaction.locks.note_read(self.table.storage);
         }
         let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::new());
-        let (mut held, mut invalid) = (self.run.memory.hold(), Ok(()));
+        let (mut held, mut invalid) = (self.run.memory.hold().transient(), Ok(()));
         for row in &mut rows {
             pace(1).await;
             // A duplicate among the earlier rows is reported first.

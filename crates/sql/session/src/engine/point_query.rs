@@ -88,14 +88,15 @@ impl EngineSession {
     pub(super) fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
         let catalog = self.engine.known_catalog();
         let path = self.search_path(&catalog);
-        let Ok(table) =
-            meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new()).table(table)
-        else {
+        let binder = meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new());
+        // `Binder::table` would copy the whole descriptor for each statement.
+        let Ok(meridian_sql_binder::Found::Object(object)) = binder.existing_relation(table) else {
             return Vec::new();
         };
-        let defaults = table
-            .columns
-            .iter()
+        let defaults = object
+            .as_table()
+            .into_iter()
+            .flat_map(|table| &table.columns)
             .filter_map(|column| column.default.as_deref());
         defaults
             .flat_map(named_relations)

@@ -21,9 +21,8 @@ use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
-use meridian_types::{Key, KeyRange, LockWait};
+use meridian_types::{KeyRange, LockWait};
 
-pub(crate) use self::session::exit_key;
 pub use self::session::{LeftLock, SessionLock, SessionLocks, release_left};
 use super::ExecutionContext;
 use super::locks::{Tenure, Waiting, lock_timeout, span};
@@ -93,12 +92,9 @@ fn named(args: &[Datum], is_shared: bool) -> SessionLock {
     SessionLock { name, is_shared }
 }
 
-/// The keys that earlier holders have written. A request that does not queue also watches the exit
-/// key, or it would find a lock busy whose release the holder's client has already seen.
-fn traces(name: AdvisoryLock, waits: bool) -> Vec<KeyRange> {
-    let mut watched = vec![span((keys::advisory(name, b'a'), keys::advisory(name, b'z')))];
-    watched.extend((!waits).then(|| KeyRange::point(Key(exit_key(name)))));
-    watched
+/// The keys that earlier holders have written.
+fn traces(name: AdvisoryLock) -> Vec<KeyRange> {
+    vec![span((keys::advisory(name, b'a'), keys::advisory(name, b'z')))]
 }
 
 /// A change of the session's locks.
@@ -163,9 +159,6 @@ impl ExecutionContext {
                     .hint("Upgrade all nodes, raise the cluster version, and do not set meridian.limits."),
             );
         }
-        if action != Action::Unlock {
-            self.session.locks.await_release(named.name).await;
-        }
         Ok(match action {
             Action::Lock => self.lock_for_session(named, true, env).await.map(|_| void())?,
             Action::TryLock => Datum::Bool(self.lock_for_session(named, false, env).await?),
@@ -205,7 +198,7 @@ impl ExecutionContext {
             self.transaction.held.release_tentative(&[]).await;
         }
         let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
-        let granted = locks.queue(named, traces(named.name, waits), waiting).await?;
+        let granted = locks.queue(named, traces(named.name), waiting).await?;
         drop(shown);
         let Some(granted) = granted else {
             return Ok(false);
@@ -249,11 +242,11 @@ impl ExecutionContext {
         let (name, began, held) = (named.name, self.now(), &self.transaction.held);
         let (queued, mark) = (vec![named.at_owner()], held.mark());
         if waits {
-            self.wait_for(queued.clone(), traces(name, waits), env).await?;
+            self.wait_for(queued.clone(), traces(name), env).await?;
         } else if self
             .try_for(
                 queued.clone(),
-                traces(name, waits),
+                traces(name),
                 (1, false),
                 Waiting::requested(&env.context),
             )

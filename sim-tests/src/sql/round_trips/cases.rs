@@ -118,12 +118,6 @@ fn single() -> Vec<Case> {
         // The owner of `scattered` asks its mirrors after the grant (R36).
         case("LOCK TABLE of two, ROLLBACK", [1, 1], rolled_back([tables])).after(FirstCost::IdleRange),
         case("LOCK TABLE of two, insert", [2, 2], committed([tables, insert])),
-        // The grant, the commit of the record, and the lock on the exit key.
-        case(
-            "session advisory lock, unlock",
-            [3, 3],
-            each(["SELECT pg_advisory_lock(#)", "SELECT pg_advisory_unlock(#)"]),
-        ),
         case("advisory lock, ROLLBACK", [1, 1], rolled_back([advisory])),
         case("advisory lock, insert", [2, 2], committed([advisory, insert])),
         case(

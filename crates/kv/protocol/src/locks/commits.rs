@@ -44,8 +44,7 @@ impl LockTable {
     }
 
     /// R29: whether another session is about to publish a layer behind one of these watched fences.
-    /// A grant is answered only after that, because the layer may change the locked rows. The
-    /// release of an advisory lock delays tries in the same way (R23b).
+    /// A grant is answered only after that, because the layer may change the locked rows.
     pub fn awaits_layer(&self, locker: LockerId, watched: &[KeyRange]) -> bool {
         let fences = watched
             .iter()

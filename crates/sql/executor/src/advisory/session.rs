@@ -7,13 +7,6 @@
 //! A process may stall or be cut off for so long that another session gets the lock. So a session
 //! is terminated when a claim has expired, a second before others may take the lock. That relies on
 //! clocks, so each commit that changes data also checks that the records are still the session's.
-//!
-//! The client does not await the commit that releases an exclusive lock:
-//!
-//! ```text
-//! lock the exit key ──> answer ──> delete the record ──> release the lock and the exit key
-//! ```
-//! A try watches the exit key, so the owner delays its answer until the lock is free (R23b).
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -23,8 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::{BoxFuture, Shared, join_all};
 use futures::task::AtomicWaker;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::liveness::{Claim, Liveness, OldRecord, Stamp};
@@ -50,8 +41,6 @@ const MARGIN_MICROS: i64 = 2_000_000;
 const WATCH_MS: u64 = 250;
 /// How many records one transaction deletes.
 const CHUNK: usize = 1_000;
-/// How many releases of a session run in the background. It awaits further ones.
-const MAX_RELEASING: usize = 64;
 /// How many warnings wait for the client.
 const MAX_WARNINGS: usize = 100;
 
@@ -70,18 +59,6 @@ pub struct SessionLock {
 
 /// A random number, which names a session in records.
 type Owner = [u8; 16];
-
-/// The locks that a session has taken and released in one snapshot, with the timestamps of the
-/// releases. Taking such a lock again must not mistake these for the work of another holder.
-type Released = Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>;
-
-/// A release in the background.
-type Release = Shared<BoxFuture<'static, ()>>;
-
-/// The key that the holder of a lock also locks while it releases that in the background.
-pub(crate) fn exit_key(name: AdvisoryLock) -> Bytes {
-    keys::advisory(name, b'r')
-}
 
 impl SessionLock {
     pub(super) fn at_owner(self) -> Lock {
@@ -119,9 +96,9 @@ pub struct SessionLocks {
     next_scope: AtomicU64,
     owner: Owner,
     held: Mutex<BTreeMap<SessionLock, Held>>,
-    released: Arc<Released>,
-    /// The locks whose records may not be deleted yet.
-    releasing: Mutex<BTreeMap<SessionLock, Release>>,
+    /// The locks that it has taken and released in one snapshot, with the timestamps of the
+    /// releases. Taking such a lock again must not mistake these for the work of another holder.
+    released: Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>,
     warnings: Mutex<Vec<Notice>>,
     /// Where locks go that the session has not released when it ends.
     left: Arc<Mutex<Vec<LeftLock>>>,
@@ -134,51 +111,6 @@ struct Held {
     /// The snapshot of the statement that took it.
     snapshot: u64,
     at_owner: HeldLocks,
-}
-
-impl Held {
-    /// Locks the exit key, and returns whether it has done so. Shared holders would wait for each
-    /// other there. It awaits even a far owner, which a try from another node could reach first.
-    async fn announce_release(&self, named: SessionLock) -> bool {
-        if named.is_shared {
-            return false;
-        }
-        let exit = lock_on(exit_key(named.name), LockMode::AccessExclusive);
-        let waiting = Waiting {
-            wait: LockWait::Briefly,
-            tenure: Tenure::Yielding,
-            timeout_ms: 0,
-        };
-        let asked = self.at_owner.take(vec![exit], Vec::new(), waiting);
-        matches!(asked.await, Ok(Some(_)))
-    }
-
-    /// Releases the lock at its owner, once its record is deleted.
-    async fn end(self, named: SessionLock, snapshot: u64, released: &Released, is_announced: bool) {
-        let mut waiting = Waiting {
-            wait: TRY,
-            tenure: Tenure::Firm,
-            timeout_ms: 0,
-        };
-        if snapshot > 0 && self.snapshot == snapshot {
-            let watched = super::traces(named.name, true);
-            let asked = self.at_owner.take(vec![named.at_owner()], watched, waiting);
-            let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
-            let (known, all) = &mut *released.lock();
-            if std::mem::replace(known, snapshot) != snapshot {
-                all.clear();
-            }
-            all.extend(newest.map(|newest| (named.name, newest)));
-        }
-        self.at_owner.release_all().await;
-        if !is_announced {
-            // A release does not await a far owner, but arrives there before the next request.
-            waiting.tenure = Tenure::Yielding;
-            let exit = lock_on(exit_key(named.name), LockMode::AccessShare);
-            self.at_owner.take(vec![exit], Vec::new(), waiting).await.ok();
-            self.at_owner.release_all().await;
-        }
-    }
 }
 
 /// A lock at the owner that has no record yet. Dropping it releases the lock.
@@ -218,8 +150,7 @@ impl SessionLocks {
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Mutex::default(),
-            released: Arc::default(),
-            releasing: Mutex::default(),
+            released: Mutex::default(),
             warnings: Mutex::default(),
             left,
         }
@@ -466,92 +397,44 @@ impl SessionLocks {
         let Some(released) = released else {
             return Ok(false);
         };
-        self.release_held(vec![(named, released)], snapshot).await?;
+        // The record goes first, so that the next in the queue finds none.
+        delete_records(&*self.store, &[(self.owner, named)]).await?;
+        if snapshot > 0 && released.snapshot == snapshot {
+            let waiting = Waiting {
+                wait: TRY,
+                tenure: Tenure::Firm,
+                timeout_ms: 0,
+            };
+            let asked = released
+                .at_owner
+                .take(vec![named.at_owner()], super::traces(named.name), waiting);
+            let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
+            let (known, all) = &mut *self.released.lock();
+            if std::mem::replace(known, snapshot) != snapshot {
+                all.clear();
+            }
+            all.extend(newest.map(|newest| (named.name, newest)));
+        }
+        released.at_owner.release_all().await;
         Ok(true)
     }
 
     /// Releases all locks.
     pub async fn release_all(&self) -> SqlResult<()> {
         let locks = std::mem::take(&mut *self.held.lock());
-        if locks.is_empty() {
-            return Ok(());
-        }
-        self.release_held(locks.into_iter().collect(), 0).await
-    }
-
-    async fn release_held(&self, locks: Vec<(SessionLock, Held)>, snapshot: u64) -> SqlResult<()> {
-        let mut is_announced = self.still_releasing().len() + locks.len() <= MAX_RELEASING;
-        if is_announced {
-            let mut calls = Vec::new();
-            for (named, held) in &locks {
-                calls.push(held.announce_release(*named));
-            }
-            is_announced = !join_all(calls).await.contains(&false);
-        }
-        let names: Vec<SessionLock> = locks.iter().map(|(named, _)| *named).collect();
-        let records: Vec<_> = names.iter().map(|named| (self.owner, *named)).collect();
-        let (store, released) = (self.store.clone(), self.released.clone());
-        let work: BoxFuture<'static, SqlResult<()>> = Box::pin(async move {
-            // The records go first, so that the next in the queue finds none.
-            if let Err(error) = delete_records(&*store, &records).await {
-                tracing::debug!(
-                    ?error,
-                    "the record of an advisory lock stays until its claim expires"
-                );
-                return Err(error);
-            }
-            join_all(
-                locks
-                    .into_iter()
-                    .map(|(named, held)| held.end(named, snapshot, &released, is_announced)),
-            )
-            .await;
-            Ok(())
-        });
-        if !is_announced {
-            return work.await;
-        }
-        let release = self.store.spawn(work).map(drop).boxed().shared();
-        // A store without tasks begins the work only when it is polled.
-        if release.clone().now_or_never().is_some() {
-            return Ok(());
-        }
-        self.releasing
-            .lock()
-            .extend(names.into_iter().map(|named| (named, release.clone())));
+        let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
+        delete_records(&*self.store, &records).await?;
+        futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
         Ok(())
-    }
-
-    /// Forgets the releases that have ended, and returns the locks of the others.
-    fn still_releasing(&self) -> Vec<SessionLock> {
-        let mut releasing = self.releasing.lock();
-        releasing.retain(|_, release| release.clone().now_or_never().is_none());
-        releasing.keys().copied().collect()
-    }
-
-    /// Must precede a request for a lock. An owner lets a session pass its own locks, so an
-    /// unfinished release would delete the new record.
-    pub(super) async fn await_release(&self, name: AdvisoryLock) {
-        let is_shared = false;
-        let release = self
-            .releasing
-            .lock()
-            .get(&SessionLock { name, is_shared })
-            .cloned();
-        if let Some(release) = release {
-            release.await;
-        }
     }
 }
 
 impl Drop for SessionLocks {
     fn drop(&mut self) {
         let (held, owner) = (std::mem::take(&mut *self.held.lock()), self.owner);
-        // A node that stops awaits only the locks that were left.
-        let locks = held.into_keys().chain(self.still_releasing());
         self.left
             .lock()
-            .extend(locks.map(|lock| LeftLock { owner, lock }));
+            .extend(held.into_keys().map(|lock| LeftLock { owner, lock }));
     }
 }
 

@@ -11,7 +11,6 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use meridian_types::{Key, LockEntry, LockMode};
 
 use crate::ExecutionContext;
-use crate::advisory::exit_key;
 use crate::waiting::{WaitingFunction, declare};
 
 pub(crate) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
@@ -47,12 +46,9 @@ impl ExecutionContext {
     /// The rows of `pg_locks`. As in PostgreSQL, a lock on a row shows only while it is waited for.
     pub(crate) async fn lock_view(&self, databases: &[Database], env: &Env) -> SqlResult<Vec<Row>> {
         let mut entries = self.session.store.locks().await?;
-        let exits = entries.iter().filter(|entry| is_exit(&entry.lock.key));
-        let releasing: BTreeSet<_> = exits.map(|entry| entry.locker).collect();
         let mut seen = BTreeSet::new();
         entries.retain(|entry| {
             entry.lock.key.0.starts_with(keys::PREFIX)
-                && !releasing.contains(&entry.locker)
                 && seen.insert((entry.locker.session, entry.lock.clone()))
         });
         let blockers = first_blockers(&entries);
@@ -91,12 +87,6 @@ impl ExecutionContext {
         });
         Ok(tables.collect())
     }
-}
-
-/// Whether the holder of this key has told its client that its advisory lock is released.
-fn is_exit(key: &Key) -> bool {
-    let (_, key) = keys::split_database(&key.0);
-    keys::advisory_lock(&key).is_some_and(|name| key == exit_key(name))
 }
 
 /// For each key and session that waits for it, the first holder that blocks it.

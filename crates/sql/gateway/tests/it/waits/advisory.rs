@@ -147,25 +147,6 @@ async fn names_are_hashed_to_keys() {
 }
 
 #[tokio::test]
-async fn an_unawaited_release_precedes_the_next_requests() {
-    // The update commits only if the session has its record.
-    let script = "
-        a: SELECT pg_advisory_lock(1)
-        a: SELECT pg_advisory_unlock(1) => t
-        a: SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = $a => 0
-        b: SELECT pg_try_advisory_lock(1) => t
-        b: SELECT pg_advisory_unlock(1), pg_try_advisory_lock(1) => t|t
-        a: SELECT pg_try_advisory_lock(1) => f
-        b: UPDATE t SET n = 0 WHERE id = 1
-        b: SELECT pg_advisory_unlock(1) => t
-        a: SELECT pg_try_advisory_lock(1) => t
-        b: SELECT pg_advisory_lock_shared(2)
-        b: SELECT pg_advisory_unlock_shared(2) => t
-        a: SELECT pg_try_advisory_lock(2) => t";
-    Sessions::with_far_owner().await.run(script).await;
-}
-
-#[tokio::test]
 async fn an_unlock_takes_effect_once_although_the_second_of_three_runs_skips_it() {
     for (calls, left) in [
         ("pg_advisory_unlock(1)", "t|f|f"),

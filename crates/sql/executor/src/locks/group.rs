@@ -1,6 +1,5 @@
 //! One request for the locks of a statement and of those that have arrived behind it (R23b).
 
-use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_ir::store::likeliest_key;
@@ -71,20 +70,5 @@ impl ExecutionContext {
             self.note_grant(&grant, key);
         }
         Ok(granted.saturating_sub(1))
-    }
-
-    /// Tries the locks of this statement alone. Returns whether it has all that can change its
-    /// answer. [`Self::lock_writes`] must follow then.
-    pub async fn try_writes(&self, own: NeededLocks, env: &Env) -> SqlResult<bool> {
-        let NeededLocks { locks, mut watched } = own;
-        if locks.iter().all(keys::is_removal) {
-            return Ok(true);
-        }
-        watch_fences(locks.iter(), &mut watched);
-        let key = likeliest_key(&locks);
-        let (held, waiting) = (&self.transaction.held, Waiting::of(&env.context));
-        let (granted, grant) = held.try_ahead(vec![locks], watched, waiting).await?;
-        self.note_grant(&grant, key);
-        Ok(granted > 0)
     }
 }

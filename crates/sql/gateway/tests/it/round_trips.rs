@@ -3,7 +3,7 @@
 mod serial;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -28,16 +28,12 @@ struct Reads {
     calls: AtomicUsize,
     keys: AtomicUsize,
     transactions: AtomicUsize,
-    has_locks: AtomicBool,
 }
 
 /// A store, transaction or scan whose reads are counted.
 struct Counting<T>(T, Arc<Reads>);
 
 impl Store for Counting<ClientStore> {
-    fn locker(&self, id: meridian_types::LockerId) -> Option<Arc<dyn meridian_sql::store::Locker>> {
-        self.0.locker(id).filter(|_| self.1.has_locks.load(Relaxed))
-    }
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         let wrap = |txn| Box::new(Counting(txn, self.1.clone())) as Box<dyn Transaction>;
         self.1.transactions.fetch_add(1, Relaxed);
@@ -250,37 +246,6 @@ async fn a_snapshot_is_taken_by_the_first_read_of_its_statement() {
     ] {
         assert_eq!(when_planned(&mut database, text).await, (1, 0), "{text}");
     }
-}
-
-#[tokio::test]
-async fn a_repeated_write_by_primary_key_takes_no_snapshot() {
-    let mut database = Database::new();
-    database
-        .run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 9), 0")
-        .await;
-    database
-        .run("SET meridian.read_committed = on; BEGIN ISOLATION LEVEL READ COMMITTED")
-        .await;
-    let Database { session, reads, .. } = &mut database;
-    reads.has_locks.store(true, Relaxed);
-    let statement = session
-        .parse("UPDATE t SET n = 1 WHERE id = $1")
-        .unwrap()
-        .remove(0);
-    let prepared = session.prepare(&statement, &[]).await.unwrap();
-    for id in 1..10 {
-        reads.keys.store(0, Relaxed);
-        session
-            .execute(prepared.clone(), vec![Datum::Int4(id)])
-            .await
-            .unwrap();
-        session.sync().await.unwrap();
-    }
-    assert_eq!(
-        reads.keys.load(Relaxed),
-        1,
-        "neither the catalog's version nor the layers"
-    );
 }
 
 #[tokio::test]

@@ -21,7 +21,6 @@ use super::hot_rows::HotLocks;
 use super::limits;
 use super::replay::{NoReplay, Step};
 use super::routines::RoutineRuntime;
-use super::snapshots::Reuse;
 use super::transaction::TransactionState;
 
 /// The memory of a savepoint without its settings. That of the first ones is not counted.
@@ -83,7 +82,6 @@ pub(super) struct Block {
     pub(super) held: Option<Arc<HeldLocks>>,
     pub(super) group: Group,
     pub(super) hot: HotLocks,
-    pub(super) reuse: Reuse,
 }
 
 impl Block {

@@ -8,8 +8,6 @@
 //! | READ COMMITTED | the statement is undone, and the transaction takes a new snapshot |
 //! | the others | the earlier statements are replayed. If a result differs, the snapshot stays, and the commit decides |
 
-mod reuse;
-
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, keys};
@@ -18,7 +16,6 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
-pub(super) use self::reuse::Reuse;
 use super::Engine;
 use super::block::Mark;
 use super::client::EngineSession;
@@ -173,10 +170,8 @@ impl EngineSession {
             self.cursors.undo(undo, &self.context.objects)?;
         }
         open.release(&mark)?;
-        if let Some(newest) = outdated {
-            if newest != reuse::NO_WRITE {
-                self.contention.restarts();
-            }
+        if outdated.is_some() {
+            self.contention.restarts();
             Box::pin(self.refresh()).await?;
         }
         Ok(outdated.is_some())

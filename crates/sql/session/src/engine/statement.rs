@@ -22,7 +22,6 @@ use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
 use super::replay::{Step, checksum_of};
 use super::routines::Progress;
-use super::snapshots::Reuse;
 use super::transaction::{TransactionState, no_transaction};
 use super::utility::Issuer;
 use crate::syntax;
@@ -101,9 +100,7 @@ impl EngineSession {
         self.check_identity(tree)?;
         self.check_limits(tree)?;
         self.block.has_snapshot |= takes_snapshot(tree);
-        if self.reuses_snapshot(&prepared, tree) {
-            self.follow_privileges().await?;
-        } else if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
+        if takes_snapshot(tree) || matches!(tree, ast::Statement::Lock(_)) {
             self.expect_statement(&prepared, &params);
             self.before_statement(&prepared.statement).await?;
         } else if matches!(tree, ast::Statement::Fetch { .. }) {
@@ -299,11 +296,7 @@ impl EngineSession {
             if plan.properties.locks && frame.run.locking.snapshot.is_some() {
                 frame.run.defer_row_locks(&plan.plan);
             }
-            let started = frame.start(plan).await;
-            match self.block.reuse {
-                Reuse::Unconfirmed => Box::pin(self.confirm_reuse(frame, plan, started)).await,
-                Reuse::Possible | Reuse::GivenUp => started,
-            }
+            frame.start(plan).await
         };
         let result = self.lock_changes(frame, plan, started).await;
         let restart = match (result.as_ref().err(), start) {

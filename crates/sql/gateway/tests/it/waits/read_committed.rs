@@ -394,38 +394,19 @@ async fn a_routine_that_has_waited_fetches_and_prepares_once() {
     read_committed(script).await;
 }
 
-/// Such a write first runs in the snapshot of the statement before it.
+/// The lock on its table does not hold this change up.
 #[tokio::test]
-async fn a_repeated_write_by_primary_key_sees_all_earlier_commits() {
+async fn a_repeated_write_follows_a_schema_change_of_another_node() {
     let mut sessions = Sessions::read_committed().await;
-    let update = "UPDATE t SET n = 100 / n WHERE id = $1 RETURNING n";
-    let insert = "INSERT INTO child VALUES ($1, $1) RETURNING id";
-    let setup = "a: INSERT INTO t SELECT generate_series(5, 20), 10; UPDATE t SET n = 0 WHERE id = 2
-        a: INSERT INTO child VALUES (6, 6)";
+    let setup = "a: CREATE TYPE mood AS ENUM ('old')
+        a: BEGIN";
     sessions.run(setup).await;
-    let reinsert = "DELETE FROM t WHERE id = 3\nb: BEGIN; INSERT INTO t VALUES (3, 1)";
-    let lock_new =
-        "INSERT INTO child VALUES (7, 7)\nb: BEGIN; SELECT id FROM child WHERE id = 7 FOR UPDATE => 7";
-    for (text, id, meanwhile, expected) in [
-        (update, 1_i32, "UPDATE t SET n = 50 WHERE id = 1", "[2]"),
-        (update, 2, "UPDATE t SET n = 25 WHERE id = 2", "[4]"),
-        (update, 99, "INSERT INTO t VALUES (99, 20)", "[5]"),
-        (update, 3, reinsert, "[]"),
-        (insert, 5, "DELETE FROM t WHERE id = 5", "23503"),
-        (insert, 6, "DELETE FROM child WHERE id = 6", "[6]"),
-        (insert, 7, lock_new, "23505"),
-    ] {
-        let statement = sessions.client("a").prepare(text).await.unwrap();
-        sessions.run("a: BEGIN").await;
-        for other in 11..19_i32 {
-            sessions.client("a").query(&statement, &[&other]).await.unwrap();
-        }
-        sessions.run(&format!("b: {meanwhile}")).await;
-        let found = match sessions.client("a").query(&statement, &[&id]).await {
-            Ok(rows) => format!("{:?}", rows.iter().map(|row| row.get(0)).collect::<Vec<i32>>()),
-            Err(error) => error.code().unwrap().code().to_owned(),
-        };
-        assert_eq!(found, expected, "{text} after {meanwhile}");
-        sessions.run("a: ROLLBACK\nb: ROLLBACK").await;
+    let text = "INSERT INTO t VALUES ($1) RETURNING enum_last(NULL::mood)::text";
+    let insert = sessions.client("a").prepare(text).await.unwrap();
+    for id in 11..19_i32 {
+        sessions.client("a").query(&insert, &[&id]).await.unwrap();
     }
+    sessions.run("b: ALTER TYPE mood ADD VALUE 'new'").await;
+    let row = sessions.client("a").query_one(&insert, &[&19_i32]).await.unwrap();
+    assert_eq!(row.get::<_, &str>(0), "new");
 }

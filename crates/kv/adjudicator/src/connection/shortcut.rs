@@ -38,7 +38,8 @@ pub(crate) fn with_shortcut(
     });
     let (ctx, registry) = (Arc::downgrade(ctx), Arc::downgrade(registry));
     let shortcut: Shortcut<RangeLockRequest, LockResponse> = Arc::new(move |request| {
-        if !is_small(request) || !is_drained.load(SeqCst) {
+        // Only the connection's task relays (R36).
+        if !is_small(request) || !request.relayed.is_empty() || !is_drained.load(SeqCst) {
             return None;
         }
         let (ctx, registry) = (ctx.upgrade()?, registry.upgrade()?);

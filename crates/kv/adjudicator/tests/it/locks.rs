@@ -485,6 +485,11 @@ async fn a_call_grants_only_uncontended_locks_and_overtakes_no_request() {
 
     assert_eq!(take(2, "free").unwrap().newest, commit);
     assert_eq!((take(3, "free"), take(3, "k")), (None, None));
+    let relaying = RangeLockRequest {
+        relayed: vec![RelayedLockRequest::default()],
+        ..message(3, Action::WaitPatiently, "other")
+    };
+    assert_eq!(shortcut(&relaying), None);
     assert_eq!(range.list().await.len(), 2, "a declined call joins no queue");
     let stranger = range.txn("free");
     assert_eq!(range.decider.refusal(&stranger).await.0, Reason::Locked);

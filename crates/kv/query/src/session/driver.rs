@@ -115,6 +115,7 @@ impl Driver {
             return;
         }
         // A request about locks must not overtake one of its locker that the session's task polls.
+        // The locker itself keeps a release apart from a call for the same locks in another thread.
         let may_run_here =
             !matches!(&received.op.op, Some(Op::Lock(request)) if session.lock_calls.has_earlier(request));
         let of_others = session.work.len();

@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{FutureExt, poll};
-use meridian_client::{Client, KvError, TxnOptions};
+use meridian_client::{Client, KvError, Locker, TxnOptions};
 use meridian_query::Config;
-use meridian_types::KeyRange;
+use meridian_rpc::v1::lock_request::Action;
+use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockMode, LockRequest, LockWait, LockerId};
 use tokio::task::unconstrained;
 use tonic::service::Routes;
 
@@ -179,4 +180,77 @@ async fn an_immediate_read_sees_the_present_or_an_earlier_snapshot_until_the_nod
     assert_eq!(client.read_now(&[Bytes::new()], None), None);
     cluster.shutdown.cancel();
     assert_eq!(read(None), None);
+}
+
+#[tokio::test]
+async fn a_request_about_locks_overtakes_none_of_its_locker() {
+    // A release does not await a far owner, so it can end in the caller's task.
+    let config = Config {
+        far_adjudicators: vec!["adj".into()],
+        await_far_owners: false,
+        ..test_config()
+    };
+    let cluster = Cluster::with(config).await.with_locks();
+    let client = connect(&cluster).await;
+    let [locker, other] = [1, 2].map(|session| client.locker(LockerId { session, scope: 0 }));
+    let request = |key: &'static str| LockRequest {
+        locks: vec![Lock {
+            key: Key::from(key),
+            mode: LockMode::ForUpdate,
+        }],
+        watched: Vec::new(),
+        wait: LockWait::Patiently,
+        is_firm: false,
+    };
+    let releases_at_once = |locker: &Locker| {
+        unconstrained(locker.unlock_unawaited(None))
+            .now_or_never()
+            .is_some()
+    };
+    locker.lock(request("a")).await.unwrap();
+    other.lock(request("b")).await.unwrap();
+
+    let mut earlier = Box::pin(unconstrained(locker.lock(request("c"))));
+    assert!(poll!(&mut earlier).is_pending());
+    assert!(releases_at_once(&other));
+    assert!(!releases_at_once(&locker));
+    locker.lock(request("a")).await.unwrap();
+
+    let received = cluster.world.core().locks.clone();
+    let actions: Vec<Action> = received
+        .iter()
+        .filter(|(_, sent)| sent.action() != Action::Renew && sent.locks.iter().any(|lock| lock.key == "a"))
+        .map(|(_, sent)| sent.action())
+        .collect();
+    assert_eq!(
+        actions,
+        [Action::WaitPatiently, Action::Release, Action::WaitPatiently]
+    );
+}
+
+#[tokio::test]
+async fn an_immediate_read_of_a_transaction_needs_a_fixed_snapshot_and_no_writes() {
+    let cluster = Cluster::with_storage(&[KeyRange::all()])
+        .await
+        .with_version(ClusterVersion::LARGE_TRANSACTIONS);
+    cluster.world.core().has_shortcut = true;
+    let mut routes = Routes::builder();
+    cluster.started.service.register(&mut routes);
+    let builder = Client::builder().sessions(1).transport("qp", routes.routes());
+    let client = builder.changes_tables().connect().await.unwrap();
+    let txn = client.begin_resumable(TxnOptions::default()).await.unwrap();
+    let keys = [Bytes::from("a")];
+    assert_eq!(txn.get_now(&keys), None);
+    txn.batch_get(&keys).await.unwrap();
+    let first = txn.snapshot().unwrap();
+    cluster.world.until(|_| cluster.clock.now().latest > first).await;
+    client.put("a", "1").await.unwrap();
+    assert_eq!(txn.get_now(&keys), Some(vec![None]));
+
+    txn.refresh(first).await.unwrap();
+    assert_eq!(txn.get_now(&keys), None);
+    txn.batch_get(&keys).await.unwrap();
+    assert_eq!(txn.get_now(&keys), Some(vec![Some(Bytes::from("1"))]));
+    txn.attach().await.unwrap().put("a", "2").await.unwrap();
+    assert_eq!(txn.get_now(&keys), None);
 }

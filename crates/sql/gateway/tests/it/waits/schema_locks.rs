@@ -130,3 +130,16 @@ async fn a_writer_creates_an_index_ahead_of_one_that_waits_for_it() {
         c: INSERT INTO t VALUES (6, 50) => error 23505";
     read_committed(script).await;
 }
+
+/// A migration that is run again holds SHARE from its first statement on, and must not upgrade it.
+#[tokio::test]
+async fn two_holders_of_share_both_create_an_index() {
+    let script = "
+        a: CREATE INDEX i ON t (n)
+        a: BEGIN; CREATE INDEX IF NOT EXISTS i ON t (n)
+        b: BEGIN; CREATE INDEX IF NOT EXISTS i ON t (n)
+        a: CREATE INDEX ON t (n, u); COMMIT
+        b: CREATE INDEX ON t (u, n); COMMIT
+        c: SELECT count(*) FROM pg_indexes WHERE tablename = 't' => 5";
+    read_committed(script).await;
+}

@@ -116,7 +116,12 @@ impl Contender {
         };
         let waiting = Waiting::for_commit(context, tenure);
         let _shown = context.backend.show_wait(wait_event(&self.locks));
-        match held.take(self.locks.clone(), watched(&self.locks), waiting).await {
+        let (locks, watched) = (self.locks.clone(), watched(&self.locks));
+        let taken = match has_firm_locks(context) {
+            true => Box::pin(held.take_in_halves(locks, watched, waiting)).await,
+            false => held.take(locks, watched, waiting).await,
+        };
+        match taken {
             Ok(Some(grant)) => Ok(written_at.max(grant.newest.0)),
             Err(error) if has_ended_wait(&error) => Err(error),
             // The commit decides without the locks.

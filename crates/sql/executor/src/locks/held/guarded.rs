@@ -15,7 +15,7 @@
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
-use meridian_types::{KeyRange, Lock, LockMode, Timestamp};
+use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
 use super::{HeldLocks, Waiting};
 use crate::locks::lock_on;
@@ -31,6 +31,51 @@ pub(super) fn guarded_rows(locks: &[Lock]) -> impl Iterator<Item = (usize, (&Loc
 }
 
 impl HeldLocks {
+    /// Like [`Self::take`], for the locks of a refused commit. They have no order to keep, so all
+    /// its guards are one half, and all other locks the second.
+    pub async fn take_in_halves(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let is_guard =
+            |lock: &Lock| lock.mode == LockMode::Exclusive && keys::is_guard(&lock.key.0) && !self.has(lock);
+        let (mut shares, rows): (Vec<Lock>, Vec<Lock>) = locks.iter().cloned().partition(is_guard);
+        if shares.is_empty() || rows.is_empty() {
+            return self.take(locks, watched, waiting).await;
+        }
+        for share in &mut shares {
+            share.mode = LockMode::RowShare;
+        }
+        let with = |wait| Waiting { wait, ..waiting };
+        let trying = with(LockWait::Never {
+            wanted: locks.len(),
+            unchanged_since: None,
+        });
+        let (mark, mut busy_guard) = (self.mark(), None::<Lock>);
+        loop {
+            if let Some(guard) = &busy_guard {
+                // A try passes no yielded lock, so the loop would spin if both waits did.
+                self.take(vec![guard.clone()], Vec::new(), with(LockWait::Patiently))
+                    .await?;
+            } else {
+                self.take(rows.clone(), Vec::new(), waiting).await?;
+                self.take(shares.clone(), Vec::new(), waiting).await?;
+            }
+            let grant = self.take(locks.clone(), watched.clone(), trying).await?;
+            self.release(&shares, mark).await;
+            if grant.is_none() || locks.iter().all(|lock| self.has(lock)) {
+                return Ok(grant);
+            }
+            busy_guard = locks
+                .iter()
+                .find(|&lock| busy_guard.is_none() && is_guard(lock))
+                .cloned();
+            self.release(&locks, mark).await;
+        }
+    }
+
     /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns the
     /// newest write of the grants.
     pub(super) async fn take_guarded(

@@ -215,3 +215,22 @@ async fn a_waiter_holds_neither_a_row_nor_its_guard() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn an_autocommit_deletion_waits_without_its_row_and_its_guard() {
+    let mut sessions = Sessions::read_committed().await;
+    // The guards have the owner of only one row. With a timeout, a commit locks keys one by one.
+    for (id, timeout) in [(-1_000_000, "0"), (1_000_000, "0"), (-2_000_000, "1h")] {
+        let script = format!(
+            "b: INSERT INTO t VALUES ({id}); SET lock_timeout = '{timeout}'
+             c: BEGIN; INSERT INTO child VALUES (1, {id})
+             b: DELETE FROM t WHERE id = {id} => waits
+             a: BEGIN; UPDATE t SET n = 7 WHERE id = {id}
+             c: ROLLBACK
+             b waits for a
+             a: INSERT INTO child VALUES ({id}, {id}); COMMIT
+             b resumes => error 23503"
+        );
+        sessions.run(&script).await;
+    }
+}

@@ -1,5 +1,6 @@
 //! CREATE SEQUENCE and ALTER SEQUENCE, and the sequences of columns.
 
+use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::catalog::{Object, Sequence};
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, ObjectKind, Persistence, QualifiedName, SequenceOption};
@@ -102,7 +103,7 @@ impl Ddl<'_> {
             .iter()
             .any(|option| !matches!(option, SequenceOption::OwnedBy(_)))
         {
-            new.generation = self.oid().await?.0;
+            self.begin_generation(&mut new).await?;
             check_within(&new, "RESTART", self.run.continue_sequence(&old, &new).await?)?;
         }
         self.put(Object::Sequence(new));
@@ -113,9 +114,16 @@ impl Ddl<'_> {
     pub(super) async fn restart(&mut self, mut sequence: Sequence, value: Option<i64>) -> SqlResult<()> {
         let value = value.unwrap_or(sequence.start);
         check_within(&sequence, "RESTART", value)?;
-        sequence.generation = self.oid().await?.0;
+        self.begin_generation(&mut sequence).await?;
         self.run.transaction.pending_sequences.restart(&sequence, value);
         self.put(Object::Sequence(sequence));
+        Ok(())
+    }
+
+    async fn begin_generation(&mut self, sequence: &mut Sequence) -> SqlResult<()> {
+        sequence.generation = self.oid().await?.0;
+        let locks = &self.run.transaction.locks;
+        locks.add_schema_locks([SchemaLock::Sequence(sequence.oid)]);
         Ok(())
     }
 

@@ -12,6 +12,7 @@
 //! | `blocks` | the blocks of this process, and when it reserves them |
 //! | `demand` | the size of a block |
 //! | `epochs` | whether a block is still valid |
+//! | `gate` | the wait for an open ALTER SEQUENCE |
 //! | `pending` | what an open transaction has created, restarted or altered |
 //! | `transaction_ids` | `txid_current` |
 
@@ -20,6 +21,7 @@ mod blocks;
 mod demand;
 mod epochs;
 mod functions;
+mod gate;
 mod pending;
 mod position;
 mod record;
@@ -36,12 +38,13 @@ use self::blocks::{Next, Request};
 use self::demand::MIN_BLOCK;
 use self::epochs::Assumption;
 pub(crate) use self::functions::FUNCTIONS;
+use self::gate::{Gate, is_closed};
 use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
 use super::ExecutionContext;
 use meridian_sql_ir::catalog::Sequence;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlResult};
 
 /// The values that a session has seen.
 #[derive(Clone, Debug, Default)]
@@ -187,6 +190,19 @@ impl ExecutionContext {
         self.statement.sequence_calls.lock()
     }
 
+    fn record_call(&self, callee: Callee, value: i64, step: i64) {
+        let mut calls = self.sequence_calls();
+        calls.record(callee, value, step);
+        // A value that may be void must not let the transaction pass the gate.
+        if matches!(calls.assumption, Assumption::None) {
+            self.note_used_sequence(callee.sequence);
+        }
+    }
+
+    fn note_used_sequence(&self, oid: Oid) {
+        self.transaction.held.used_sequences.lock().insert(oid);
+    }
+
     /// Announces a batch of rows that may each call `nextval`, so that one block has all values.
     pub(crate) fn expect_rows(&self, rows: usize) {
         let rows = rows as u64;
@@ -209,8 +225,8 @@ impl ExecutionContext {
         }
     }
 
-    async fn nextval(&self, sequence: &Sequence, is_ordered: bool) -> SqlResult<i64> {
-        let callee = Callee::new(sequence, CallKind::Next(sequence.generation));
+    async fn nextval(&self, sequence: &Sequence, context: &Context) -> SqlResult<i64> {
+        let mut callee = Callee::new(sequence, CallKind::Next(sequence.generation));
         let pending = self.transaction.pending_sequences.get(sequence);
         let earlier = match pending {
             // An earlier value may have come from a private position, which this run must reach.
@@ -221,19 +237,27 @@ impl ExecutionContext {
             (Some(value), _) => Next::Shared(value),
             (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
             (None, _) => {
+                let is_ordered = context.settings.is_on("meridian.ordered_sequences");
                 let seen = self.sequence_version(sequence, is_ordered).await?;
                 let rows = self.sequence_calls().rows;
-                let request = Request {
+                let mut request = Request {
                     seen,
                     pending,
                     is_ordered,
+                    gate: Gate::Unknown,
                     rows,
                     now: self.now(),
                 };
-                self.session
-                    .sequences
-                    .next(&self.session.store, sequence, request)
-                    .await?
+                let (blocks, store) = (&self.session.sequences, &self.session.store);
+                let mut next = blocks.next(store, sequence, request).await;
+                if next.as_ref().is_err_and(|error| is_closed(error, sequence)) {
+                    next = Box::pin(self.next_after_gate(sequence, &mut request, context)).await;
+                }
+                if pending.is_none() {
+                    // A run in the catalog of the awaited change must not skip the value.
+                    callee.kind = CallKind::Next(request.seen.generation);
+                }
+                next?
             }
         };
         let value = match next {
@@ -244,11 +268,11 @@ impl ExecutionContext {
                 value
             }
         };
-        self.sequence_calls().record(callee, value, sequence.increment);
+        self.record_call(callee, value, sequence.increment);
         Ok(value)
     }
 
-    async fn setval(&self, sequence: &Sequence, position: Position) -> SqlResult<()> {
+    async fn setval(&self, sequence: &Sequence, position: Position, context: &Context) -> SqlResult<()> {
         let Position { value, is_called } = position;
         let kind = match self.transaction.pending_sequences.get(sequence) {
             Some(_) => CallKind::SetPrivate,
@@ -268,12 +292,16 @@ impl ExecutionContext {
             // The statement has ended for its client, so it must not move the sequence any more.
             self.transaction.has_diverged.store(true, Ordering::Relaxed);
         } else {
-            self.session
-                .sequences
-                .set(&*self.session.store, sequence, position)
-                .await?;
+            let (blocks, store) = (&self.session.sequences, &*self.session.store);
+            let mut set = blocks.set(store, sequence, position, Gate::Unknown).await;
+            if set.as_ref().is_err_and(|error| is_closed(error, sequence)) {
+                let gate = self.await_gate(sequence, context).await?;
+                set = blocks.set(store, sequence, position, gate).await;
+                self.leave_gate(sequence).await;
+            }
+            set?;
         }
-        self.sequence_calls().record(callee, value, sequence.increment);
+        self.record_call(callee, value, sequence.increment);
         Ok(())
     }
 

@@ -95,6 +95,8 @@ pub enum SchemaLock {
     Relation(Oid, LockMode),
     /// On the descriptor of a table, as on a row of `pg_class`.
     Descriptor(Oid, LockMode),
+    /// On a sequence with a new generation. Only READ COMMITTED takes it.
+    Sequence(Oid),
 }
 
 impl State {

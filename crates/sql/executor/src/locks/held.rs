@@ -15,7 +15,7 @@ use futures::channel::oneshot;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{CommitOptions, Locker, Observer, Store, Transaction};
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Lock, LockMode, LockWait, LockerId};
 use parking_lot::Mutex;
 
@@ -94,6 +94,8 @@ pub struct HeldLocks {
     expiring: futures::lock::Mutex<()>,
     /// What `txid_current` returns. Like the locks, it is the same in all runs.
     pub(crate) transaction_id: OnceLock<i64>,
+    /// The sequences that it has used, and that PostgreSQL would have locked.
+    pub(crate) used_sequences: Mutex<BTreeSet<Oid>>,
 }
 
 #[derive(Default)]
@@ -178,6 +180,7 @@ impl HeldLocks {
             state: Mutex::default(),
             expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
+            used_sequences: Mutex::default(),
         }
     }
 

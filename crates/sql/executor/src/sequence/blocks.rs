@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::block::{Block, Version};
 use super::demand::{Demand, MIN_BLOCK};
+use super::gate::{Gate, closed, is_closed};
 use super::pending::Pending;
 use super::position::{Position, usual_block};
 use super::record::Record;
@@ -28,7 +29,7 @@ use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 
 /// How many sequences get their unused values back at a time.
-const CONCURRENT_RELEASES: usize = 64;
+pub(super) const CONCURRENT_RELEASES: usize = 64;
 
 /// What a process has of one sequence.
 #[derive(Default)]
@@ -45,6 +46,8 @@ struct Stock {
     current: Option<Block>,
     ahead: Ahead,
     demand: Demand,
+    /// A call has passed a closed gate, so the blocks serve only those who have looked at it.
+    is_gated: bool,
 }
 
 /// The block after the current one.
@@ -69,6 +72,7 @@ pub(super) struct Request {
     /// If the sequence is pending, its options count instead of the committed ones.
     pub(super) pending: Option<Pending>,
     pub(super) is_ordered: bool,
+    pub(super) gate: Gate,
     /// The largest batch of rows that the statement has had.
     pub(super) rows: u64,
     /// The time, in microseconds.
@@ -99,7 +103,7 @@ impl Ahead {
                 record.release(surplus);
                 record.reserve_ahead(&current, size)
             };
-            match Record::change(&*own_store, &sequence, reserve).await {
+            match Record::change(&*own_store, &sequence, Gate::Unknown, reserve).await {
                 Ok(block) => *result.lock() = Some(block),
                 // The call that needs the block tries again, and reports a lasting error.
                 Err(error) => tracing::debug!(%error, "could not reserve sequence values ahead"),
@@ -175,6 +179,7 @@ impl Sequences {
             seen,
             pending,
             is_ordered,
+            gate,
             rows,
             now,
         } = request;
@@ -184,6 +189,10 @@ impl Sequences {
         let _waiting = is_ordered.then(|| shared.waiting.clone());
         let mut guard = shared.stock.lock().await;
         let stock = &mut *guard;
+        if stock.is_gated && gate == Gate::Unknown {
+            return Err(closed(sequence));
+        }
+        stock.is_gated = gate == Gate::Passed;
         let left = stock.current.as_ref().map_or(0, Block::left);
         stock.demand.count(now, left);
         let size = |demand: &Demand| demand.block_size(now, rows).max(usual_block(sequence));
@@ -234,7 +243,13 @@ impl Sequences {
             Ok((Next::Shared(block.last), Some(block)))
         };
         // Boxed, because every call would otherwise allocate and move its large future.
-        let (next, block) = Box::pin(Record::change(&**store, sequence, reserve)).await?;
+        let reserved = Box::pin(Record::change(&**store, sequence, gate, reserve)).await;
+        if reserved.as_ref().is_err_and(|error| is_closed(error, sequence)) {
+            // The old blocks were certainly not released, and would leave a gap.
+            let [ahead, current] = old;
+            (stock.ahead, stock.current) = (ahead.map_or(Ahead::Missing, Ahead::Reserved), current);
+        }
+        let (next, block) = reserved?;
         stock.current = block;
         Ok(next)
     }
@@ -245,6 +260,7 @@ impl Sequences {
         store: &dyn Store,
         sequence: &Sequence,
         position: Position,
+        gate: Gate,
     ) -> SqlResult<()> {
         let slot = self.slot(sequence.oid);
         let mut stock = slot.stock.lock().await;
@@ -253,7 +269,20 @@ impl Sequences {
             record.set(position);
             Ok(())
         };
-        Record::change(store, sequence, set).await
+        Record::change(store, sequence, gate, set).await
+    }
+
+    /// Voids the blocks of all processes. Those of this one leave no gap.
+    pub(super) async fn void(&self, store: &dyn Store, sequence: &Sequence) -> SqlResult<()> {
+        let slot = self.slot(sequence.oid);
+        let mut stock = slot.stock.lock().await;
+        let old = stock.take().await;
+        let void = |record: &mut Record| {
+            record.release(old);
+            record.epoch += 1;
+            Ok(())
+        };
+        Record::change(store, sequence, Gate::Passed, void).await
     }
 
     /// Stores the position without the unused values of this process. Returns a value that the
@@ -266,7 +295,7 @@ impl Sequences {
             record.release(old);
             Ok(record.reached)
         };
-        Record::change(store, sequence, release).await
+        Record::change(store, sequence, Gate::Passed, release).await
     }
 
     /// For a shutdown: gives back the unused values, unless another process has reserved later

@@ -121,7 +121,11 @@ impl ExecutionContext {
         let checked = found.and_then(|found| calls.check_epochs(&found));
         match std::mem::take(&mut calls.assumption) {
             Assumption::Wrong => return Ok(false),
-            Assumption::None => {}
+            Assumption::None => {
+                for call in &calls.made {
+                    self.note_used_sequence(call.callee.sequence);
+                }
+            }
             // Neither a later run nor an exception handler may rely on what was not checked.
             Assumption::Open { .. } => {
                 calls.made.clear();

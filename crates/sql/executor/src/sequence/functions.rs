@@ -65,8 +65,7 @@ impl ExecutionContext {
             require_either(sequence, Usage, Update, env)?;
         }
         self.require_writable("nextval", sequence, env)?;
-        let is_ordered = env.context.settings.is_on("meridian.ordered_sequences");
-        let value = self.nextval(sequence, is_ordered).await?;
+        let value = self.nextval(sequence, &env.context).await?;
         let mut seen = self.session.sequence_state.lock();
         seen.last = Some(sequence.oid);
         seen.current.insert(sequence.oid, value);
@@ -85,7 +84,8 @@ impl ExecutionContext {
             return Err(SqlError::out_of_range(what));
         }
         let is_called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
-        self.setval(sequence, Position { value, is_called }).await?;
+        self.setval(sequence, Position { value, is_called }, &env.context)
+            .await?;
         if is_called {
             self.session
                 .sequence_state

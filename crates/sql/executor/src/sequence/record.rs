@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::gate::{Gate, is_closed};
 use super::position::{Position, damaged};
 use super::transaction_ids;
 use meridian_sql_ir::catalog::{Object, Sequence, decode_descriptor, keys};
@@ -45,7 +46,7 @@ impl Record {
 
     /// `None`: the sequence was dropped.
     fn decode(oid: Oid, values: &[Option<Bytes>]) -> SqlResult<Option<Self>> {
-        let [descriptor, position, epoch, restart] = values else {
+        let [descriptor, position, epoch, restart, ..] = values else {
             return Ok(None);
         };
         let object = descriptor.as_deref().map(decode_descriptor);
@@ -96,32 +97,36 @@ impl Record {
     pub(super) async fn change<T: Send>(
         store: &dyn Store,
         sequence: &Sequence,
+        gate: Gate,
         change: impl Fn(&mut Self) -> SqlResult<T> + Send + Sync,
     ) -> SqlResult<T> {
         let (mut begin, mut locker) = (Begin::default(), None::<Arc<dyn Locker>>);
         loop {
             let txn = store.begin(begin).await?;
-            let values = txn.get(Self::keys(sequence.oid), true).await?;
+            let mut checked = Self::keys(sequence.oid);
+            checked.extend((gate == Gate::Unknown).then(|| keys::sequence_gate(sequence.oid)));
+            let values = txn.get(checked, true).await?;
             let mut record = Self::decode(sequence.oid, &values)?.ok_or_else(|| dropped(sequence))?;
             let result = change(&mut record)?;
             record.write(&*txn).await?;
             if let Some(validation) = txn.validation() {
                 validation.set_commit_options(CommitOptions {
                     locker: locker.clone(),
-                    fails_if_locked: locker.is_none(),
+                    fails_if_locked: true,
                     ..CommitOptions::default()
                 });
             }
             // The commit ends the lock.
-            let retry = match txn.commit().await {
+            let refused = match txn.commit().await {
                 Ok(()) => return Ok(result),
-                Err(error) if error.is_refusal() => Begin::after(&error),
+                Err(error) if error.is_refusal() && !is_closed(&error, sequence) => error,
                 Err(error) => return Err(error),
             };
+            let retry = Begin::after(&refused);
             begin.min_start = begin.min_start.max(retry.min_start);
             // The first refusal is followed by a wait for the lock.
             begin.backs_off = retry.backs_off && locker.is_some();
-            if locker.is_none() {
+            if locker.is_none() || matches!(refused.refusal(), Some(Refusal::Locked(_))) {
                 let session = random::identifier().max(1);
                 locker = store.locker(LockerId { session, scope: 0 });
                 if let Some(locker) = &locker {

@@ -9,6 +9,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::block::Version;
 use super::blocks::{Next, Request};
+use super::gate::Gate;
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -79,6 +80,7 @@ impl ExecutionContext {
             },
             pending: None,
             is_ordered: env.context.settings.is_on("meridian.ordered_sequences"),
+            gate: Gate::Open,
             rows: 0,
             now: self.now(),
         };

@@ -273,3 +273,48 @@ async fn no_node_reports_a_last_value_below_one_that_was_handed_out() {
         }
     }
 }
+
+#[tokio::test]
+async fn as_in_postgresql_calls_wait_for_an_open_change() {
+    let script = "
+        a: CREATE SEQUENCE s START 99; CREATE TABLE x (id serial PRIMARY KEY)
+        b: SELECT nextval('s') => 99
+        a: BEGIN; ALTER SEQUENCE s RESTART 100
+        b: SELECT nextval('s') => waits
+        a: COMMIT
+        b resumes => 100
+        b: SELECT nextval('s') => 101
+        a: BEGIN; ALTER SEQUENCE s RESTART 100
+        c: SELECT setval('s', 500) => waits
+        a: COMMIT
+        c resumes => 500
+        a: BEGIN; ALTER SEQUENCE s INCREMENT 10; SELECT nextval('s') => 510
+        c: SELECT nextval('s') => waits
+        a: SELECT nextval('s'); COMMIT => 520
+        c resumes => 530
+        a: BEGIN; ALTER SEQUENCE s RESTART
+        c: SELECT nextval('s') => waits
+        a: ROLLBACK
+        c resumes => 540
+        b: INSERT INTO x DEFAULT VALUES
+        a: BEGIN; TRUNCATE x RESTART IDENTITY
+        b: BEGIN; SELECT 1 => 1
+        b: INSERT INTO x DEFAULT VALUES RETURNING id => waits
+        a: COMMIT
+        b resumes => 1";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn as_in_postgresql_an_earlier_user_does_not_wait_for_a_restart() {
+    let script = "
+        a: CREATE SEQUENCE s
+        c: BEGIN; UPDATE t SET n = nextval('s') WHERE id = 1
+        a: BEGIN; ALTER SEQUENCE s RESTART 100; UPDATE t SET n = 0 WHERE id = 1 => waits
+        c: SELECT nextval('s'); COMMIT => 2
+        a resumes
+        c: SELECT nextval('s') => waits
+        a: COMMIT
+        c resumes => 100";
+    read_committed(script).await;
+}

@@ -309,6 +309,11 @@ pub fn sequence_restart(oid: Oid) -> Bytes {
     [&sequence(oid)[..], b"r"].concat().into()
 }
 
+/// A key that is never written. ALTER SEQUENCE locks it, and reservations of values check it.
+pub fn sequence_gate(oid: Oid) -> Bytes {
+    [&sequence(oid)[..], b"g"].concat().into()
+}
+
 /// A part of an advisory lock.
 pub fn advisory(lock: AdvisoryLock, part: u8) -> Bytes {
     let mut key = key(b'l', &[]);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use meridian_sql_executor::{SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
@@ -93,12 +93,14 @@ impl TransactionState {
     fn schema_locks(&self, noted: Vec<SchemaLock>) -> Vec<Lock> {
         let described = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Descriptor(oid, _) => Some(*oid),
-            SchemaLock::Relation(..) => None,
+            SchemaLock::Relation(..) | SchemaLock::Sequence(_) => None,
         });
         let changed: BTreeSet<_> = described.collect();
         let mut locks = Vec::new();
         for lock in noted {
-            let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock;
+            let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock else {
+                continue;
+            };
             let Some((storage, _)) = lock_target(&self.before, oid) else {
                 continue;
             };
@@ -110,8 +112,8 @@ impl TransactionState {
                 }
             }
             locks.push(match lock {
-                SchemaLock::Relation(..) => table_lock(storage, mode),
                 SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
+                _ => table_lock(storage, mode),
             });
             if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
                 locks.push(lock_on(share_gate(storage), LockMode::Share));
@@ -143,7 +145,9 @@ impl TransactionState {
     /// READ COMMITTED: waits for the locks of the schema changes of a statement.
     /// `is_concurrent`: the statement has CONCURRENTLY, so new writers must not wait with it.
     pub(super) async fn lock_changed_tables(&self, context: &Context, is_concurrent: bool) -> SqlResult<()> {
-        let locks = self.schema_locks(self.scope.locks.take_schema_locks());
+        let noted = self.scope.locks.take_schema_locks();
+        let sequences = self.shared_sequences(&noted);
+        let mut locks = self.schema_locks(noted);
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
         };
@@ -157,14 +161,32 @@ impl TransactionState {
                 watched.push(KeyRange::new(Key(start), Key(end)));
             }
         }
+        for oid in &sequences {
+            locks.push(lock_on(keys::sequence_gate(*oid), LockMode::ShareRowExclusive));
+            watched.push(KeyRange::point(Key(keys::descriptor(*oid))));
+        }
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(context);
         let grant = take_for_change(held, locks, watched, waiting, is_concurrent).await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
+        } else if let Some(session) = self.session.get().filter(|_| self.locks_writes()) {
+            // Nobody can tell whether a call came before or during an autocommit statement.
+            let pending = &self.scope.pending_sequences;
+            pending.void_restarted(session, &self.catalog, sequences).await?;
         }
         Ok(())
+    }
+
+    /// The sequences among these locks that other sessions can use.
+    fn shared_sequences(&self, noted: &[SchemaLock]) -> Vec<Oid> {
+        let committed = noted.iter().filter_map(|lock| match lock {
+            SchemaLock::Sequence(oid) => self.before.sequence(*oid),
+            SchemaLock::Relation(..) | SchemaLock::Descriptor(..) => None,
+        });
+        let shared = committed.filter(|sequence| !self.before.is_temporary_schema(sequence.schema));
+        shared.map(|sequence| sequence.oid).collect()
     }
 
     /// The mode in which it writes the version of a table, if it has locked out the writers.

@@ -69,7 +69,7 @@ pub(super) struct TransactionState {
     pub(super) statistics: Arc<TransactionStatistics>,
     pub(super) host: Arc<RoutineRuntime>,
     /// The scope of its first statement, which the later ones share.
-    session: OnceLock<Arc<SessionScope>>,
+    pub(super) session: OnceLock<Arc<SessionScope>>,
     /// For a transaction block that drops or empties tables.
     pub(super) discardable: Option<Arc<Discardable>>,
     pub(super) log: ReplayLog,

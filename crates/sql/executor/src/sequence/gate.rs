@@ -1,0 +1,121 @@
+//! Lets `nextval` and `setval` wait for an open ALTER SEQUENCE, although they take no lock.
+//!
+//! Under READ COMMITTED, the change locks the [gate](keys::sequence_gate) of its sequence, and a
+//! restart then voids all blocks. The commit of a reservation checks the gate, so the lock refuses
+//! it (R24). Only then does the caller queue, in its own session, so that deadlocks are found.
+//!
+//! A transaction that has used the sequence passes. In PostgreSQL the change would have waited for
+//! it, so a wait in the other direction could be a false deadlock.
+
+use futures::future::try_join_all;
+use meridian_sql_ir::catalog::{Catalog, Sequence, keys};
+use meridian_sql_types::backends::WaitEvent;
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_types::{Lock, LockMode};
+
+use super::blocks::{CONCURRENT_RELEASES, Next, Request};
+use super::pending::{Pending, PendingSequences};
+use super::record::{Record, dropped};
+use crate::locks::lock_on;
+use crate::{ExecutionContext, SessionScope, Waiting};
+
+/// What a caller knows about the gate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gate {
+    /// Its call may fail with [`closed`].
+    Unknown,
+    /// No other session can close it during the call.
+    Open,
+    /// It may be closed, but not for this caller.
+    Passed,
+}
+
+/// The error of a call that may have to wait.
+pub(super) fn closed(sequence: &Sequence) -> SqlError {
+    Refusal::Locked(keys::sequence_gate(sequence.oid)).error()
+}
+
+pub(super) fn is_closed(error: &SqlError, sequence: &Sequence) -> bool {
+    error.refusal() == Some(&Refusal::Locked(keys::sequence_gate(sequence.oid)))
+}
+
+fn gate_lock(sequence: &Sequence, mode: LockMode) -> Lock {
+    lock_on(keys::sequence_gate(sequence.oid), mode)
+}
+
+impl PendingSequences {
+    /// Voids the blocks of those of these locked sequences that the transaction has restarted.
+    /// Other changes repeat no value, and must leave no gap.
+    pub async fn void_restarted(
+        &self,
+        session: &SessionScope,
+        catalog: &Catalog,
+        locked: Vec<Oid>,
+    ) -> SqlResult<()> {
+        for some in locked.chunks(CONCURRENT_RELEASES) {
+            let mut voided = Vec::new();
+            for oid in some {
+                if let Some(sequence) = catalog.sequence(*oid)
+                    && matches!(self.get(sequence), Some(Pending::Private(_)))
+                {
+                    voided.push(session.sequences.void(&*session.store, sequence));
+                }
+            }
+            try_join_all(voided).await?;
+        }
+        Ok(())
+    }
+}
+
+impl ExecutionContext {
+    /// Repeats a call that has met the gate. Updates the version in its request.
+    pub(super) async fn next_after_gate(
+        &self,
+        sequence: &Sequence,
+        request: &mut Request,
+        context: &Context,
+    ) -> SqlResult<Next> {
+        let store = &self.session.store;
+        request.gate = self.await_gate(sequence, context).await?;
+        if request.gate == Gate::Passed {
+            return self.session.sequences.next(store, sequence, *request).await;
+        }
+        let record = Record::read(&**store, sequence.oid).await?;
+        request.seen = record.ok_or_else(|| dropped(sequence))?.version();
+        self.sequence_calls().versions.insert(sequence.oid, request.seen);
+        let next = self.session.sequences.next(store, sequence, *request).await;
+        self.leave_gate(sequence).await;
+        next
+    }
+
+    /// Waits until the transaction may use a sequence, and keeps the gate open if it has queued.
+    pub(super) async fn await_gate(&self, sequence: &Sequence, context: &Context) -> SqlResult<Gate> {
+        // A rehearsal cannot wait, so it leaves the call to its statement.
+        if self.locking.locks_writes && self.locking.snapshot.is_none() {
+            return Err(closed(sequence));
+        }
+        if self.may_pass_gate(sequence) {
+            return Ok(Gate::Passed);
+        }
+        let _shown = context.backend.show_wait(WaitEvent::Relation);
+        let (held, lock) = (
+            &self.transaction.held,
+            gate_lock(sequence, LockMode::RowExclusive),
+        );
+        held.take(vec![lock], Vec::new(), Waiting::of(context)).await?;
+        Ok(Gate::Open)
+    }
+
+    pub(super) async fn leave_gate(&self, sequence: &Sequence) {
+        let lock = gate_lock(sequence, LockMode::RowExclusive);
+        self.transaction.held.release(&[lock], 0).await;
+    }
+
+    fn may_pass_gate(&self, sequence: &Sequence) -> bool {
+        let held = &self.transaction.held;
+        self.locking.snapshot.is_none()
+            || held.has(&gate_lock(sequence, LockMode::ShareRowExclusive))
+            || held.used_sequences.lock().contains(&sequence.oid)
+    }
+}

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use meridian_sql_types::Oid;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::contents::Search;
 use super::{Catalog, Database, Object};
@@ -98,7 +98,7 @@ fn is_same(known: Option<&Weak<Object>>, found: Option<&Arc<Object>>) -> bool {
 pub struct Basis {
     /// The last catalog for which it held. A version would not do: two transactions may give the
     /// same one to different catalogs.
-    confirmed: Mutex<Weak<Catalog>>,
+    confirmed: RwLock<Weak<Catalog>>,
     database: Database,
     reads: Reads,
 }
@@ -125,7 +125,7 @@ impl Basis {
             enclosing.is_incomplete = true;
         });
         Self {
-            confirmed: Mutex::new(Arc::downgrade(catalog)),
+            confirmed: RwLock::new(Arc::downgrade(catalog)),
             database: catalog.database.clone(),
             reads,
         }
@@ -133,15 +133,14 @@ impl Basis {
 
     /// Whether this catalog would give the same result.
     pub fn holds(&self, catalog: &Arc<Catalog>) -> bool {
-        let mut confirmed = self.confirmed.lock();
-        if std::ptr::eq(confirmed.as_ptr(), Arc::as_ptr(catalog)) {
+        if std::ptr::eq(self.confirmed.read().as_ptr(), Arc::as_ptr(catalog)) {
             return true;
         }
         let holds = catalog.overlay.outdated.is_empty()
             && self.database == catalog.database
             && self.reads.hold(catalog);
         if holds {
-            *confirmed = Arc::downgrade(catalog);
+            *self.confirmed.write() = Arc::downgrade(catalog);
         }
         holds
     }

@@ -207,6 +207,7 @@ pub struct Engine {
     /// The version of that catalog, or a newer one that another node has announced.
     newest_version: Arc<AtomicU64>,
     statistics: Arc<statistics::Statistics>,
+    templates: plans::SharedTemplates,
     numbers: Arc<meridian_sql_ddl::Numbers>,
     sequences: Arc<Sequences>,
     index_gaps: Arc<meridian_sql_executor::IndexGaps>,
@@ -306,6 +307,7 @@ impl Engine {
             budget,
             directory,
             catalog,
+            templates: plans::SharedTemplates::default(),
             numbers: Arc::default(),
             sequences: Arc::new(Sequences::default()),
             index_gaps: Arc::default(),

@@ -344,3 +344,102 @@ async fn a_text_point_query_needs_one_read_and_no_transaction() {
         assert_eq!(requests.iter().min(), Some(&(0, 1)), "{requests:?}");
     }
 }
+
+/// A new session that counts its plans, after these statements.
+async fn session(server: &Server, setup: &str) -> Client {
+    let client = server.connect().await;
+    rows(&client, "SET pg_stat_statements.track_planning = on").await;
+    rows(&client, setup).await;
+    client
+}
+
+#[tokio::test]
+async fn plans_outlast_their_sessions_and_the_discards_of_others() {
+    let (server, client) = open().await;
+    let read = "SELECT n FROM t WHERE id = 1";
+    for id in 1..=5 {
+        let brief = session(&server, "SET timezone = 'Asia/Tokyo'; RESET timezone").await;
+        let found = rows(&brief, &format!("SELECT n FROM t WHERE id = {id}")).await;
+        assert_eq!(found, [id.to_string()]);
+    }
+    let discarding = session(&server, "DISCARD PLANS").await;
+    rows(&client, "DISCARD ALL").await;
+    rows(&client, "SET pg_stat_statements.track_planning = on").await;
+    rows(&client, read).await;
+    assert_eq!(counts(&client, "SELECT n ").await, "6|2");
+    for _ in 0..WARM {
+        rows(&discarding, read).await;
+        rows(&client, read).await;
+    }
+    assert_eq!(counts(&client, "SELECT n ").await, "12|4");
+}
+
+#[tokio::test]
+async fn sessions_that_differ_neither_get_nor_replace_each_others_plans() {
+    let (server, client) = open().await;
+    let setup = "CREATE ROLE ann; GRANT SELECT ON t TO ann; ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+        CREATE SCHEMA s; CREATE TABLE s.t AS SELECT 1 id, 2 n; CREATE SCHEMA e";
+    rows(&client, setup).await;
+    let mut sessions = Vec::new();
+    for (setup, expected) in [
+        ("SET ROLE ann", ""),
+        ("SET transform_null_equals = on", "1|f"),
+        ("SET transform_null_equals = off", "1|t"),
+        ("SET search_path = s", "2|t"),
+        ("CREATE TEMP TABLE t AS SELECT 1 id, 3 n", "3|t"),
+        ("CREATE TEMP TABLE t AS SELECT 1 id, 4 n", "4|t"),
+        ("SET search_path = e, public", "1|t"),
+        (
+            "BEGIN; SET search_path = e, public; CREATE TABLE e.t AS SELECT 1 id, 5 n",
+            "5|t",
+        ),
+    ] {
+        sessions.push((session(&server, setup).await, setup, expected));
+    }
+    for _ in 0..=WARM {
+        for (other, setup, expected) in &sessions {
+            let found = rows(other, "SELECT n, (n = NULL) IS NULL FROM t WHERE id = 1").await;
+            assert_eq!(found.concat(), *expected, "{setup}");
+        }
+    }
+    rows(&sessions.last().unwrap().0, "ROLLBACK").await;
+    assert_eq!(counts(&client, "SELECT n,").await, "32|16");
+}
+
+#[tokio::test]
+async fn a_shared_plan_ends_with_a_policy_or_a_membership() {
+    let (server, client) = open().await;
+    let setup = "CREATE ROLE staff; CREATE ROLE ann; GRANT staff TO ann; GRANT SELECT ON t TO staff;
+        ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY own ON t USING (id = current_setting('app.id')::int)";
+    rows(&client, setup).await;
+    let read = "SELECT sum(n) FROM t WHERE id < 9";
+    for id in 1..=WARM + 1 {
+        let ann = session(&server, &format!("SET ROLE ann; SET app.id = '{id}'")).await;
+        assert_eq!(rows(&ann, read).await, [id.to_string()]);
+    }
+    rows(&client, "ALTER POLICY own ON t USING (id = 7)").await;
+    let ann = session(&server, "SET ROLE ann").await;
+    for _ in 0..WARM {
+        assert_eq!(rows(&ann, read).await, ["7"]);
+    }
+    rows(&client, "REVOKE staff FROM ann").await;
+    for ann in [ann, session(&server, "SET ROLE ann").await] {
+        assert_eq!(code(&ann, read).await, SqlState::INSUFFICIENT_PRIVILEGE);
+    }
+}
+
+#[tokio::test]
+async fn a_shared_plan_serves_only_its_kind_of_literals() {
+    let (server, client) = open().await;
+    rows(&client, "CREATE INDEX low ON t (n) WHERE n < 10").await;
+    rows(&client, "ANALYZE t").await;
+    let other = server.connect().await;
+    let below = |limit: &str| format!("SELECT count(*) FROM t WHERE n < {limit}");
+    for _ in 0..WARM {
+        assert_eq!(rows(&client, &below("3")).await, ["2"]);
+    }
+    for (limit, expected) in [("900", "899"), ("3.4", "3"), ("3000000000", "1000")] {
+        assert_eq!(rows(&other, &below(limit)).await, [expected]);
+    }
+}

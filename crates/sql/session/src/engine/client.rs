@@ -104,6 +104,7 @@ impl EngineSession {
             locks: engine.session_locks(&context, contention.clone()),
             tracker: Tracker::new(&engine.monitor.statements, database.oid(), &context),
             sending: engine.memory_in(&context.memory).hold(),
+            plans: PlanCache::new(&engine.templates, user),
             engine,
             context: Arc::new(context),
             login: None,
@@ -130,7 +131,6 @@ impl EngineSession {
             listener: None,
             is_replication: false,
             export: None,
-            plans: PlanCache::default(),
         })
     }
 

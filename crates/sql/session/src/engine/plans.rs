@@ -5,10 +5,13 @@
 //! | `cache` | the plans of a statement, and their validity |
 //! | `presumed` | binds a text statement once, without a snapshot |
 //! | `literals`, `templates` | lets texts that differ in their literals share plans |
+//! | `shared`, `eviction` | keeps templates for all sessions, within bounds |
 
 mod cache;
+mod eviction;
 mod literals;
 mod presumed;
+mod shared;
 mod templates;
 
 use std::sync::{Arc, OnceLock};
@@ -30,6 +33,7 @@ use meridian_sql_types::{Context, SqlError, SqlResult};
 
 pub(crate) use self::cache::CachedPlans;
 pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan, note_plan};
+pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::inlining::inline_functions;
@@ -76,7 +80,7 @@ pub(super) struct StatementPlan {
     pub(super) parameters: optimizer::Assumptions,
     /// Set when it is first tried as a point query.
     pub(super) point: OnceLock<Option<PointQuery>>,
-    /// `None`: it is not in a session's cache.
+    /// `None`: it is not in a cache.
     validity: Option<Validity>,
 }
 

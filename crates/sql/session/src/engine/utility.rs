@@ -309,10 +309,12 @@ impl EngineSession {
             self.reset(Some("session_authorization"))?;
             self.reset(Some("role"))?;
             self.context.objects.statements().clear();
+            // Pools send DISCARD ALL between their clients, which still need the shared plans.
+            self.plans.discard_statements();
             self.listener = None;
             self.locks.release_all().await?;
         }
-        if matches!(what, All | Plans) {
+        if what == Plans {
             self.discard_plans();
         }
         if matches!(what, All | Sequences) {

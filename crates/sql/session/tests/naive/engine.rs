@@ -6,6 +6,8 @@
 mod cache;
 #[path = "../../src/engine/statistics/distribution.rs"]
 mod distribution;
+#[path = "../../src/engine/plans/eviction.rs"]
+mod eviction;
 #[path = "../../src/engine/cursor/position.rs"]
 mod position;
 #[path = "../../src/engine/notifications/queue.rs"]

@@ -1,6 +1,7 @@
 //! Copies of the settings that each statement reads, in places that need no search.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::table::READ_BY_BINDER;
@@ -60,6 +61,12 @@ slots! {
 /// their address. A counter would also outdate plans when `SET LOCAL` returns to the same values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Generation(Arc<Vec<Text>>);
+
+impl Hash for Generation {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.iter().for_each(|value| str::hash(value, state));
+    }
+}
 
 /// Follows the values of a session.
 #[derive(Clone, Debug)]

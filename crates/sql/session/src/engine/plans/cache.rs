@@ -11,7 +11,7 @@ use meridian_sql_types::{Context, Oid, SqlResult};
 use parking_lot::Mutex;
 
 use super::presumed::Presumed;
-use super::templates::Templates;
+use super::shared::{SharedTemplates, Templates};
 use super::{Plannable, StatementPlan};
 use crate::engine::client::{EngineSession, search_path_of};
 use crate::engine::frame::Frame;
@@ -82,7 +82,7 @@ impl StatementPlan {
     }
 }
 
-/// The plans of one statement for different kinds of values, the most recently used one first.
+/// The plans of one statement for different kinds of values, the one last added or found first.
 pub(in crate::engine) struct Variants<T>(Vec<(Arc<T>, Option<Held>)>);
 
 impl<T> Default for Variants<T> {
@@ -96,6 +96,10 @@ impl<T> Variants<T> {
         let position = self.0.iter().position(|(plan, _)| test(plan))?;
         self.0.get_mut(..=position)?.rotate_right(1);
         self.0.first().map(|(plan, _)| plan.clone())
+    }
+
+    pub(super) fn get(&self, position: usize) -> Option<Arc<T>> {
+        self.0.get(position).map(|(plan, _)| plan.clone())
     }
 
     /// Adds a plan of so many bytes. The memory of a statement includes one plan, so without
@@ -145,7 +149,6 @@ impl CachedPlans {
 }
 
 /// The plan cache of a session.
-#[derive(Default)]
 pub(in crate::engine) struct PlanCache {
     /// The statements that have plans of their own.
     statements: Vec<Weak<Prepared>>,
@@ -156,6 +159,15 @@ pub(in crate::engine) struct PlanCache {
 }
 
 impl PlanCache {
+    pub(in crate::engine) fn new(shared: &SharedTemplates, login_user: &str) -> Self {
+        Self {
+            statements: Vec::new(),
+            templates: Templates::new(shared, login_user),
+            presumed: None,
+            search_path: Mutex::default(),
+        }
+    }
+
     pub(super) fn add(&mut self, frame: &Frame, plan: &Arc<StatementPlan>) {
         if self.statements.len() >= MAX_STATEMENTS {
             self.statements.retain(|prepared| prepared.strong_count() > 0);
@@ -178,7 +190,7 @@ impl PlanCache {
             });
     }
 
-    fn discard_statements(&mut self) {
+    pub(in crate::engine) fn discard_statements(&mut self) {
         for prepared in self
             .statements
             .drain(..)
@@ -249,15 +261,15 @@ impl EngineSession {
             .as_ref()
             .and_then(|presumed| presumed.template_of(prepared))
         {
-            Some(template) => template.plans.lock().find(test),
+            Some(template) => template.plan(test),
             None => own_plan(prepared, test),
         }
     }
 
-    /// Empties the plan cache.
+    /// Makes the session plan all statements again.
     pub(in crate::engine) fn discard_plans(&mut self) {
         self.plans.discard_statements();
-        self.plans.templates = Templates::default();
+        self.plans.templates.discard();
     }
 
     /// The plan of a frame's statement; cached for its next execution.

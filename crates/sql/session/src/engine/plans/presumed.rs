@@ -16,7 +16,8 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
 use super::cache::{PlanCache, Validity};
 use super::literals::normalize;
-use super::templates::{Lookup, Template, Templates};
+use super::shared::Lookup;
+use super::templates::Template;
 use super::{Bound, Destination, Plannable, StatementPlan};
 use crate::engine::block::Arrival;
 use crate::engine::client::{EngineSession, search_path_of};
@@ -113,10 +114,11 @@ impl PlanCache {
         dml: &Dml,
         given: &[Oid],
         env: &Env,
+        changes_schema: bool,
     ) -> SqlResult<Presumed> {
         let mut repeated = None;
         if let Some((normalized, literals)) = normalize(statement, dml, given) {
-            let key = Templates::key(&normalized, &env.context);
+            let key = self.templates.key(&normalized, &env.context, changes_schema);
             match self.templates.find(key, &normalized, env) {
                 Lookup::Found(template) => return Presumed::instance(template, statement, &literals, env),
                 Lookup::Repeated => repeated = Some((key, normalized, literals)),
@@ -201,7 +203,8 @@ impl EngineSession {
             context.transaction_time = context.statement_time;
         }
         let env = Env::new(self.context.clone(), catalog);
-        match self.plans.presume(statement, dml, given, &env) {
+        let changes_schema = self.open.as_ref().is_some_and(|open| open.changes_schema());
+        match self.plans.presume(statement, dml, given, &env, changes_schema) {
             Ok(presumed) => {
                 self.tracker.forget_description();
                 self.block.described = Arc::downgrade(&presumed.prepared);
@@ -256,7 +259,7 @@ impl EngineSession {
         let (bound, template) = match &mut presumed.source {
             Source::Own(bound) => (bound.take(), None),
             Source::Template(template, _) => {
-                let known = template.plans.lock().find(|plan| plan.serves(frame));
+                let known = template.plan(|plan| plan.serves(frame));
                 if known.is_some() {
                     return Ok(known);
                 }
@@ -292,7 +295,7 @@ impl EngineSession {
         let plan = Arc::new(plan);
         match template {
             Some(template) => {
-                let mut plans = template.plans.lock();
+                let mut plans = template.plans.write();
                 plans.add(plan.clone(), plan.properties.bytes, &env.context, |known| {
                     known.is_current(frame)
                 });

@@ -4,31 +4,24 @@
 //! statement's values, it has exactly the statement's own logical plan. All that constant folding
 //! would compute from the literals is computed before each execution, so no error is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Basis;
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::logical::Plan;
 use meridian_sql_optimizer::{hoist_parameters, is_instance};
 use meridian_sql_parser::ast::Literal;
-use meridian_sql_types::memory::{Evictable, size};
+use meridian_sql_types::memory::size;
 use meridian_sql_types::session::{Prepared, ResultColumn};
-use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-use parking_lot::Mutex;
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
+use parking_lot::RwLock;
 
-use super::cache::{Validity, Variants, hold};
+use super::cache::{Validity, Variants};
 use super::literals::Normalized;
 use super::{Bound, Destination, Plannable, StatementPlan};
 use crate::engine::client::search_path_of;
 use crate::engine::describe::result_columns;
 
-/// How many templates a session keeps, and of how many other texts it remembers the hash.
-const MAX_TEMPLATES: usize = 256;
-const MAX_SEEN: usize = 512;
-/// A text that got no template, perhaps because of one value, tries again after so many lookups.
-const RETRY_LOOKUPS: u64 = 1_000;
 /// Plans are compared by a recursion that does not grow its stack. Views make short texts deep.
 const MAX_OPERATORS: usize = 200;
 /// No budget counts the values of a statement's literals, which padding can make huge.
@@ -46,7 +39,7 @@ pub(super) struct Template {
     types: Vec<Oid>,
     /// Computes the parameters of the plans from the literals.
     hoisted: Vec<Expr>,
-    pub(super) plans: Mutex<Variants<StatementPlan>>,
+    pub(super) plans: RwLock<Variants<StatementPlan>>,
 }
 
 impl Template {
@@ -91,7 +84,7 @@ impl Template {
             columns: prepared.columns.clone(),
             types,
             hoisted,
-            plans: Mutex::default(),
+            plans: RwLock::default(),
         };
         let env = Env {
             params: template.values(literals, env)?.into(),
@@ -99,6 +92,13 @@ impl Template {
         };
         let is_equal = is_instance(own.query.plan.clone(), template.bound.query.plan.clone(), &env)?;
         Ok(is_equal.then_some(template))
+    }
+
+    /// The newest plan that passes a test. That may evaluate expressions, so it runs without the lock.
+    pub(super) fn plan(&self, test: impl Fn(&StatementPlan) -> bool) -> Option<Arc<StatementPlan>> {
+        (0..)
+            .map_while(|position| self.plans.read().get(position))
+            .find(|plan| test(plan))
     }
 
     /// The parameters with which its plans run a statement that has these literals.
@@ -161,85 +161,5 @@ fn may_hold_time(value: &Datum) -> bool {
         Datum::Record(_) | Datum::Range(_) => true,
         Datum::Array(array) => array.values.iter().any(may_hold_time),
         _ => false,
-    }
-}
-
-/// The templates of a session, by [`Self::key`].
-#[derive(Default)]
-pub(super) struct Templates {
-    entries: BTreeMap<u64, Entry>,
-    /// The keys of statements that have come once.
-    seen: BTreeSet<u64>,
-    lookups: u64,
-}
-
-struct Entry {
-    /// `None`: the text cannot have a template.
-    template: Option<(Weak<Template>, Arc<Evictable>)>,
-    last_lookup: u64,
-}
-
-/// What a session knows of a normalized text.
-pub(super) enum Lookup {
-    Found(Arc<Template>),
-    /// It has come before, so it deserves a template.
-    Repeated,
-    Missing,
-}
-
-impl Templates {
-    /// A session that serves several tenants in turn has templates for each.
-    pub(super) fn key(normalized: &Normalized, context: &Context) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (normalized, &context.user, context.settings.search_path()).hash(&mut hasher);
-        hasher.finish()
-    }
-
-    pub(super) fn find(&mut self, key: u64, normalized: &Normalized, env: &Env) -> Lookup {
-        self.lookups += 1;
-        if let Some(entry) = self.entries.get_mut(&key) {
-            if entry.template.is_none() && self.lookups - entry.last_lookup < RETRY_LOOKUPS {
-                return Lookup::Missing;
-            }
-            entry.last_lookup = self.lookups;
-            if let Some((template, cached)) = &entry.template
-                && let Some(template) = template.upgrade()
-                && template.normalized == *normalized
-                && template.validity.holds(&env.catalog, &env.context)
-            {
-                cached.touch();
-                return Lookup::Found(template);
-            }
-            self.entries.remove(&key);
-        }
-        if self.seen.remove(&key) {
-            return Lookup::Repeated;
-        }
-        if self.seen.len() >= MAX_SEEN {
-            self.seen.clear();
-        }
-        self.seen.insert(key);
-        Lookup::Missing
-    }
-
-    /// Keeps a template until its place or its memory is needed, or notes that there is none.
-    pub(super) fn add(&mut self, key: u64, template: Option<&Arc<Template>>, context: &Context) {
-        let mut entry = Entry {
-            template: None,
-            last_lookup: self.lookups,
-        };
-        if let Some(template) = template {
-            // The logical plan, and the first physical one.
-            let bytes = 2 * template.bound.properties.bytes + template.normalized.text.len();
-            let Some(held) = hold(bytes, context) else { return };
-            let cached = context.memory.cache(Box::new((template.clone(), held)));
-            entry.template = Some((Arc::downgrade(template), cached));
-        }
-        if self.entries.len() >= MAX_TEMPLATES
-            && let Some((&oldest, _)) = self.entries.iter().min_by_key(|(_, entry)| entry.last_lookup)
-        {
-            self.entries.remove(&oldest);
-        }
-        self.entries.insert(key, entry);
     }
 }

@@ -24,7 +24,7 @@ use crate::workload::sql::{Call, Isolation, SqlGenerator, SqlSize, SqlWorkload, 
 /// The writer beside readers has a fixed rate, so that a faster one does not disturb them more.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Creates the tables of these workloads, and their rows.
+/// Creates the tables of these workloads, their rows and their statistics.
 ///
 /// # Errors
 /// A statement fails.
@@ -33,6 +33,7 @@ pub async fn load_tables(system: &dyn System, workloads: &[SqlWorkload], size: S
     for statement in create_tables(workloads, size) {
         session.query_first(&statement).await?;
     }
+    session.query_first("ANALYZE").await?;
     system.maintain().await
 }
 

@@ -342,6 +342,8 @@ impl Applier {
                 })?;
             }
             self.shared.store.apply(&gathered.batch)?;
+            self.shared
+                .note_arrivals(gathered.batch.versions.iter().map(|write| write.timestamp));
             self.shared.checkpoints.changes.record(&gathered.batch);
             for (stream, progress) in &gathered.batch.progress {
                 self.shared.note_applied(*stream, progress.position.lsn);

@@ -69,8 +69,7 @@ pub struct Config {
     /// Measures the file system of a directory. Not an operator's setting.
     #[serde(skip)]
     pub disk_space: Option<DiskSpace>,
-    /// The pause between two passes of garbage collection, in milliseconds. Each pass looks at all
-    /// versions.
+    /// The pause between two passes of garbage collection, in milliseconds.
     pub sweep_interval_ms: u64,
     /// The pause between two chunks of such a pass, in milliseconds, which leaves time for reads.
     pub sweep_pause_ms: u64,

@@ -7,9 +7,9 @@
 //!                                                     ──>  what deletions of key ranges hide, then these deletions
 //! ```
 
+mod agenda;
 mod effort;
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,14 +17,14 @@ use std::time::Duration;
 
 use meridian_protocol::deletions::{RangeDeletion, newest_of};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{KeyRange, RangeId, RangeMap, RangeMapEntry, Timestamp};
+use meridian_types::{KeyRange, RangeMap, RangeMapEntry, Timestamp};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::config::Origin;
 use crate::error::StoreError;
 use crate::shared::{Figures, Shared};
-use crate::store::Swept;
+use agenda::Agenda;
 use effort::{Compaction, Effort};
 
 /// Garbage collection pauses while the disk has less to spare.
@@ -42,9 +42,7 @@ pub(crate) struct Retention {
     effort: Effort,
     /// When the current pass over all ranges began.
     pass_began: Instant,
-    /// For each range that the last pass left clean, the number of applied versions when that pass
-    /// began. A clean range has no versions that a later horizon would release.
-    clean: BTreeMap<RangeId, u64>,
+    agenda: Agenda,
 }
 
 impl Retention {
@@ -56,7 +54,7 @@ impl Retention {
             removable: Timestamp::ZERO,
             told: None,
             pass_began: Instant::now(),
-            clean: BTreeMap::new(),
+            agenda: Agenda::nothing_due(),
         }
     }
 
@@ -147,20 +145,22 @@ impl Retention {
             false => KeyRange::all(),
         };
         let ranges: Vec<_> = map.overlapping(&stored).collect();
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let mut last = std::mem::take(&mut self.agenda);
+        last.note_arrivals(self.shared.take_oldest_arrival());
         for range in ranges {
             // Versions of one key can arrive out of order, from several streams. So a tombstone may
             // only go when no older version that it hides can still arrive.
             let below = removable.min(self.complete_through(range));
             collected_below = collected_below.min(below);
-            let applied = self.applied();
-            if below == Timestamp::ZERO || self.clean.get(&range.id) == Some(&applied) {
-                continue;
-            }
-            let swept = self.collect_range(range.keys.clone(), below, horizon).await?;
-            if swept.aging == 0 && below == horizon {
-                self.clean.insert(range.id, applied);
-            } else {
-                self.clean.remove(&range.id);
+            for (keys, due) in last.within(&range.keys) {
+                if below == Timestamp::ZERO || below < due {
+                    self.agenda.push(keys, due);
+                } else {
+                    self.collect_span(keys, &range.keys, below, horizon).await?;
+                }
             }
         }
         self.purge_deleted(&map).await?;
@@ -246,15 +246,17 @@ impl Retention {
         self.move_horizon()
     }
 
-    async fn collect_range(
+    /// Removes the garbage of some keys of a range, and puts them back on the agenda.
+    async fn collect_span(
         &mut self,
         mut keys: KeyRange,
+        range: &KeyRange,
         below: Timestamp,
         horizon: Timestamp,
-    ) -> Result<Swept, StoreError> {
+    ) -> Result<(), StoreError> {
         let began = Instant::now();
         let shared = self.shared.clone();
-        let mut total = Swept::default();
+        let mut dropped = 0;
         loop {
             let chunk = self.shared.config.sweep_chunk;
             let turn = self.turn(&shared).await?;
@@ -262,19 +264,28 @@ impl Retention {
             let (swept, resume) = self.shared.store.sweep(&keys, below, horizon, chunk)?;
             let work = chunk_began.elapsed();
             drop(turn);
-            total.dropped += swept.dropped;
-            total.aging += swept.aging;
+            dropped += swept.dropped;
             Figures::add(&self.shared.figures.versions_dropped, swept.dropped);
-            match resume {
-                Some(key) => keys.start = key,
-                None => break,
+            let due = match swept.aging {
+                0 => Timestamp::MAX,
+                _ => Timestamp(below.0.saturating_add(1)),
+            };
+            let passed = KeyRange {
+                start: keys.start.clone(),
+                end: resume.clone().or_else(|| keys.end.clone()),
+            };
+            self.agenda.push(passed, due);
+            // Many short spans need their pauses as much as a long one.
+            if resume.is_some() || keys.end != range.end {
+                self.pause_after(work).await?;
             }
-            self.pause_after(work).await?;
+            let Some(key) = resume else { break };
+            keys.start = key;
         }
-        if total.dropped > 0 {
-            let (dropped, took) = (total.dropped, began.elapsed());
+        if dropped > 0 {
+            let took = began.elapsed();
             tracing::debug!(node = %self.shared.node, %horizon, dropped, ?took, "old versions dropped");
         }
-        Ok(total)
+        Ok(())
     }
 }

@@ -82,6 +82,8 @@ pub(crate) struct Shared {
     announced: Mutex<ClosedMap>,
     /// The last applied entry of each stream.
     applied: Mutex<BTreeMap<StreamId, Lsn>>,
+    /// No version that garbage collection has yet to learn of is older.
+    oldest_arrival: AtomicU64,
     /// The first fatal error.
     failure: Mutex<Option<String>>,
 }
@@ -176,7 +178,11 @@ impl Shared {
             .progress()?
             .into_iter()
             .map(|(stream, progress)| (stream, progress.position.lsn));
-        let applied = applied.collect();
+        let applied: BTreeMap<StreamId, Lsn> = applied.collect();
+        let oldest_arrival = match applied.is_empty() {
+            true => Timestamp::MAX,
+            false => Timestamp::ZERO,
+        };
         let figures = Figures::default();
         checkpoints.recover_sizes(store.disk_bytes(), &config, &figures);
         let cache = (config.newest_cache_bytes > 0).then(|| {
@@ -225,6 +231,7 @@ impl Shared {
             horizon: AtomicU64::new(horizon.0),
             announced: Mutex::default(),
             applied: Mutex::new(applied),
+            oldest_arrival: AtomicU64::new(oldest_arrival.0),
             failure: Mutex::default(),
         })
     }
@@ -335,6 +342,18 @@ impl Shared {
         tracing::trace!(target: events::TARGET, event = "expired", horizon = allowed.0);
         pins.note_size(now.earliest, self.horizon(), bytes);
         self.horizon()
+    }
+
+    /// Tells garbage collection the timestamps of new versions, after the store has got them.
+    pub fn note_arrivals(&self, timestamps: impl IntoIterator<Item = Timestamp>) {
+        if let Some(oldest) = timestamps.into_iter().min() {
+            self.oldest_arrival.fetch_min(oldest.0, Ordering::AcqRel);
+        }
+    }
+
+    /// The oldest of those timestamps since the last call.
+    pub fn take_oldest_arrival(&self) -> Timestamp {
+        Timestamp(self.oldest_arrival.swap(Timestamp::MAX.0, Ordering::AcqRel))
     }
 
     /// The highest horizon that pins allow.

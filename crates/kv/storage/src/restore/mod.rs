@@ -271,6 +271,7 @@ impl StoreRestorer {
         store.end_restore(&checkpoint.header.progress, horizon)?;
         store.flush()?;
         shared.set_applied(&checkpoint.header.progress);
+        shared.note_arrivals([Timestamp::ZERO]);
         changes::restart(shared)?;
         Figures::add(&shared.figures.fills, 1);
         if checkpoint.parts.len() > 1 {

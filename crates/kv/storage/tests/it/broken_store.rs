@@ -29,6 +29,8 @@ pub struct Fragile {
     inner: MemoryStore,
     /// While set, retention may remove nothing.
     pub holds_back: AtomicBool,
+    /// The keys for which garbage collection was called.
+    pub swept: Mutex<Vec<KeyRange>>,
     is_read_broken: AtomicBool,
     is_write_broken: AtomicBool,
     panics: AtomicBool,
@@ -92,6 +94,7 @@ impl VersionStore for Fragile {
         horizon: Timestamp,
         max_steps: usize,
     ) -> Result<(Swept, Option<Key>), StoreError> {
+        self.swept.lock().push(range.clone());
         self.inner.sweep(range, below, horizon, max_steps)
     }
 

@@ -174,3 +174,38 @@ async fn keys_that_a_node_has_given_up_are_collected_without_closed_timestamps()
     let node = world.start_on("st1", config, store);
     eventually("dropped", || node.figure("versions_dropped") == 2).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn passes_skip_the_keys_at_which_nothing_can_have_expired() {
+    let (world, store) = (World::new(), Arc::new(Fragile::default()));
+    let config = Config {
+        retention_ms: 10_000,
+        sweep_chunk: 1,
+        ..world.config()
+    };
+    let node = world.start_on("st1", config, store.clone());
+    let after = |seconds: u64| NOW + seconds * 1_000_000_000;
+    let pass_seconds = async |seconds: u64| {
+        for _ in 0..seconds {
+            let before = node.figure("horizon");
+            world.clock.advance(Duration::from_secs(1));
+            eventually("the horizon has moved", || node.figure("horizon") > before).await;
+        }
+    };
+    world.commit(NOW - 300, &[("cold", Some("1")), ("hot", Some("1"))]);
+    world.commit(after(10), &[("hot", Some("2"))]);
+    world.close(after(20));
+    eventually("closed", || node.closed() == after(20)).await;
+    pass_seconds(5).await;
+    assert!(store.swept.lock().is_empty());
+
+    pass_seconds(20).await;
+    eventually("dropped", || node.figure("versions_dropped") == 1).await;
+    let swept = store.swept.lock().clone();
+    assert_eq!(swept.iter().filter(|keys| keys.contains(b"cold")).count(), 1);
+
+    world.commit(after(21), &[("cold", None)]);
+    world.close(after(22));
+    pass_seconds(10).await;
+    eventually("dropped", || node.figure("versions_dropped") == 3).await;
+}

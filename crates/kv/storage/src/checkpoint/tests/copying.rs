@@ -138,6 +138,7 @@ async fn apply_all(life: &Life, history: &[Entry], lag: usize) {
         if applied < progress.position.lsn {
             assert_eq!(applied.next(), progress.position.lsn);
             shared.store.apply(&batch).unwrap();
+            shared.note_arrivals(batch.versions.iter().map(|write| write.timestamp));
             shared.note_applied(*stream, progress.position.lsn);
             shared.figures.versions_applied.fetch_add(1, Ordering::Relaxed);
         }

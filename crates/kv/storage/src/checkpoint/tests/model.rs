@@ -174,6 +174,8 @@ impl TestNode {
     /// Does what the applier does with a batch.
     pub(super) fn apply(&self, batch: &AppliedBatch) {
         self.shared.store.apply(batch).unwrap();
+        self.shared
+            .note_arrivals(batch.versions.iter().map(|write| write.timestamp));
         self.shared.checkpoints.changes.record(batch);
         for (stream, progress) in &batch.progress {
             self.shared.note_applied(*stream, progress.position.lsn);

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod concurrent;
+mod gaps;
 mod layers;
 mod liveness;
 mod model;

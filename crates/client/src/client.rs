@@ -261,7 +261,7 @@ impl Client {
     pub fn read_now(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt> {
         let session = self.inner.pool.current()?;
         let read = session.read_now.as_ref()?;
-        let found = read(keys, at)?;
+        let found = read.get(keys, at)?;
         if at.is_none() {
             self.inner.succeeded();
         }

@@ -8,7 +8,10 @@
 //!  └── attach ──> attached: lives and ends with that one transaction
 //! ```
 //! Invariants: all reads between two refreshes have one snapshot. Changes are sent only to a
-//! transaction that has itself read the last snapshot, so its commit checks them from there.
+//! transaction whose start is the last snapshot, so its commit checks them from there.
+//!
+//! A *deferred* transaction is open, but its query processor, which is in this process, has no
+//! entry for it. The first call that needs one begins it at the last snapshot.
 //!
 //! A client in another language can do the same:
 //!
@@ -64,6 +67,13 @@ impl Client {
         let shared = Shared::begin(self.inner.clone(), options).await?;
         Ok(Resumable { shared })
     }
+
+    /// For the SQL engine of a node: begins a transaction that is only a timestamp until it is
+    /// attached or a read has to wait. `None`: it needs [`Self::begin_resumable`].
+    #[doc(hidden)]
+    pub fn begin_deferred(&self, options: TxnOptions) -> Option<Resumable> {
+        Shared::defer(&self.inner, options).map(|shared| Resumable { shared })
+    }
 }
 
 impl Resumable {
@@ -77,16 +87,15 @@ impl Resumable {
         self.shared.read(read).await
     }
 
-    /// For the SQL engine of a node: reads keys in a snapshot that is already fixed, without an
-    /// operation of the session. `None`: that needs [`Self::batch_get`].
+    /// For the SQL engine of a node: reads keys without an operation of the session. `None`: that
+    /// needs [`Self::batch_get`].
     ///
     /// The query processor's transaction does not learn of the read. So it counts as idle, and no
     /// atomic operation on these keys may follow.
     #[doc(hidden)]
     pub fn get_now(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
-        let (main, at) = self.shared.lock().mere_snapshot()?;
-        let read = main.txn.open.session.read_now.as_ref()?;
-        read(keys, Some(at)).map(|(values, _)| values)
+        let (reads, at) = self.shared.lock().mere_snapshot()?;
+        reads.get(keys, Some(at)).map(|(values, _)| values)
     }
 
     /// As [`Txn::count`].
@@ -160,7 +169,7 @@ impl Resumable {
                     false => suspended(),
                 });
             }
-            // Nothing was read, so another transaction serves as well.
+            // It is deferred, or has read nothing, so a new transaction serves.
             let source = self.shared.source(&self.shared.view(), true).await?;
             source.txn.open.check()?;
         }

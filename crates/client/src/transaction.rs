@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::outcome::{Outcome, resolve_commit};
 use crate::scan::unexpected;
-use crate::session::{Carried, Failure};
+use crate::session::{Carried, Failure, Session};
 use crate::txn::{OpenTxn, TimeLimit, Txn};
 
 /// A transaction that committed.
@@ -62,8 +62,22 @@ impl Deref for Transaction {
 }
 
 impl Transaction {
-    pub(crate) async fn begin(client: Arc<Inner>, options: TxnOptions, limit: TimeLimit) -> Result<Self> {
-        let open = Arc::new(OpenTxn::begin(&client, options, limit).await?);
+    pub(crate) fn begin(
+        client: Arc<Inner>,
+        options: TxnOptions,
+        limit: TimeLimit,
+    ) -> impl Future<Output = Result<Self>> {
+        Self::begin_after(client, options, limit, None)
+    }
+
+    /// `taken`: a local session, and a snapshot from its stateless reads, which becomes the start.
+    pub(crate) async fn begin_after(
+        client: Arc<Inner>,
+        options: TxnOptions,
+        limit: TimeLimit,
+        taken: Option<(Arc<Session>, Timestamp)>,
+    ) -> Result<Self> {
+        let open = Arc::new(OpenTxn::begin(&client, options, limit, taken).await?);
         Ok(Self {
             txn: Txn { open },
             client,

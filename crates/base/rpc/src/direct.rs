@@ -22,6 +22,8 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
+use crate::v1::{BeginResponse, ScanPage, ScanRequest};
+
 /// The messages of one direction.
 pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -29,9 +31,21 @@ pub type Messages<T> = BoxStream<'static, Result<T, Status>>;
 /// must take the stream.
 pub type Shortcut<Q, R> = Arc<dyn Fn(&Q) -> Option<R> + Send + Sync>;
 
-/// A query processor's shortcut for stateless reads. It reads keys in the present, or in the
-/// snapshot of an earlier answer.
-pub type ReadNow = Arc<dyn Fn(&[Bytes], Option<Timestamp>) -> Option<ValuesAt> + Send + Sync>;
+/// A query processor's shortcut for stateless reads.
+pub type ReadNow = Arc<dyn StatelessReads>;
+
+/// Reads without a transaction, in the caller's task. `None`: the call would wait or fail, so it
+/// needs an operation of the session.
+pub trait StatelessReads: Send + Sync {
+    /// The cluster version and the ages with which a SQL transaction would begin.
+    fn terms(&self) -> Option<BeginResponse>;
+    /// A snapshot of the present (R1). The first one of a transaction counts it as begun.
+    fn present(&self, is_first: bool) -> Option<Timestamp>;
+    /// Reads keys in the present, or in the snapshot of an earlier answer.
+    fn get(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt>;
+    /// The first page of a scan. Unless that is the last, its `resume` is the border of the rest.
+    fn scan(&self, request: ScanRequest, at: Timestamp) -> Option<ScanPage>;
+}
 
 /// The values of some keys, and their snapshot.
 pub type ValuesAt = (Vec<Option<Bytes>>, Timestamp);

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::v1;
 use meridian_types::{Key, KeyRange};
 
@@ -26,11 +27,39 @@ pub struct ResumableScan {
     position: Position,
     /// How many rows it has returned.
     rows: u64,
+    /// A page that was read without a transaction. `position` and `rows` include it.
+    first_page: Option<RangesPage>,
 }
 
 enum Request {
     One(KeyRange, ScanOptions),
     Many(RangesRequest),
+}
+
+impl Request {
+    /// `None` unless it has exactly one range.
+    fn to_single(&self) -> Option<v1::ScanRequest> {
+        match self {
+            Self::One(range, _) if range.is_empty() => None,
+            Self::One(range, options) => {
+                let (start, end) = range_to_bytes(range.clone());
+                Some(options.to_request(start, end))
+            }
+            Self::Many(request) => match &request.ranges[..] {
+                [(start, end)] => Some(v1::ScanRequest {
+                    start: start.clone(),
+                    end: end.clone(),
+                    for_update: request.for_update,
+                    limit: request.limit,
+                    reverse: request.reverse,
+                    program: request.program.clone(),
+                    first_page_rows: request.first_page_rows,
+                    ..v1::ScanRequest::default()
+                }),
+                _ => None,
+            },
+        }
+    }
 }
 
 /// Where a scan continues.
@@ -65,20 +94,33 @@ impl Resumable {
         if for_update {
             self.attach().await?;
         }
-        let id = {
+        let (id, view, deferred) = {
             let mut state = self.shared.lock();
             state.next_scan += 1;
-            state.next_scan
+            (state.next_scan, state.view.clone(), state.deferred_snapshot())
         };
         let mut scan = ResumableScan {
             shared: self.shared.clone(),
-            view: self.shared.view(),
+            view,
             id,
             source: Weak::new(),
             request,
             position: Position::Start,
             rows: 0,
+            first_page: None,
         };
+        let first = deferred.and_then(|(reads, at)| reads.scan(scan.request.to_single()?, at));
+        if let Some(page) = first {
+            scan.rows = page.rows.len() as u64 + page.evaluated;
+            scan.position = match page.last {
+                true => Position::End,
+                false => Position::Border(page.resume.clone()),
+            };
+            scan.first_page = Some(RangesPage::of(page));
+            // A loop of such scans would never yield otherwise.
+            tokio::task::coop::consume_budget().await;
+            return Ok(scan);
+        }
         let mut retries = None;
         loop {
             let source = self.shared.source(&scan.view, true).await?;
@@ -99,6 +141,9 @@ impl Resumable {
 impl ResumableScan {
     /// The next page, which may be empty; `None` after the last.
     pub async fn next_page(&mut self) -> Result<Option<RangesPage>> {
+        if let Some(page) = self.first_page.take() {
+            return Ok(Some(page));
+        }
         let (shared, mut retries) = (self.shared.clone(), None);
         while !matches!(self.position, Position::End) {
             let (source, open) = match (self.unpark(), &self.position) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use meridian_rpc::direct::ReadNow;
 use meridian_rpc::{KvError, v1};
 use meridian_types::{KeyRange, Timestamp, limits};
 use parking_lot::{Mutex, MutexGuard};
@@ -14,7 +15,7 @@ use crate::client::Inner;
 use crate::error::{Error, Result};
 use crate::locker::CallRetries;
 use crate::options::{Isolation, TxnOptions};
-use crate::session::Failure;
+use crate::session::{Failure, Session};
 use crate::transaction::Transaction;
 use crate::txn::{CommitOptions, TimeLimit, Txn};
 
@@ -49,6 +50,33 @@ impl Source {
     }
 }
 
+/// Stands in for a transaction that the query processor has not begun yet.
+struct Deferred {
+    /// A local session, which has taken all snapshots so far.
+    session: Arc<Session>,
+    /// When that transaction would be too old.
+    until: Instant,
+}
+
+impl Deferred {
+    /// A query processor that drains does not wait for it, so it must commit in another one.
+    fn is_usable(&self) -> bool {
+        !self.session.is_lost() && !self.session.is_closing() && Instant::now() < self.until
+    }
+}
+
+/// The transaction that must begin before a view can be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    Present,
+    Past(Timestamp),
+    /// The deferred one, at its last snapshot.
+    Deferred {
+        start: Timestamp,
+        is_refreshed: bool,
+    },
+}
+
 /// What a resumable transaction shares with its scans and the keeper.
 pub(super) struct Shared {
     pub client: Arc<Inner>,
@@ -61,9 +89,11 @@ pub(super) struct Shared {
 }
 
 pub(super) struct State {
-    view: Arc<View>,
+    pub view: Arc<View>,
     /// Reads the present, and can commit. Stays until the end once `is_attached`.
     main: Option<Arc<Source>>,
+    /// Only before the first `main`.
+    deferred: Option<Deferred>,
     /// `main` has read a snapshot, which is then the last one.
     has_main_read: bool,
     /// These read a snapshot with `at`.
@@ -96,7 +126,8 @@ impl State {
         self.last_used = Instant::now();
         self.drop_unusable();
         let has_snapshot = self.snapshots.is_some() || self.view.at.get().is_some();
-        has_snapshot && !self.is_attached && !(self.main.is_some() && self.has_main_read)
+        let is_open = self.deferred.is_some() || (self.main.is_some() && self.has_main_read);
+        has_snapshot && !self.is_attached && !is_open
     }
 
     pub fn attach(&mut self) -> Option<Txn> {
@@ -108,15 +139,36 @@ impl State {
         Some(txn)
     }
 
-    /// The transaction that has fixed the present snapshot, if it has nothing but that snapshot.
-    pub fn mere_snapshot(&mut self) -> Option<(Arc<Source>, Timestamp)> {
+    /// The current snapshot and its stateless reads, if the transaction has nothing but that.
+    pub fn mere_snapshot(&mut self) -> Option<(ReadNow, Timestamp)> {
+        let Some(main) = &self.main else {
+            return self.deferred_snapshot();
+        };
         let at = *self.view.at.get().filter(|_| !self.is_attached)?;
         self.last_used = Instant::now();
-        Some((self.main.clone()?, at))
+        Some((main.txn.open.session.read_now.clone()?, at))
+    }
+
+    /// The same, only while it is deferred. Fixes the snapshot, unless that needs a wait.
+    pub fn deferred_snapshot(&mut self) -> Option<(ReadNow, Timestamp)> {
+        let reads = self.deferred.as_ref()?.session.read_now.clone()?;
+        self.last_used = Instant::now();
+        if let Some(at) = self.view.at.get() {
+            return Some((reads, *at));
+        }
+        // A new snapshot must be able to commit.
+        self.deferred.as_ref().filter(|deferred| deferred.is_usable())?;
+        let present = reads.present(self.snapshots.is_none());
+        let at = present.filter(|_| present >= self.view.min_start)?;
+        self.view.at.set(at).ok()?;
+        let taken = (at, self.last_used);
+        self.snapshots.get_or_insert([taken; 2])[1] = taken;
+        Some((reads, at))
     }
 
     /// Reads that are under way keep their transaction until they end.
     fn drop_unusable(&mut self) {
+        self.deferred.take_if(|deferred| !deferred.is_usable());
         self.main.take_if(|main| !self.is_attached && !main.is_usable());
         self.past.retain(|_, source| source.is_usable());
     }
@@ -125,6 +177,7 @@ impl State {
     pub fn suspend_if_due(&mut self) {
         self.drop_unusable();
         if self.last_used.elapsed() >= IDLE {
+            self.deferred = None;
             let is_busy = |source: &Arc<Source>| Arc::strong_count(source) > 1;
             self.main.take_if(|main| !self.is_attached && !is_busy(main));
             self.past.retain(|_, source| is_busy(source));
@@ -141,22 +194,25 @@ impl State {
         self.main.as_ref().is_some_and(|main| Arc::ptr_eq(main, source))
     }
 
-    /// The transaction that reads a view; otherwise the `at` with which one must begin.
-    fn source(
-        &mut self,
-        view: &Arc<View>,
-        sees_writes: bool,
-    ) -> Result<Result<Arc<Source>, Option<Timestamp>>> {
+    /// The transaction that reads a view; otherwise the one that must begin.
+    fn source(&mut self, view: &Arc<View>, sees_writes: bool) -> Result<Result<Arc<Source>, Missing>> {
         if self.has_ended {
             return Err(KvError::invalid("the transaction has ended").into());
         }
         self.last_used = Instant::now();
         self.drop_unusable();
         let may_use_main = Arc::ptr_eq(view, &self.view) && (sees_writes || !self.is_attached);
+        if may_use_main
+            && self.deferred.is_some()
+            && let Some(start) = self.snapshot()
+        {
+            let is_refreshed = view.at.get().is_none();
+            return Ok(Err(Missing::Deferred { start, is_refreshed }));
+        }
         match (self.main.as_ref().filter(|_| may_use_main), view.at.get()) {
             (Some(main), _) => Ok(Ok(main.clone())),
-            (None, Some(at)) => Ok(self.past.get(at).cloned().ok_or(Some(*at))),
-            (None, None) if may_use_main => Ok(Err(None)),
+            (None, Some(at)) => Ok(self.past.get(at).cloned().ok_or(Missing::Past(*at))),
+            (None, None) if may_use_main => Ok(Err(Missing::Present)),
             (None, None) => Err(suspended()),
         }
     }
@@ -164,21 +220,44 @@ impl State {
 
 impl Shared {
     pub async fn begin(client: Arc<Inner>, options: TxnOptions) -> Result<Arc<Self>> {
+        let main = match options.at {
+            Some(_) => None,
+            None => Some(open(&client, options, None).await?),
+        };
+        Ok(Self::new(client, options, main))
+    }
+
+    /// `None` unless it can take snapshots in this process, and could be suspended.
+    pub fn defer(client: &Arc<Inner>, options: TxnOptions) -> Option<Arc<Self>> {
+        let reads_past = options.at.is_some() || options.max_staleness.is_some();
+        if reads_past || needs_main(&options) || !client.changes_tables {
+            return None;
+        }
+        let session = client.pool.current()?;
+        let terms = session.read_now.as_ref()?.terms();
+        let terms = terms.filter(|terms| terms.pin_after_ms != 0)?;
+        client
+            .keeper
+            .note(Duration::from_millis(terms.pin_after_ms), false);
+        let shared = Self::new(client.clone(), options, None);
+        let mut state = shared.lock();
+        let until = state.last_used + Duration::from_millis(terms.max_age_ms / 2);
+        state.deferred = Some(Deferred { session, until });
+        state.cluster_version = terms.cluster_version;
+        drop(state);
+        Some(shared)
+    }
+
+    fn new(client: Arc<Inner>, options: TxnOptions, main: Option<Arc<Source>>) -> Arc<Self> {
         let view = View {
             at: options.at.map_or_else(OnceLock::new, OnceLock::from),
             min_start: options.min_start,
         };
-        let main = match options.at {
-            Some(_) => None,
-            None => Some(open(&client, options).await?),
-        };
-        // The query processor collects its reads, or measures them.
-        let needs_main =
-            options.trace || (options.isolation == Isolation::Serializable && !options.read_only);
         let state = Mutex::new(State {
             view: Arc::new(view),
-            is_attached: needs_main && main.is_some(),
+            is_attached: needs_main(&options) && main.is_some(),
             main,
+            deferred: None,
             has_main_read: false,
             past: BTreeMap::new(),
             snapshots: None,
@@ -188,13 +267,13 @@ impl Shared {
             commit_options: None,
             next_scan: 0,
         });
-        Ok(Arc::new_cyclic(|shared| Self {
+        Arc::new_cyclic(|shared| Self {
             id: client.keeper.add(&client, shared.clone()),
             client,
             options,
             readable: OnceLock::new(),
             state,
-        }))
+        })
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {
@@ -218,6 +297,7 @@ impl Shared {
             return None;
         }
         state.past.clear();
+        state.deferred = None;
         state.commit_options = None;
         state.cluster_version = state.cluster_version();
         state.main.take()
@@ -228,47 +308,73 @@ impl Shared {
         let found = self.lock().source(view, sees_writes)?;
         match found {
             Ok(source) => Ok(source),
-            // Boxed because few transactions need it.
-            Err(at) => Box::pin(self.reopen(view, sees_writes, at)).await,
+            // Boxed because few calls need it.
+            Err(missing) => Box::pin(self.reopen(view, sees_writes, missing)).await,
         }
     }
 
-    async fn reopen(
-        &self,
-        view: &Arc<View>,
-        sees_writes: bool,
-        mut at: Option<Timestamp>,
-    ) -> Result<Arc<Source>> {
-        let mut retries = CallRetries::new(&self.client);
+    async fn reopen(&self, view: &Arc<View>, sees_writes: bool, mut missing: Missing) -> Result<Arc<Source>> {
+        let mut retries = None;
         loop {
-            let options = TxnOptions {
-                at,
-                // The snapshot may be from a query processor whose clock is ahead.
-                min_start: at.or(view.min_start),
-                read_only: self.options.read_only || at.is_some(),
-                max_staleness: None,
-                ..self.options
-            };
-            let source = match open(&self.client, options).await {
-                Ok(source) => source,
+            let opened = match self.open_missing(view, missing).await {
+                Ok(source) => Some(source),
                 Err(error) => {
-                    pause(&mut retries, error).await?;
-                    continue;
+                    let retries = retries.get_or_insert_with(|| CallRetries::new(&self.client));
+                    pause(retries, error).await?;
+                    None
                 }
             };
             let mut state = self.lock();
             // Another read may have been faster.
-            match (state.source(view, sees_writes)?, at) {
+            match (state.source(view, sees_writes)?, opened) {
                 (Ok(other), _) => return Ok(other),
-                (Err(needed), _) if needed != at => {
-                    at = needed;
-                    continue;
+                (Err(needed), Some(source)) if needed == missing => {
+                    if let Missing::Past(at) = missing {
+                        state.past.insert(at, source.clone());
+                    } else {
+                        (state.main, state.deferred) = (Some(source.clone()), None);
+                        state.has_main_read = missing != Missing::Present;
+                    }
+                    return Ok(source);
                 }
-                (Err(_), Some(at)) => drop(state.past.insert(at, source.clone())),
-                (Err(_), None) => (state.main, state.has_main_read) = (Some(source.clone()), false),
+                (Err(needed), _) => missing = needed,
             }
-            return Ok(source);
         }
+    }
+
+    async fn open_missing(&self, view: &View, missing: Missing) -> Result<Arc<Source>> {
+        let mut options = TxnOptions {
+            at: None,
+            min_start: view.min_start,
+            max_staleness: None,
+            ..self.options
+        };
+        let mut taken = None;
+        match missing {
+            Missing::Present => {}
+            // The snapshot may be from a query processor whose clock is ahead.
+            Missing::Past(at) => {
+                (options.at, options.min_start, options.read_only) = (Some(at), Some(at), true)
+            }
+            Missing::Deferred { start, .. } => {
+                let session = self
+                    .lock()
+                    .deferred
+                    .as_ref()
+                    .map(|deferred| deferred.session.clone());
+                taken = Some((session.ok_or_else(suspended)?, start));
+                // A serializable transaction is deferred only if its reads need no check.
+                options.isolation = Isolation::Snapshot;
+            }
+        }
+        let source = open(&self.client, options, taken).await?;
+        if let Missing::Deferred {
+            is_refreshed: true, ..
+        } = missing
+        {
+            source.txn.refresh(view.min_start.unwrap_or_default()).await?;
+        }
+        Ok(source)
     }
 
     /// Runs a read of the current view, again if its transaction is lost.
@@ -371,10 +477,19 @@ impl Shared {
     }
 }
 
-async fn open(client: &Arc<Inner>, options: TxnOptions) -> Result<Arc<Source>> {
+/// Whether the query processor collects the transaction's reads, or measures them.
+fn needs_main(options: &TxnOptions) -> bool {
+    options.trace || (options.isolation == Isolation::Serializable && !options.read_only)
+}
+
+async fn open(
+    client: &Arc<Inner>,
+    options: TxnOptions,
+    taken: Option<(Arc<Session>, Timestamp)>,
+) -> Result<Arc<Source>> {
     let limit = TimeLimit::Each(options.deadline.unwrap_or(client.deadline));
     Ok(Arc::new(Source {
-        txn: Transaction::begin(client.clone(), options, limit).await?,
+        txn: Transaction::begin_after(client.clone(), options, limit, taken).await?,
         scans: Mutex::default(),
         began: Instant::now(),
     }))

@@ -90,18 +90,29 @@ pub(crate) struct TxnState {
 }
 
 impl OpenTxn {
-    pub(crate) async fn begin(client: &Arc<Inner>, options: TxnOptions, limit: TimeLimit) -> Result<Self> {
+    pub(crate) async fn begin(
+        client: &Arc<Inner>,
+        options: TxnOptions,
+        limit: TimeLimit,
+        taken: Option<(Arc<Session>, Timestamp)>,
+    ) -> Result<Self> {
         let deadline = limit.deadline();
-        let session = client.pool.session(deadline).await?;
+        let (session, start) = match taken {
+            Some((session, start)) => (session, Some(start)),
+            None => (client.pool.session(deadline).await?, None),
+        };
         let txn = session.new_txn_id(&client.random);
         let number = session.new_txn_number();
-        let begin = Op::Begin(v1::BeginRequest {
-            changes_tables: client.changes_tables,
-            ..options.to_begin(txn.to_bytes())
-        });
+        let mut request = options.to_begin(txn.to_bytes());
+        request.changes_tables = client.changes_tables;
+        if let Some(start) = start {
+            // With `read_only`, `at` would name the past, which cannot be refreshed.
+            (request.at, request.read_only) = (start.0, false);
+        }
+        let begin = Op::Begin(request);
         let token = CommitToken {
             txn,
-            start: session.lower_bound(),
+            start: start.unwrap_or_else(|| session.lower_bound()),
             home: None,
         };
         let state = TxnState {
@@ -109,7 +120,7 @@ impl OpenTxn {
             terms: Terms::default(),
             snapshot: None,
             cluster_version: 0,
-            has_read: false,
+            has_read: start.is_some(),
             locking: None,
             calls: options.trace.then(Calls::default),
             repeated_keys: Vec::new(),

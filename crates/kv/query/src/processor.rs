@@ -213,6 +213,23 @@ impl Processor {
         }))
     }
 
+    /// Begins a transaction that has already read at `request.at`, which [`Self::snapshot_now`] has
+    /// chosen and counted.
+    pub(crate) fn begin_deferred(&self, mut request: BeginRequest, client: &Client) -> KvResult<Arc<Txn>> {
+        request.min_start = std::mem::take(&mut request.at);
+        let start = Timestamp(request.min_start);
+        let (id, options, now) = self.check_begin(&request, IdPurpose::Begin, client)?;
+        let held = self.budget.reserve(client.usage.clone());
+        let begun = self
+            .registry
+            .begin(id, IdPurpose::Begin, client.usage.clone(), |slot| {
+                Txn::new(id, options, client.rights.clone(), now, held, slot)
+            });
+        let txn = begun.or_else(|refusal| self.count_begin(Err(refusal)))?;
+        txn.adopt_start(start);
+        Ok(txn)
+    }
+
     /// Admits a stateless read if a transaction could begin.
     pub(crate) fn admit_read(&self, request: &BeginRequest, client: &Client) -> KvResult<(TxnId, OpenSlot)> {
         let (id, ..) = self.check_begin(request, IdPurpose::Read, client)?;
@@ -274,14 +291,22 @@ impl Processor {
             node: self.env.node.clone(),
             txn: txn.id,
         };
-        let version = self.owners.map().cluster_version;
-        let has_pins = version >= ClusterVersion::LARGE_TRANSACTIONS;
         BeginResponse {
             transaction: handle.encode(),
             token: Some(txn.token().into()),
+            ..self.terms()
+        }
+    }
+
+    /// The part of that answer which is the same for all transactions.
+    pub(crate) fn terms(&self) -> BeginResponse {
+        let version = self.owners.map().cluster_version;
+        let has_pins = version >= ClusterVersion::LARGE_TRANSACTIONS;
+        BeginResponse {
             cluster_version: version.0,
             max_age_ms: crate::config::millis(self.config.max_age()),
             pin_after_ms: if has_pins { self.config.pin_after_ms() } else { 0 },
+            ..BeginResponse::default()
         }
     }
 

@@ -1,19 +1,22 @@
 //! Reads keys without a transaction: the snapshot is only a timestamp. Storage keeps R4 and R5, as
-//! for any read. The point queries of SQL and a client's single reads come here.
+//! for any read. A client's single reads come here, and the small reads of a local SQL engine.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use meridian_access::Rights;
 use meridian_protocol::events;
+use meridian_rpc::convert::range_to_bytes;
 use meridian_rpc::direct::ValuesAt;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::v1::{BeginRequest, GetResponse};
+use meridian_rpc::internal::ScanKeys;
+use meridian_rpc::v1::{BeginRequest, GetResponse, ScanPage, ScanRequest};
 use meridian_types::{CommitToken, Timestamp, TxnId};
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::processor::Processor;
+use crate::scan::ScanSpec;
 use crate::trace::Span;
 use crate::txn::{Committed, check_keys, check_values, log_ended, log_first_start, present};
 
@@ -60,6 +63,53 @@ impl Processor {
         let mut found = Vec::with_capacity(values.len());
         found.extend(values.into_iter().map(|got| got.value));
         Some((found, start))
+    }
+
+    /// Like [`Self::read_now`], for the first page of one range whose rows need no check or filter.
+    pub(crate) fn scan_now(&self, request: ScanRequest, at: Timestamp, rights: &Rights) -> Option<ScanPage> {
+        let spec = self.without_leases(ScanSpec::new(request).ok()?);
+        let range = rights.scan(spec.range.clone()).ok()?;
+        let is_plain = spec.further.is_empty() && spec.program.is_empty() && !spec.count_only;
+        if !is_plain || spec.for_update || spec.skips_leases || range.is_empty() {
+            return None;
+        }
+        if let Some(rows) = spec.row_range() {
+            rights.change_tables().ok()?;
+            rights.scan(rows).ok()?;
+        }
+        let (start, end) = range_to_bytes(range.clone());
+        let row_keys = spec.row_keys.unwrap_or_default();
+        let scan = ScanKeys {
+            start,
+            end,
+            row_prefix: row_keys.prefix,
+            has_included: row_keys.has_included,
+            limit: spec.limit.unwrap_or(spec.first_page_rows),
+            reverse: spec.reverse,
+            keys_only: spec.keys_only,
+            predicates: spec.predicates,
+            page_bytes: self.config.page_bytes as u64,
+            ..ScanKeys::default()
+        };
+        let page = self.storage().scan_now(at, &range, scan)?;
+        let found = page.evaluated + page.rows.len() as u64;
+        Some(ScanPage {
+            last: !page.more || spec.limit.is_some_and(|limit| found >= limit),
+            resume: page.resume,
+            rows: page.rows,
+            outputs: Vec::from_iter(Some(page.output).filter(|output| !output.is_empty())),
+            evaluated: page.evaluated,
+            ..ScanPage::default()
+        })
+    }
+
+    /// A snapshot for a transaction that has no entry here yet.
+    pub(crate) fn snapshot_now(&self, is_first: bool) -> Option<Timestamp> {
+        let start = self.start_now()?;
+        self.figures
+            .begun
+            .fetch_add(u64::from(is_first), Ordering::Relaxed);
+        Some(start)
     }
 
     /// The present (R1), unless the node drains or distrusts its clock.

@@ -61,7 +61,10 @@ impl ClientTransaction {
             trace: begin.is_traced,
             ..TxnOptions::default()
         };
-        let txn = client.begin_resumable(options).await.map_err(error)?;
+        let txn = match client.begin_deferred(options) {
+            Some(txn) => txn,
+            None => client.begin_resumable(options).await.map_err(error)?,
+        };
         let traced = begin.is_traced.then(|| txn.try_attach()).flatten();
         Ok(Self {
             needs_commit: AtomicBool::new(traced.is_some()),
@@ -122,7 +125,16 @@ impl ClientTransaction {
         });
         let checks = checks.collect();
         // Only until the commit can it be attached.
-        let attached = self.observer.get().and_then(|_| self.txn.try_attach());
+        let attached = match self.observer.get() {
+            Some(_) => Some(
+                self.txn
+                    .attach()
+                    .await
+                    .inspect_err(|_| self.txn.end())
+                    .map_err(error)?,
+            ),
+            None => None,
+        };
         let committed = self.txn.commit_reporting(writes, checks, on_commit);
         committed.await.map_err(error)?;
         if let Some((observer, txn)) = self.observer.get().zip(attached) {

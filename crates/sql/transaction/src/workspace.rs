@@ -299,6 +299,10 @@ impl Workspace {
             }
             None => snapshot.txn.clone(),
         };
+        if txn.token().is_none() {
+            // The store may begin a transaction only with its first check.
+            txn.check_ranges(Vec::new()).await?;
+        }
         let (token, state) = (txn.token(), &mut *self.state());
         (state.committer, state.has_token) = (Some(txn), true);
         Ok(token)

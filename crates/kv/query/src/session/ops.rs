@@ -197,7 +197,12 @@ impl Session {
         if let Some(error) = refused {
             return self.answer(id, Err(error));
         }
-        let begun = self.processor.begin(&request, &self.client);
+        // Only a SQL engine of this process can have taken its snapshot without a transaction.
+        let has_snapshot = request.at != 0 && request.changes_tables && !request.read_only;
+        let begun = match has_snapshot && self.output.is_local() {
+            true => self.processor.begin_deferred(request, &self.client),
+            false => self.processor.begin(&request, &self.client),
+        };
         let reply = begun
             .as_ref()
             .map(|txn| Reply::Began(self.processor.begin_response(txn)));

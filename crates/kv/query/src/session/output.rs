@@ -94,6 +94,11 @@ impl Output {
         }
     }
 
+    /// Whether the client is in this process.
+    pub(super) fn is_local(&self) -> bool {
+        self.local.is_some()
+    }
+
     /// Sends a reply immediately if it can. Otherwise the result must be awaited.
     pub(super) fn send(&self, queued: Queued) -> Sending {
         let Some(local) = &self.local else {

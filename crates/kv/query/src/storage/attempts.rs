@@ -19,13 +19,13 @@ use futures::stream::FuturesUnordered;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
-use meridian_rpc::internal::{GetKeys, StorageRead, StorageReadReply};
+use meridian_rpc::internal::{GetKeys, ScanKeys, ScannedPage, StorageRead, StorageReadReply};
 use meridian_rpc::network::links::Fitness;
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::GetResponse;
 use meridian_rpc::{KvError, Network};
 use meridian_types::mutation::PATHS;
-use meridian_types::{Key, Timestamp};
+use meridian_types::{Key, KeyRange, Timestamp};
 use tokio::time::{Instant, timeout};
 
 use super::hedging::Kind;
@@ -150,23 +150,49 @@ impl StorageNodes {
     /// has the values at once. Otherwise the caller needs [`Self::get`], which tries the others.
     pub(crate) fn get_now(&self, at: Timestamp, keys: &[Bytes]) -> Option<Vec<GetResponse>> {
         let routes = self.routes();
-        let node = routes.holders(keys.first()?)?.near.first()?;
+        let key = keys.first().filter(|_| routes.shards.are_together(keys))?;
+        let read = || Read::Get(GetKeys { keys: keys.to_vec() });
+        let values = values_of(self.ask_local(&routes, key, at, read)?, keys.len()).ok()?;
+        self.hedging.note(Kind::Keys, false);
+        Some(values)
+    }
+
+    /// The same for the first page of a scan of `range`.
+    pub(crate) fn scan_now(&self, at: Timestamp, range: &KeyRange, scan: ScanKeys) -> Option<ScannedPage> {
+        let routes = self.routes();
+        if routes.shards.first(range, false) != *range {
+            return None;
+        }
+        match self.ask_local(&routes, &range.start.0, at, || Read::Scan(scan))? {
+            Answer::Page(page) => Some(page),
+            _ => None,
+        }
+    }
+
+    fn ask_local(
+        &self,
+        routes: &Routes,
+        key: &[u8],
+        at: Timestamp,
+        read: impl FnOnce() -> Read,
+    ) -> Option<Answer> {
+        let node = routes.holders(key)?.near.first()?;
         let shortcut = node.reads.shortcut()?;
-        let is_healthy = !node.is_avoided() && fitness_of(node, &self.network) == Fitness::Steady;
-        if !is_healthy || !routes.shards.are_together(keys) {
+        if node.is_avoided() || fitness_of(node, &self.network) != Fitness::Steady {
             return None;
         }
         let began = self.reads.begin();
         let reply = shortcut(&StorageRead {
             at: at.0,
-            read: Some(Read::Get(GetKeys { keys: keys.to_vec() })),
+            read: Some(read()),
             ..StorageRead::default()
         })?;
-        let values = values_of(reply.result?, keys.len()).ok()?;
+        let answer = reply
+            .result
+            .filter(|answer| matches!(answer, Answer::Got(_) | Answer::Page(_)))?;
         node.note_answer(at);
-        self.hedging.note(Kind::Keys, false);
         self.reads.end(began);
-        Some(values)
+        Some(answer)
     }
 
     /// Reads from a node that holds `key`. All requested keys must lie in the same part. Returns

@@ -56,6 +56,15 @@ impl Txn {
         start
     }
 
+    /// Fixes the first snapshot at one that its client has read before it began.
+    pub(crate) fn adopt_start(&self, start: Timestamp) {
+        if self.start.set(start).is_ok() {
+            // A refresh leaves only a snapshot that was read.
+            self.lock().snapshots.for_read(Some(&start));
+            log_first_start(self.id, start, false);
+        }
+    }
+
     /// Fixes the snapshot at the present, unless that needs a wait or another caller is earlier.
     fn try_start_now(&self, snapshot: &SnapshotRef, processor: &Processor) -> Option<Timestamp> {
         let now = present(processor);

@@ -7,6 +7,7 @@ mod atomics;
 mod carried_writes;
 mod cluster;
 mod commits;
+mod deferred;
 mod limits;
 mod local_sessions;
 mod locks;

@@ -12,18 +12,19 @@
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryStreamExt};
-use meridian_rpc::direct::{Inbox, Messages, ReadNow};
+use meridian_access::Rights;
+use meridian_rpc::direct::{Inbox, Messages, ReadNow, StatelessReads, ValuesAt};
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::running::Running;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_rpc::v1::{SessionClosing, SessionOp, SessionRequest};
+use meridian_rpc::v1::{BeginResponse, ScanPage, ScanRequest, SessionClosing, SessionOp, SessionRequest};
 use meridian_types::Timestamp;
 use meridian_types::mutation::PATHS;
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::ops::Work;
 use super::output::Queued;
 use super::{Carried, Received, Session};
+use crate::processor::Processor;
 
 /// A session that its task shares with the tasks of a local client.
 pub(super) struct Driver(Mutex<State>);
@@ -93,17 +95,7 @@ impl Driver {
     pub(super) fn reader(self: &Arc<Self>) -> ReadNow {
         let driver = Arc::downgrade(self);
         let rights = self.0.lock().session.client.rights.clone();
-        Arc::new(move |keys: &[Bytes], at: Option<Timestamp>| {
-            let driver = driver.upgrade()?;
-            let mut state = driver.0.lock();
-            state.was_called = true;
-            if state.session.input_ended {
-                return None;
-            }
-            let processor = state.session.processor.clone();
-            drop(state);
-            processor.read_now(keys, at, &rights)
-        })
+        Arc::new(Reader { driver, rights })
     }
 
     /// Runs an operation in the caller's task, as far as it gets without waiting.
@@ -225,5 +217,40 @@ impl Driver {
         let session = &mut self.0.lock().session;
         session.input_ended = true;
         session.table.roll_back_all();
+    }
+}
+
+/// The stateless reads of one session.
+struct Reader {
+    driver: Weak<Driver>,
+    rights: Rights,
+}
+
+impl Reader {
+    /// `None` once the session has ended.
+    fn processor(&self) -> Option<Arc<Processor>> {
+        let driver = self.driver.upgrade()?;
+        let mut state = driver.0.lock();
+        state.was_called = true;
+        (!state.session.input_ended).then(|| state.session.processor.clone())
+    }
+}
+
+impl StatelessReads for Reader {
+    fn terms(&self) -> Option<BeginResponse> {
+        self.rights.change_tables().ok()?;
+        Some(self.processor()?.terms())
+    }
+
+    fn present(&self, is_first: bool) -> Option<Timestamp> {
+        self.processor()?.snapshot_now(is_first)
+    }
+
+    fn get(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt> {
+        self.processor()?.read_now(keys, at, &self.rights)
+    }
+
+    fn scan(&self, request: ScanRequest, at: Timestamp) -> Option<ScanPage> {
+        self.processor()?.scan_now(request, at, &self.rights)
     }
 }

@@ -9,7 +9,9 @@ use meridian_rpc::direct::{self, Shortcut};
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::range_lock_request::Request;
 use meridian_rpc::internal::refused::Reason;
-use meridian_rpc::internal::{DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, RelayedLockRequest, decision};
+use meridian_rpc::internal::{
+    DecideBatch, DecideRequest, EarlierCheck, RangeLockRequest, RelayedLockRequest, decision,
+};
 use meridian_rpc::locks::CONFIRMING;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
@@ -524,14 +526,21 @@ async fn an_owner_relays_only_after_a_grant_and_says_whether_that_is_done() {
                 relayed: vec![RelayedLockRequest {
                     node: node.to_owned(),
                     stream: STREAM,
-                    lock: Some(LockRequest { wanted: 0, ..request(2, Action::Renew, "m") }),
+                    lock: Some(LockRequest {
+                        wanted: 0,
+                        ..request(2, Action::Renew, "m")
+                    }),
                 }],
             }],
             ..DecideBatch::default()
         };
         let id = range.decider.send_part(batch).await;
         let answer = range.decider.answer(id).await;
-        assert_eq!(matches!(answer, decision::Result::Relayed(_)), is_relayed, "{answer:?}");
+        assert_eq!(
+            matches!(answer, decision::Result::Relayed(_)),
+            is_relayed,
+            "{answer:?}"
+        );
         assert_eq!(range.list().await.len(), held, "{key} to {node}");
     }
 }

@@ -1,21 +1,29 @@
 //! Transactions of a local SQL engine that read before the query processor begins them.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
-use meridian_client::{Client, KvError, Resumable, Timestamp, TxnOptions, Write};
-use meridian_types::{ClusterVersion, KeyRange};
+use meridian_client::{Client, KvError, Resumable, ScanOptions, Timestamp, TxnOptions, Write};
+use meridian_clock::ManualClock;
+use meridian_types::{ClusterVersion, Key, KeyRange};
 use tonic::service::Routes;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, test_config};
 
-/// A deferred transaction that has found no key `a`, which another one has written since.
-async fn overtaken() -> (Cluster, Resumable) {
-    let cluster = Cluster::with_storage(&[KeyRange::all()]).await;
+async fn connect(cluster: Cluster) -> (Cluster, Client) {
     let cluster = cluster.with_version(ClusterVersion::LARGE_TRANSACTIONS);
     cluster.world.core().has_shortcut = true;
     let mut routes = Routes::builder();
     cluster.started.service.register(&mut routes);
     let builder = Client::builder().sessions(1).changes_tables();
     let client = builder.transport("qp", routes.routes()).connect().await.unwrap();
+    (cluster, client)
+}
+
+/// A deferred transaction that has found no key `a`, which another one has written since.
+async fn overtaken() -> (Cluster, Resumable) {
+    let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
     assert_eq!(client.get("a").await.unwrap(), None);
     let txn = client.begin_deferred(TxnOptions::default()).unwrap();
     assert_eq!(txn.get_now(&[Bytes::from("a")]), Some(vec![None]));
@@ -75,4 +83,71 @@ async fn a_deferred_transaction_keeps_its_min_start_and_is_suspended_by_a_drain(
     assert!(!txn.is_suspended());
     cluster.shutdown.cancel();
     cluster.world.until(|_| txn.is_suspended()).await;
+}
+
+#[tokio::test]
+async fn a_scan_continues_after_its_stateless_page_in_the_same_snapshot() {
+    enum Then {
+        Nothing,
+        Refresh,
+        Put,
+    }
+    for (reverse, limit, then, expected) in [
+        (false, None, Then::Nothing, "abcdefg"),
+        (true, None, Then::Refresh, "gfedcba"),
+        (false, Some(5), Then::Put, "abcde"),
+        (true, Some(4), Then::Nothing, "gfed"),
+        (false, Some(3), Then::Nothing, "abc"),
+    ] {
+        let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
+        for key in ["a", "b", "c", "d", "e", "f", "g"] {
+            client.put(key, "1").await.unwrap();
+        }
+        // The shortcut comes with the stream to storage, which this opens.
+        client.get("a").await.unwrap();
+        cluster
+            .world
+            .until(|_| cluster.figure("transactions_open") == 0)
+            .await;
+        let txn = client.begin_deferred(TxnOptions::default()).unwrap();
+        let range = KeyRange::new(Key::from("a"), Key::from("z"));
+        let options = ScanOptions {
+            limit,
+            reverse,
+            ..ScanOptions::default()
+        };
+        let mut scan = txn.scan(range, options).await.unwrap();
+        let mut rows = scan.next_page().await.unwrap().unwrap().rows;
+        assert_eq!((rows.len(), cluster.figure("transactions_open")), (3, 0));
+
+        let start = txn.snapshot().unwrap();
+        cluster.world.until(|_| cluster.clock.now().latest > start).await;
+        client.put("d1", "1").await.unwrap();
+        match then {
+            Then::Nothing => {}
+            Then::Refresh => txn.refresh(start).await.unwrap(),
+            Then::Put => txn.attach().await.unwrap().put("d2", "1").await.unwrap(),
+        }
+        while let Some(page) = scan.next_page().await.unwrap() {
+            rows.extend(page.rows);
+        }
+        let keys: Vec<u8> = rows.into_iter().flat_map(|row| row.key.0).collect();
+        assert_eq!(keys, expected.as_bytes());
+    }
+}
+
+#[tokio::test]
+async fn a_deferred_transaction_that_can_no_longer_begin_is_aborted() {
+    let clock = Arc::new(ManualClock::new(
+        Timestamp(10_000_000_000),
+        Duration::from_millis(1),
+    ));
+    let (_cluster, client) = connect(Cluster::with_clock(test_config(), clock.clone()).await).await;
+    let txn = client.begin_deferred(TxnOptions::default()).unwrap();
+    txn.get_now(&[]);
+    assert!(txn.snapshot().is_some());
+    // A clock that is set back keeps its `latest`, so its error grows beyond the limit.
+    clock.set(Timestamp(1_000_000_000));
+    let refused = txn.commit_with(deletion(), Vec::new()).await.unwrap_err();
+    assert!(matches!(refused.kv(), Some(KvError::Aborted { .. })), "{refused}");
 }

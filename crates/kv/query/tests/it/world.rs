@@ -585,13 +585,16 @@ impl Storage for FakeStorage {
 
 fn shortcut(world: World) -> Shortcut<StorageRead, StorageReadReply> {
     Arc::new(move |read: &StorageRead| {
-        let Some(storage_read::Read::Get(get)) = &read.read else {
-            return None;
+        let (core, at) = (world.core(), Timestamp(read.at));
+        let result = match read.read.as_ref()? {
+            storage_read::Read::Get(get) => storage_read_reply::Result::Got(GotKeys {
+                values: get.keys.iter().map(|key| core.read(key, at)).collect(),
+            }),
+            storage_read::Read::Scan(scan) => storage_read_reply::Result::Page(core.scan_further(scan, at)),
+            _ => return None,
         };
-        let value = |key: &Bytes| world.core().read(key, Timestamp(read.at));
-        let values = get.keys.iter().map(value).collect();
         Some(StorageReadReply {
-            result: Some(storage_read_reply::Result::Got(GotKeys { values })),
+            result: Some(result),
             ..StorageReadReply::default()
         })
     })

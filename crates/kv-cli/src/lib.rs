@@ -32,7 +32,8 @@ pub mod migrate;
 pub mod min_latency;
 pub mod output;
 mod postgres;
-mod raise_version;
+#[doc(hidden)]
+pub mod raise_version;
 mod range_change;
 pub mod ranges;
 mod region_bench;

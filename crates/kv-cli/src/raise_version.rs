@@ -14,7 +14,7 @@ pub(crate) async fn run(client: &Client) -> Result<u32, Failure> {
 }
 
 /// Fails if a node supports a higher version than the cluster has.
-fn check_reached(version: u32, nodes: &[NodeStatus]) -> Result<(), Failure> {
+pub fn check_reached(version: u32, nodes: &[NodeStatus]) -> Result<(), Failure> {
     let answering = || nodes.iter().filter(|node| node.unreachable.is_empty());
     let newest = answering().map(|node| node.supported_version).max();
     let Some(newest) = newest.filter(|newest| *newest > version) else {
@@ -28,23 +28,4 @@ fn check_reached(version: u32, nodes: &[NodeStatus]) -> Result<(), Failure> {
     };
     let what = format!("the cluster version is {version}, not {newest}: an older program runs on {names}");
     Err(Failure::failed(what).advise("upgrade all nodes, then run raise-version again"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_answer_of_an_old_router_is_no_success_beside_newer_nodes() {
-        let nodes = [("a", 11), ("b", 11), ("c", 12)].map(|(name, supported_version)| NodeStatus {
-            node: name.to_owned(),
-            supported_version,
-            ..NodeStatus::default()
-        });
-        assert_eq!(check_reached(11, &nodes[..2]), Ok(()));
-        assert_eq!(
-            check_reached(11, &nodes).unwrap_err().what,
-            "the cluster version is 11, not 12: an older program runs on a, b"
-        );
-    }
 }

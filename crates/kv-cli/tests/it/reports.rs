@@ -1,4 +1,4 @@
-//! What `doctor`, `trace`, `status` and `bench` compute for their reports.
+//! What `doctor`, `trace`, `status`, `raise-version` and `bench` compute for their reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use kv_cli::doctor::probe::{Failed, Probed, findings, unused_key};
 use kv_cli::key_names::KeyNames;
 use kv_cli::min_latency::MinLatency;
+use kv_cli::raise_version::check_reached;
 use kv_cli::status::shards::{copy_rows, node_rows};
 use kv_cli::trace::row;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus, ReplicaStatus, ServiceStatus};
@@ -143,4 +144,18 @@ fn latencies_of_two_regions_and_a_witness() {
     assert_eq!(across(true), [80, 60]);
     assert_eq!(least.read("a", "b", false).as_millis(), 30);
     assert!(least.read("a", "b", true).is_zero());
+}
+
+#[test]
+fn the_answer_of_an_old_router_is_no_success_beside_newer_nodes() {
+    let nodes = [("a", 11), ("b", 11), ("c", 12)].map(|(name, supported_version)| NodeStatus {
+        node: name.to_owned(),
+        supported_version,
+        ..NodeStatus::default()
+    });
+    assert_eq!(check_reached(11, &nodes[..2]), Ok(()));
+    assert_eq!(
+        check_reached(11, &nodes).unwrap_err().what,
+        "the cluster version is 11, not 12: an older program runs on a, b"
+    );
 }

@@ -8,56 +8,23 @@
 //! In the same way, a transaction prefetches the rows of its first statement together with the
 //! version, and under READ COMMITTED those of each statement.
 
+mod snapshot;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::point::{self, Evaluated, PointQuery};
-use meridian_sql_ir::catalog::{Catalog, is_current, keys};
+use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_ir::store::Store;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::named_relations;
-use meridian_sql_transaction::covers_any;
 use meridian_sql_types::{Datum, SqlResult};
 
+use self::snapshot::Snapshot;
 use super::client::EngineSession;
 use super::frame::parameter_values;
 use super::plans::{StatementPlan, note_plan};
 use crate::session::{Execution, Prepared};
-
-/// What a point query has read. Invariant: all of it is from one snapshot.
-#[derive(Default)]
-struct Snapshot {
-    at: Option<u64>,
-    layers: Option<Bytes>,
-    values: Vec<Option<Bytes>>,
-}
-
-impl Snapshot {
-    /// Gets the values of `needed`, which begins with the keys of the last call. If the store
-    /// cannot add the others, it reads all in a new snapshot. `false`: they need a transaction.
-    async fn extend(&mut self, needed: &[Bytes], store: &dyn Store, catalog: &Catalog) -> SqlResult<bool> {
-        if self.at.is_some()
-            && let Some(further) = needed.get(self.values.len()..)
-            && let Some(found) = store.read(further.to_vec(), self.at).await?
-        {
-            self.values.extend(found.values);
-        } else {
-            let mut wanted: Vec<Bytes> = Vec::with_capacity(needed.len() + 2);
-            wanted.extend_from_slice(needed);
-            wanted.extend([keys::layers(), keys::catalog_version()]);
-            let Some(mut found) = store.read(wanted, None).await? else {
-                return Ok(false);
-            };
-            if !is_current(catalog, found.values.pop().flatten().as_ref()) {
-                return Ok(false);
-            }
-            self.layers = found.values.pop().flatten();
-            (self.at, self.values) = (found.at, found.values);
-        }
-        Ok(!covers_any(self.layers.as_ref(), || needed.to_vec()))
-    }
-}
 
 impl StatementPlan {
     fn as_point_query(&self, catalog: &Catalog) -> Option<&PointQuery> {
@@ -167,51 +134,5 @@ impl EngineSession {
             }
         }
         Ok(None)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-    use futures::FutureExt;
-    use futures::future::{BoxFuture, pending, ready};
-    use meridian_sql_ir::store::{Begin, Found, Transaction};
-
-    use super::*;
-
-    /// Each row has the number of its snapshot as its value. Row `far` needs a new snapshot.
-    struct Numbering(AtomicU64);
-
-    impl Store for Numbering {
-        fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
-            pending().boxed()
-        }
-
-        fn read(&self, wanted: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
-            let is_possible = at.is_none() || !wanted.contains(&Bytes::from("far"));
-            let number = at.unwrap_or_else(|| self.0.fetch_add(1, Relaxed));
-            let value = |key: Bytes| {
-                if key == keys::catalog_version() {
-                    // Version 0, in format 1.
-                    return Some(Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]));
-                }
-                (key != keys::layers()).then(|| Bytes::from(number.to_string()))
-            };
-            let (values, at) = (wanted.into_iter().map(value).collect(), Some(number));
-            ready(Ok(is_possible.then_some(Found { values, at }))).boxed()
-        }
-    }
-
-    #[test]
-    fn further_keys_come_from_the_same_snapshot_or_all_from_a_new_one() {
-        let (store, catalog) = (Numbering(AtomicU64::new(1)), Catalog::default());
-        let (mut snapshot, mut needed) = (Snapshot::default(), Vec::new());
-        for (key, number) in [("a", "1"), ("b", "1"), ("far", "2"), ("c", "2")] {
-            needed.push(Bytes::from(key));
-            let extended = snapshot.extend(&needed, &store, &catalog).now_or_never();
-            assert_eq!(extended, Some(Ok(true)));
-            assert_eq!(snapshot.values, vec![Some(Bytes::from(number)); needed.len()]);
-        }
     }
 }

@@ -18,5 +18,7 @@ mod record;
 mod recorder;
 #[path = "../../src/engine/statistics/size_cache.rs"]
 mod size_cache;
+#[path = "../../src/engine/point_query/snapshot.rs"]
+mod snapshot;
 #[path = "../../src/engine/contention_stats/timeline.rs"]
 mod timeline;

@@ -75,6 +75,14 @@ impl SequenceCalls {
         false
     }
 
+    /// Notes a newer version of a sequence, unless values of the assumed one await their check.
+    pub(super) fn renew_version(&mut self, oid: Oid, version: Version) {
+        let is_assumed = matches!(&self.assumption, Assumption::Open { unread, .. } if unread.contains(&oid));
+        if !is_assumed || self.made.iter().all(|call| call.callee.sequence != oid) {
+            self.versions.insert(oid, version);
+        }
+    }
+
     /// The keys of the assumed epochs.
     pub(crate) fn unread_epochs(&self) -> Vec<Bytes> {
         match &self.assumption {
@@ -181,5 +189,31 @@ impl ExecutionContext {
             .get(vec![keys::sequence_epoch(sequence.oid)], false)
             .await?;
         decode_epoch(found.pop().flatten().as_deref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{CallKind, Callee};
+    use super::*;
+
+    #[test]
+    fn a_wait_at_the_gate_hides_no_void_value() {
+        for has_value in [false, true] {
+            let (sequence, kind) = (Oid(1), CallKind::Next(0));
+            let version = |epoch| Version { generation: 0, epoch };
+            let unread = vec![sequence];
+            let mut calls = SequenceCalls {
+                assumption: Assumption::Open { values: 2, unread },
+                versions: [(sequence, version(0))].into(),
+                ..SequenceCalls::default()
+            };
+            if has_value {
+                calls.record(Callee { sequence, kind }, 7, 1);
+            }
+            calls.renew_version(sequence, version(1));
+            let stored = Bytes::copy_from_slice(&1_u64.to_be_bytes());
+            assert_eq!(calls.check_epochs(&[Some(stored)]).is_err(), has_value);
+        }
     }
 }

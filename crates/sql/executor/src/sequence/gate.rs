@@ -83,7 +83,7 @@ impl ExecutionContext {
         }
         let record = Record::read(&**store, sequence.oid).await?;
         request.seen = record.ok_or_else(|| dropped(sequence))?.version();
-        self.sequence_calls().versions.insert(sequence.oid, request.seen);
+        self.sequence_calls().renew_version(sequence.oid, request.seen);
         let next = self.session.sequences.next(store, sequence, *request).await;
         self.leave_gate(sequence).await;
         next

@@ -1,6 +1,5 @@
 //! Reads tables through their indexes.
 
-mod by_key;
 mod entries;
 mod inverted;
 mod spans;
@@ -58,7 +57,6 @@ impl ExecutionContext {
         self.transaction.locks.note_read(scan.table.storage);
         match &scan.pushdown {
             Some(pushdown) => self.pushed_scan((scan, pushdown), env, for_update, map),
-            None if by_key::reads_one_key(scan, &env) => self.map_by_key(scan, env, for_update, map),
             None => self.decoded(scan, env, for_update, map),
         }
     }

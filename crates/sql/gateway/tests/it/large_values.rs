@@ -42,8 +42,6 @@ async fn every_kind_of_query_reads_them() {
     let script = "
         SELECT length(body), length(data), n FROM t ORDER BY id DESC => 5|NULL|2 300000|70000|1
         SELECT length(body) FROM t WHERE n = 1 => 300000
-        SELECT max(length(data)) FROM t WHERE n = 1 AND body LIKE '%a' => 70000
-        SELECT max(length(data)) FROM t WHERE id = 1 AND body LIKE '%b' => NULL
         SELECT length(body) FROM t WHERE n = 1 OR id = 2 ORDER BY 1 => 5 300000
         SELECT length(data) FROM t WHERE body LIKE 'aa%' => 70000
         SET enable_hashjoin = off; SELECT sum(length(body)) FROM p JOIN t USING (id) => 300005

@@ -1,11 +1,10 @@
 //! The gaps between the stored keys of a snapshot.
 //!
 //! A loop or a row trigger that inserts rows with a serial key asks for one missing key after
-//! another, in ascending order, and an INSERT of many rows asks for them together. One range read
-//! finds the next stored key, and so answers for all keys before that. Gaps lie beneath the layers,
-//! the write buffer and the read set, which still see each single key.
+//! another, in ascending order. One range read finds the next stored key, and so answers for all
+//! keys before that. Gaps lie beneath the layers, the write buffer and the read set, which still
+//! see each single key.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -16,11 +15,9 @@ use parking_lot::Mutex;
 
 /// After so many ascending misses, a range read is likely to pay off.
 const MIN_MISSES: usize = 4;
-/// So many ascending keys of one read are worth a range read that may save nothing.
-const MIN_RUN: usize = 32;
 const MAX_INDEXES: usize = 32;
 
-/// One gap for each of the first indexes in which a key was missing, or many were wanted.
+/// One gap for each of the first indexes in which a key was missing.
 #[derive(Default)]
 pub(crate) struct Gaps(Mutex<Vec<Index>>);
 
@@ -43,23 +40,7 @@ fn index_of(key: &[u8]) -> Option<(u32, u32)> {
     keys::storage(key).zip(keys::index_of(key))
 }
 
-/// Finds an index, or adds it if there is room.
-fn entry(indexes: &mut Vec<Index>, id: (u32, u32)) -> Option<&mut Index> {
-    if indexes.len() < MAX_INDEXES && indexes.iter().all(|index| index.id != id) {
-        indexes.push(Index {
-            id,
-            ..Index::default()
-        });
-    }
-    indexes.iter_mut().find(|index| index.id == id)
-}
-
 impl Index {
-    /// Readers of stored rows also ask for ascending keys. They pay for only one useless gap.
-    fn is_due_for_run(&self, first: &Bytes) -> bool {
-        (self.gap.start.is_empty() || self.hits >= MIN_RUN) && !self.gap.contains(first)
-    }
-
     fn is_due(&self, key: &Bytes) -> bool {
         self.misses >= MIN_MISSES + self.backoff && *key > self.last_miss && !self.gap.contains(key)
     }
@@ -89,7 +70,14 @@ impl Gaps {
     pub(crate) fn note(&self, keys: &[Bytes], found: &[Option<Bytes>]) {
         for (key, _) in keys.iter().zip(found).filter(|(_, value)| value.is_none()) {
             let Some(id) = index_of(key) else { continue };
-            if let Some(index) = entry(&mut self.0.lock(), id) {
+            let mut indexes = self.0.lock();
+            if indexes.len() < MAX_INDEXES && indexes.iter().all(|index| index.id != id) {
+                indexes.push(Index {
+                    id,
+                    ..Index::default()
+                });
+            }
+            if let Some(index) = indexes.iter_mut().find(|index| index.id == id) {
                 index.misses = if *key > index.last_miss {
                     index.misses + 1
                 } else {
@@ -108,39 +96,14 @@ impl Gaps {
     /// Whether a key is certainly not stored. Finds its gap if that is due.
     pub(crate) async fn cover(&self, txn: &dyn Transaction, key: &Bytes) -> SqlResult<bool> {
         let due = self.with_index(key, |index| index.is_due(key).then_some(index.id));
-        if let Some(id) = due.flatten() {
-            self.find(txn, id, key).await?;
+        if let Some((storage, id)) = due.flatten() {
+            let (_, end) = keys::entries(storage, id);
+            let next = first_keys(txn, key.clone(), end.clone(), 1).await?;
+            // A slice would keep the whole message of the store in memory.
+            let end = next.first().map_or(end, |(next, _)| Bytes::copy_from_slice(next));
+            self.with_index(key, |index| index.learn(key.clone()..end));
         }
         Ok(self.hit(key))
-    }
-
-    /// Finds a gap for each index of which a read wants many keys in ascending order.
-    pub(crate) async fn find_for_runs(&self, txn: &dyn Transaction, keys: &[Bytes]) -> SqlResult<()> {
-        let mut runs: BTreeMap<(u32, u32), Vec<&Bytes>> = BTreeMap::new();
-        for key in keys {
-            let Some(id) = index_of(key) else { continue };
-            runs.entry(id).or_default().push(key);
-        }
-        for (id, run) in runs {
-            let Some(&first) = run.first() else { continue };
-            let is_due = run.len() >= MIN_RUN
-                && run.is_sorted()
-                && entry(&mut self.0.lock(), id).is_some_and(|index| index.is_due_for_run(first));
-            if is_due {
-                self.find(txn, id, first).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Finds the gap that begins at a key. It is empty if the key is stored.
-    async fn find(&self, txn: &dyn Transaction, id: (u32, u32), key: &Bytes) -> SqlResult<()> {
-        let (_, end) = keys::entries(id.0, id.1);
-        let next = first_keys(txn, key.clone(), end.clone(), 1).await?;
-        // A slice would keep the whole message of the store in memory.
-        let end = next.first().map_or(end, |(next, _)| Bytes::copy_from_slice(next));
-        self.with_index(key, |index| index.learn(key.clone()..end));
-        Ok(())
     }
 
     /// Whether a key lies in a known gap, which then counts as useful.

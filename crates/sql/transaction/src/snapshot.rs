@@ -194,16 +194,15 @@ impl Snapshot {
         Ok(Some(known))
     }
 
-    /// A large INSERT asks whether its unique keys are free. Ascending ones often lie in one gap,
-    /// and those of an empty table above all that are stored.
+    /// A large INSERT asks whether its unique keys are free. Those of an empty table, and ascending
+    /// ones, lie above all that are stored.
     async fn get_many(&self, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
-        self.gaps.find_for_runs(&*self.txn, &keys).await?;
         let index_of = |key: &Bytes| keys::storage(key).zip(keys::index_of(key));
         let may_exist: Vec<bool> = {
             let ceilings = self.ceilings.lock();
             let ceiling = |key| ceilings.get(&index_of(key)?);
             keys.iter()
-                .map(|key| ceiling(key).is_none_or(|ceiling| key < ceiling) && !self.gaps.hit(key))
+                .map(|key| ceiling(key).is_none_or(|ceiling| key < ceiling))
                 .collect()
         };
         let asked = keys.iter().zip(&may_exist).filter(|(_, may_exist)| **may_exist);

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod concurrent;
-mod gaps;
 mod layers;
 mod liveness;
 mod model;

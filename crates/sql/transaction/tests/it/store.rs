@@ -44,7 +44,6 @@ pub struct State {
     pub faults: VecDeque<Option<Fault>>,
     pub largest_commit: usize,
     pub commits: usize,
-    pub keys_read: usize,
     pub has_old_version: bool,
     pub has_liveness: bool,
     pub has_catalog_guard: bool,
@@ -220,7 +219,6 @@ impl Transaction for Txn {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         assert!(!for_update && self.own().writes.is_empty());
         let at = self.start();
-        self.store.state().keys_read += keys.len();
         let found = keys.iter().map(|key| self.store.state().value(key, at)).collect();
         yield_now().map(|()| Ok(found)).boxed()
     }

@@ -20,7 +20,8 @@ use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 use super::{HeldLocks, Waiting};
 use crate::locks::lock_on;
 
-/// The positions of the rows that are followed by an exclusive lock on their guard, with both locks.
+/// The positions of the rows that are followed by an exclusive lock on their guard, with both
+/// locks.
 pub(super) fn guarded_rows(locks: &[Lock]) -> impl Iterator<Item = (usize, (&Lock, &Lock))> {
     let pairs = locks.iter().zip(locks.iter().skip(1)).enumerate();
     pairs.filter(|(_, (row, guard))| {
@@ -76,8 +77,8 @@ impl HeldLocks {
         }
     }
 
-    /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns the
-    /// newest write of the grants.
+    /// Takes the locks at least up to the last guard, and leaves the others to wait for. Returns
+    /// the newest write of the grants.
     pub(super) async fn take_guarded(
         &self,
         locks: &mut Vec<Lock>,

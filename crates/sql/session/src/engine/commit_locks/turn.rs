@@ -1,7 +1,8 @@
 //! Takes SHARE on a table together with its [turn](keys::change_turn).
 //!
 //! A request never waits for one of the two while it holds the other. The holder of the turn may go
-//! on to write the table, and a writer may go on to create an index, so either order could deadlock.
+//! on to write the table, and a writer may go on to create an index, so either order could
+//! deadlock.
 
 use meridian_sql_executor::{HeldLocks, Waiting};
 use meridian_sql_ir::catalog::keys;

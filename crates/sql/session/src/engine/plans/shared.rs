@@ -1,8 +1,8 @@
 //! The templates that the sessions of a database share within a node.
 //!
-//! Each login user has its own, so tenants neither evict nor pay for each other's. Only a template's
-//! text and validity decide whether it serves a statement. Its key merely keeps sessions that need
-//! different templates from replacing each other's. A hit takes read locks only.
+//! Each login user has its own, so tenants neither evict nor pay for each other's. Only a
+//! template's text and validity decide whether it serves a statement. Its key merely keeps sessions
+//! that need different templates from replacing each other's. A hit takes read locks only.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

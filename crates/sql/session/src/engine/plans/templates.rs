@@ -94,7 +94,8 @@ impl Template {
         Ok(is_equal.then_some(template))
     }
 
-    /// The newest plan that passes a test. That may evaluate expressions, so it runs without the lock.
+    /// The newest plan that passes a test. That may evaluate expressions, so it runs without the
+    /// lock.
     pub(super) fn plan(&self, test: impl Fn(&StatementPlan) -> bool) -> Option<Arc<StatementPlan>> {
         (0..)
             .map_while(|position| self.plans.read().get(position))

@@ -12,6 +12,9 @@
 //! A writer that changes a row's entry also writes the old one, even if it is not there yet. So it
 //! conflicts with a builder that adds this entry concurrently, and with no other.
 //!
+//! The backfill ends at the last row of a step's snapshot. Later rows have entries from their
+//! writers, and a builder that followed them might never catch up.
+//!
 //! Locks only keep the builder from starving: it queues for a row on which it loses again and
 //! again, and for the table before it changes the descriptor.
 //!
@@ -99,36 +102,36 @@ impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
     async fn build(&self, index: Oid, is_background: bool) -> SqlResult<()> {
         let background = is_background.then_some(&self.jobs.indexes);
-        let (mut pace, mut failures) = (Pace::new(self.options.index_rows), 0);
         let runner = OnceLock::new();
-        let mut total = None;
-        let mut begin = Begin::default();
+        let mut work = Work {
+            index,
+            runner: &runner,
+            pace: Pace::new(self.options.index_rows),
+            total: None,
+            is_scanned: false,
+        };
+        let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
-            let work = Work {
-                index,
-                runner: &runner,
-                pace,
-                total,
-            };
             match self.build_step(begin, work).await {
                 Ok(Step::Ended(result)) => return result,
-                Ok(Step::Advanced(job)) => {
-                    (pace, failures) = (pace.advanced(), 0);
+                Ok(Step::Advanced { job, is_scanned }) => {
+                    (work.pace, failures) = (work.pace.advanced(), 0);
+                    work.is_scanned = is_scanned;
                     begin.backs_off = false;
                     if let Some(background) = background {
                         background
                             .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));
                     }
-                    if job.rows_total == 0 && total.is_none() {
-                        total = Some(self.count_rows(job.table).await.unwrap_or(0));
+                    if job.rows_total == 0 && work.total.is_none() {
+                        work.total = Some(self.count_rows(job.table).await.unwrap_or(0));
                     }
                 }
                 Ok(Step::Busy) => self.store.wait().await,
                 Err(error)
                     if error.is_refusal()
-                        || error.code == state::PROGRAM_LIMIT_EXCEEDED && pace.rows != 1 =>
+                        || error.code == state::PROGRAM_LIMIT_EXCEEDED && work.pace.rows != 1 =>
                 {
-                    pace = pace.refused();
+                    work.pace = work.pace.refused();
                     begin = Begin::after(&error);
                 }
                 // A single row exceeds a limit if a value is too long for an index.

@@ -39,6 +39,30 @@ async fn later_writers_pass_the_waiting_last_step() {
 }
 
 #[tokio::test]
+async fn the_last_step_ends_after_a_writer_has_appended_rows() {
+    let script = "
+        c: INSERT INTO large VALUES (5001, 5001); COMMIT
+        a resumes
+        a: SELECT id FROM large WHERE n = 5001 => 5001";
+    waiting_builder().await.run(script).await;
+}
+
+#[tokio::test]
+async fn a_build_outlasts_a_writer_that_keeps_appending() {
+    let sessions = Sessions::read_committed().await;
+    let (writer, builder) = (sessions.client("a"), sessions.client("b"));
+    let append = "INSERT INTO t SELECT max(id) + 1, 0, max(id) + 1 FROM t";
+    let next = format!("COMMIT; BEGIN; {append}");
+    assert_eq!(answer(builder, "SET statement_timeout = '60s'").await, "");
+    assert_eq!(answer(writer, &format!("BEGIN; {append}")).await, "");
+    let write = async { while answer(writer, &next).await.is_empty() {} };
+    tokio::select! {
+        () = write => panic!("the writer has failed"),
+        built = answer(builder, "REINDEX INDEX t_u_key") => assert_eq!(built, ""),
+    }
+}
+
+#[tokio::test]
 async fn later_writers_pass_a_waiting_concurrent_command() {
     let mut sessions = Sessions::read_committed().await;
     for command in [

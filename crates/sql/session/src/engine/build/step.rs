@@ -27,8 +27,8 @@ const WRITERS_MICROS: i64 = 90_000_000_000;
 pub(super) enum Step {
     /// The job is at its end.
     Ended(SqlResult<()>),
-    /// There are more rows.
-    Advanced(Job),
+    /// It has backfilled rows. `is_scanned`: the last ones of its snapshot.
+    Advanced { job: Job, is_scanned: bool },
     /// Another builder has the job.
     Busy,
 }
@@ -51,11 +51,13 @@ pub(super) struct Work<'a> {
     pub(super) pace: Pace,
     /// How many rows there are, if they were counted.
     pub(super) total: Option<u64>,
+    /// Whether the backfill has reached the end of the table in some snapshot.
+    pub(super) is_scanned: bool,
 }
 
 impl Engine {
     /// Backfills the next rows.
-    pub(super) async fn build_step(&self, begin: Begin, work: Work<'_>) -> SqlResult<Step> {
+    pub(super) async fn build_step(&self, begin: Begin, mut work: Work<'_>) -> SqlResult<Step> {
         let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
         if work.pace.is_starving() && lock_next_row(&open, work.index).await? {
@@ -63,7 +65,7 @@ impl Engine {
         }
         let (mut is_locked, mut conflicts) = (false, 0);
         let result = loop {
-            let (step, changed) = match self.write_step(&open, work, rows).await? {
+            let (step, changed) = match self.write_step(&open, work, rows, is_locked).await? {
                 Written::Nothing(step) => break Ok(step),
                 Written::Job(step) => (step, None),
                 Written::Descriptor(step, storage) => (step, Some(storage)),
@@ -76,6 +78,7 @@ impl Engine {
                 }
                 open.lock_for_change(&[storage]).await?;
                 is_locked = true;
+                work.is_scanned = matches!(step, Step::Ended(Ok(())));
             } else {
                 match open.txn.commit().await {
                     // It keeps the lock, for which it may have waited long.
@@ -90,13 +93,20 @@ impl Engine {
         result
     }
 
-    /// The writes of a step that reads so many rows.
-    async fn write_step(&self, open: &TransactionState, work: Work<'_>, rows: u64) -> SqlResult<Written> {
+    /// The writes of a step that reads so many rows. `is_locked`: it holds the table.
+    async fn write_step(
+        &self,
+        open: &TransactionState,
+        work: Work<'_>,
+        rows: u64,
+        is_locked: bool,
+    ) -> SqlResult<Written> {
         let Work {
             index,
             runner,
             pace,
             total,
+            mut is_scanned,
         } = work;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
@@ -122,8 +132,15 @@ impl Engine {
             }
             Some((table, _)) => {
                 job.rows_total = total.unwrap_or(job.rows_total);
-                if !(pace.is_steady() && self.add_batches(table, &mut job, rows).await?) {
+                // Batches are transactions of their own, which would wait for the step's lock.
+                let is_pipelined = pace.is_steady() && !is_locked;
+                if is_scanned {
+                    complete(txn, table, &mut job).await?;
+                } else if !(is_pipelined && self.add_batches(table, &mut job, rows).await?) {
                     self.add_next(open, table, &mut job, rows).await?;
+                }
+                if job.state == JobState::Running {
+                    is_scanned = next_rows(txn, table, &job.position, 1).await?.is_empty();
                 }
                 built = Some(table.storage);
             }
@@ -133,7 +150,7 @@ impl Engine {
         Ok(match (job.result(), built) {
             (Some(result), Some(storage)) => Written::Descriptor(Step::Ended(result), storage),
             (Some(result), None) => Written::Job(Step::Ended(result)),
-            (None, _) => Written::Job(Step::Advanced(job)),
+            (None, _) => Written::Job(Step::Advanced { job, is_scanned }),
         })
     }
 
@@ -150,13 +167,7 @@ impl Engine {
         txn.get(vec![keys::table_version(table.storage)], true).await?;
         let mut rows = next_rows(txn, table, &job.position, limit).await?;
         if rows.is_empty() {
-            job.state = JobState::Done;
-            let mut table = table.clone();
-            if let Some(unused) = table.complete(job.index) {
-                txn.put(keys::dropped_index(table.storage, unused), Bytes::new())
-                    .await?;
-            }
-            return change(txn, table).await;
+            return complete(txn, table, job).await;
         }
         match self.missing_entries(open, table, job.index, &mut rows).await? {
             Ok(entries) => put_all(txn, entries).await?,
@@ -261,6 +272,17 @@ async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
         .take(vec![lock_on(key, LockMode::ForShare)], Vec::new(), waiting)
         .await?;
     Ok(grant.map(|grant| held.note_outdated(grant.newest.0)).is_some())
+}
+
+/// Ends the job, and gives readers the index.
+async fn complete(txn: &dyn Transaction, table: &Table, job: &mut Job) -> SqlResult<()> {
+    job.state = JobState::Done;
+    let mut table = table.clone();
+    if let Some(unused) = table.complete(job.index) {
+        txn.put(keys::dropped_index(table.storage, unused), Bytes::new())
+            .await?;
+    }
+    change(txn, table).await
 }
 
 /// Ends the job and removes the index, because of a permanent error.

@@ -268,6 +268,50 @@ async fn a_writer_from_before_an_index_commits_at_any_moment_of_its_build() {
 }
 
 #[tokio::test]
+async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up() {
+    for (write, commits) in [
+        ("DELETE FROM t WHERE id < 3", true),
+        ("UPDATE t SET a = id + 10 WHERE id < 3", true),
+        ("UPDATE t SET a = 3 - a WHERE id < 3", true),
+        ("UPDATE t SET a = NULL WHERE id = 1", true),
+        ("UPDATE t SET b = 1 WHERE id < 3", true),
+        ("UPDATE t SET id = 9 WHERE id = 1", true),
+        ("INSERT INTO t VALUES (9, 1)", false),
+        (
+            "UPDATE t SET c = 1 WHERE id = 1; INSERT INTO t VALUES (9, 1)",
+            false,
+        ),
+        (
+            "UPDATE t SET c = 1 WHERE id = 1; INSERT INTO t VALUES (9, 1); DELETE FROM t WHERE id = 9",
+            false,
+        ),
+        ("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (9, 2)", false),
+    ] {
+        let cluster = FakeCluster::new();
+        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let writing = engine(store(), 0);
+        let mut user = writing.session("me", &[]).unwrap();
+        let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int);
+            INSERT INTO t VALUES (0, NULL), (1, 1), (2, 2), (3, 3)";
+        run(&mut user, schema).await.unwrap();
+        let create = "CREATE UNIQUE INDEX ASYNC built ON t (a) INCLUDE (b)";
+        run(&mut user, create).await.unwrap();
+        let mut writer = open_writer(&writing, write).await;
+        engine(store(), 1).continue_building().await.unwrap();
+        let valid = "SELECT 1 FROM pg_index WHERE indisvalid AND indexrelid = 'built'::regclass";
+        assert_eq!(run(&mut user, valid).await.unwrap().len(), 1, "{write}");
+        match run(&mut writer, "COMMIT").await {
+            Ok(_) => assert!(commits, "{write}"),
+            Err(error) => assert!(
+                !commits && error.code == state::SERIALIZATION_FAILURE,
+                "{write}: {error}"
+            ),
+        }
+        assert_eq!(writing.verify().await.unwrap(), [""; 0], "{write}");
+    }
+}
+
+#[tokio::test]
 async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
     let cluster = FakeCluster::new();
     let writing = engine(

@@ -3,6 +3,7 @@
 //! Some checks of a commit are coarse, so that they are cheap. If one of them fails, a redo looks
 //! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
 
+mod backfill;
 mod refit;
 
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ pub(super) enum CoarseCheck {
     Markers,
     /// The gate of a table whose locked rows it would write back.
     Gate,
-    /// An entry of a unique index, which may have been dropped.
+    /// An entry of a unique index, which may have been dropped or backfilled.
     Entry,
 }
 
@@ -175,7 +176,11 @@ impl Engine {
                 let floor = keys::storage(key).and_then(|storage| floors.get(&storage));
                 floor.is_some_and(|floor| written_at <= *floor)
             }
-            CoarseCheck::Entry => open.is_derived_key(key),
+            CoarseCheck::Entry if open.is_derived_key(key) => true,
+            CoarseCheck::Entry => {
+                let passed = Box::pin(self.pass_backfill(open, key)).await;
+                logged(passed, "compare the entries of a unique index") == Some(true)
+            }
             CoarseCheck::KeyShare => {
                 // Its statements may also have written the row, or read it under SERIALIZABLE.
                 let since = open.workspace.usage(key).await?.since;

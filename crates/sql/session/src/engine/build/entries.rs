@@ -26,7 +26,7 @@ const MAX_ENTRIES: usize = 8_000;
 impl Engine {
     /// The entries to write for these rows. Leaves those rows out that would make them too many for
     /// one commit of the store. The inner error is about the rows, and is permanent.
-    pub(super) async fn missing_entries(
+    pub(in crate::engine) async fn missing_entries(
         &self,
         open: &TransactionState,
         table: &Table,

@@ -1,0 +1,114 @@
+//! Lets a writer pass the entries that the backfill of a unique index has added for its own rows.
+//!
+//! A row that gives up a key writes it, even if the index lacks it so far. The builder may then add
+//! the entry of the row's committed version, which is the very entry that the write should replace.
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::store::{Transaction, pace};
+use meridian_sql_types::SqlResult;
+
+use crate::engine::Engine;
+use crate::engine::locks::rows_of;
+use crate::engine::transaction::TransactionState;
+
+/// So many written keys of an index are examined along with a refused one. Their floors stay in
+/// memory, so each further key takes a refusal of its own.
+const MAX_KEYS: usize = 10_000;
+/// How many of them are read at once.
+const CHUNK: usize = 250;
+
+impl Engine {
+    /// In a redo: has such keys checked from the present snapshot. Returns whether `refused` is one.
+    pub(super) async fn pass_backfill(&self, open: &TransactionState, refused: &Bytes) -> SqlResult<bool> {
+        let found = keys::storage(refused).and_then(|storage| {
+            let table = open.catalog.table_stored_at(storage)?;
+            let id = keys::index_of(refused)?;
+            Some((table, table.indexes.iter().find(|index| index.id == id)?))
+        });
+        let Some((table, index)) = found else {
+            return Ok(false);
+        };
+        let written = vec![(refused.clone(), own_value(open, refused).await?)];
+        if !self.pass_entries(open, table, index, written).await? {
+            return Ok(false);
+        }
+        let mut rest = keys::entries(table.storage, index.id);
+        for _ in 0..MAX_KEYS / CHUNK {
+            let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? else {
+                break;
+            };
+            self.pass_entries(open, table, index, written).await?;
+        }
+        Ok(true)
+    }
+
+    /// Passes the writes that may replace the committed entries. Returns whether there is one.
+    async fn pass_entries(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        index: &Index,
+        written: Vec<(Bytes, Option<Bytes>)>,
+    ) -> SqlResult<bool> {
+        let (committed, now) = (open.workspace.committed(), open.workspace.snapshot());
+        let wanted: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
+        let stored = committed.get(wanted, false).await?;
+        let mut has_passed = false;
+        for ((key, own), stored) in written.into_iter().zip(stored) {
+            pace(1).await;
+            let Some(stored) = stored else { continue };
+            let holder = row_key(table, index, &stored);
+            if self.may_replace(open, table, index, &key, own, holder).await? {
+                open.workspace.set_floor(key, now.unwrap_or_default());
+                has_passed = true;
+            }
+        }
+        Ok(has_passed)
+    }
+
+    /// Whether writing `own` to a key is right, although the row `holder` has that key by now.
+    async fn may_replace(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        index: &Index,
+        key: &Bytes,
+        own: Option<Bytes>,
+        holder: Bytes,
+    ) -> SqlResult<bool> {
+        // The checks of both rows take the place of the key's, so they must reach as far back.
+        let since = open.workspace.usage(key).await?.since;
+        let mut named = vec![holder.clone()];
+        named.extend(own.as_ref().map(|value| row_key(table, index, value)));
+        for row in named {
+            let usage = open.workspace.usage(&row).await?;
+            if !usage.is_written || usage.since.is_none() || usage.since > since {
+                return Ok(false);
+            }
+        }
+        let Some(row) = own_value(open, &holder).await? else {
+            return Ok(true);
+        };
+        // The holder may have kept its values, and the key was written for a duplicate of it.
+        let mut rows = vec![(holder, row)];
+        let missing = self.missing_entries(open, table, index.oid, &mut rows).await?;
+        Ok(missing.is_ok_and(|entries| {
+            entries
+                .iter()
+                .all(|(needed, value)| needed != key || own.as_ref() == Some(value))
+        }))
+    }
+}
+
+/// What the transaction has written to a key.
+async fn own_value(open: &TransactionState, key: &Bytes) -> SqlResult<Option<Bytes>> {
+    Ok(open.txn.get(vec![key.clone()], false).await?.pop().flatten())
+}
+
+/// The key of the row that an entry's value names.
+fn row_key(table: &Table, index: &Index, value: &[u8]) -> Bytes {
+    [&rows_of(table).0[..], index.split_entry(value).0]
+        .concat()
+        .into()
+}

@@ -312,6 +312,30 @@ async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up
 }
 
 #[tokio::test]
+async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
+    for last in ["DELETE FROM t WHERE id = 1", "UPDATE t SET b = 1 WHERE id = 1"] {
+        let cluster = FakeCluster::new();
+        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let writing = engine(store(), 0);
+        let mut user = writing.session("me", &[]).unwrap();
+        for text in [
+            "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int); INSERT INTO t VALUES (1, 1)",
+            "CREATE UNIQUE INDEX ASYNC built ON t (a) INCLUDE (b)",
+            "SET meridian.read_committed = on",
+            "BEGIN; SAVEPOINT s; ROLLBACK TO s",
+            "UPDATE t SET c = 1 WHERE id = 1; INSERT INTO t VALUES (9, 1)",
+        ] {
+            run(&mut user, text).await.unwrap();
+        }
+        cluster.forget_locks();
+        engine(store(), 1).continue_building().await.unwrap();
+        let ended = run(&mut user, &format!("{last}; COMMIT")).await;
+        assert_eq!(writing.verify().await.unwrap(), [""; 0], "{last}");
+        assert_eq!(ended.unwrap_err().code, state::SERIALIZATION_FAILURE, "{last}");
+    }
+}
+
+#[tokio::test]
 async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
     let cluster = FakeCluster::new();
     let writing = engine(

@@ -29,6 +29,11 @@ impl Engine {
         let Some((table, index)) = found else {
             return Ok(false);
         };
+        // In a complete index, a statement replaces a row's entry without asking who holds it. That
+        // may have been a duplicate, which this transaction wrote during the build.
+        if !index.is_building && open.refined.has_refreshed_catalog {
+            return Ok(false);
+        }
         let written = vec![(refused.clone(), own_value(open, refused).await?)];
         if !self.pass_entries(open, table, index, written).await? {
             return Ok(false);

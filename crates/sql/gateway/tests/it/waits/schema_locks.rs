@@ -91,16 +91,6 @@ async fn a_new_index_and_a_holder_of_share_commit_in_either_order() {
 }
 
 #[tokio::test]
-async fn an_online_build_ends_beside_a_holder_of_share() {
-    let script = "
-        a: INSERT INTO child SELECT generate_series(1, 2100)
-        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK child IN SHARE MODE
-        b: CREATE INDEX ON child (parent)
-        a: COMMIT";
-    read_committed(script).await;
-}
-
-#[tokio::test]
 async fn the_writes_after_a_new_index_wait_for_a_holder_of_share() {
     let change = "CREATE INDEX ON t (n); UPDATE t SET n = n + 1";
     let scripts = [

@@ -299,9 +299,10 @@ async fn as_in_postgresql_calls_wait_for_an_open_change() {
         b: INSERT INTO x DEFAULT VALUES
         a: BEGIN; TRUNCATE x RESTART IDENTITY
         b: BEGIN; SELECT 1 => 1
-        b: INSERT INTO x DEFAULT VALUES RETURNING id => waits
+        b: INSERT INTO x DEFAULT VALUES => waits
         a: COMMIT
-        b resumes => 1";
+        b resumes
+        b: SELECT nextval('x_id_seq') - id FROM x => 1";
     read_committed(script).await;
 }
 

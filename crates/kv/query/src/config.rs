@@ -9,7 +9,8 @@ use serde::Deserialize;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Most open transactions. Further ones are refused with OVERLOADED.
+    /// Most open transactions. Further ones are refused with OVERLOADED. A SQL transaction usually
+    /// counts only once it commits writes, or a read of it is large or has to wait.
     pub max_open_transactions: usize,
     /// Most bytes that all open transactions may hold together: buffered writes, savepoints, open
     /// scans.

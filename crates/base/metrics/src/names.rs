@@ -193,9 +193,9 @@ families! {
         "Times that it could not check something, for example because a node did not answer.";
 
     QUERY_BEGUN: COUNTER "meridian_query_transactions_begun_total" [] QUERY ALWAYS,
-        "Transactions that began.";
+        "Transactions that began at the query processor. Omits most SQL transactions with only small reads.";
     QUERY_OPEN: GAUGE "meridian_query_open_transactions" [] QUERY ALWAYS,
-        "Open transactions.";
+        "Open transactions that count against max_open_transactions. Short SQL ones usually do only at commit.";
     QUERY_SESSIONS: COUNTER "meridian_query_sessions_total" [] QUERY ALWAYS,
         "Sessions that were opened.";
     QUERY_OPEN_SESSIONS: GAUGE "meridian_query_open_sessions" [] QUERY ALWAYS,

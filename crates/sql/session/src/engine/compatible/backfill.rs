@@ -19,7 +19,8 @@ const MAX_KEYS: usize = 10_000;
 const CHUNK: usize = 250;
 
 impl Engine {
-    /// In a redo: has such keys checked from the present snapshot. Returns whether `refused` is one.
+    /// In a redo: has such keys checked from the present snapshot. Returns whether `refused` is
+    /// one.
     pub(super) async fn pass_backfill(&self, open: &TransactionState, refused: &Bytes) -> SqlResult<bool> {
         let found = keys::storage(refused).and_then(|storage| {
             let table = open.catalog.table_stored_at(storage)?;

@@ -78,6 +78,8 @@ struct Callee {
 enum CallKind {
     /// `nextval` in this generation. After a restart, the sequence hands its results out again.
     Next(u32),
+    /// The same in a generation that the transaction has begun.
+    NextPending(u32),
     /// `setval` of the position that all use. It has taken effect, whatever generation follows.
     SetShared { is_called: bool },
     /// `setval` of the transaction's own position, which each run must set.
@@ -121,6 +123,18 @@ impl SequenceCalls {
             false => series.first += series.step,
         }
         Some(value)
+    }
+
+    /// An earlier result of `nextval` that the catalog's generation has not voided. It can be of a
+    /// later generation, which was committed after the snapshot.
+    fn repeat_next(&mut self, sequence: &Sequence) -> Option<Next> {
+        let callee = |generation| Callee::new(sequence, CallKind::Next(generation));
+        let mut valid = self.earlier.range(callee(sequence.generation)..=callee(u32::MAX));
+        let generation = valid.find_map(|(known, series)| match known.kind {
+            CallKind::Next(generation) if !series.is_empty() => Some(generation),
+            _ => None,
+        })?;
+        Some(Next::Shared(self.repeat(callee(generation))?, generation))
     }
 
     /// Whether an earlier run has set this value, after those that this run has repeated. If not,
@@ -226,21 +240,25 @@ impl ExecutionContext {
     }
 
     async fn nextval(&self, sequence: &Sequence, context: &Context) -> SqlResult<i64> {
-        let mut callee = Callee::new(sequence, CallKind::Next(sequence.generation));
+        let mut callee = Callee::new(sequence, CallKind::NextPending(sequence.generation));
         let pending = self.transaction.pending_sequences.get(sequence);
         let earlier = match pending {
             // An earlier value may have come from a private position, which this run must reach.
             Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => None,
-            _ => self.sequence_calls().repeat(callee),
+            Some(_) => {
+                let value = self.sequence_calls().repeat(callee);
+                value.map(|value| Next::Shared(value, sequence.generation))
+            }
+            None => self.sequence_calls().repeat_next(sequence),
         };
         let next = match (earlier, pending) {
-            (Some(value), _) => Next::Shared(value),
+            (Some(next), _) => next,
             (None, Some(Pending::Private(position))) => Next::Private(position.next(sequence)?),
             (None, _) => {
                 let is_ordered = context.settings.is_on("meridian.ordered_sequences");
                 let seen = self.sequence_version(sequence, is_ordered).await?;
                 let rows = self.sequence_calls().rows;
-                let mut request = Request {
+                let request = Request {
                     seen,
                     pending,
                     is_ordered,
@@ -251,17 +269,18 @@ impl ExecutionContext {
                 let (blocks, store) = (&self.session.sequences, &self.session.store);
                 let mut next = blocks.next(store, sequence, request).await;
                 if next.as_ref().is_err_and(|error| is_closed(error, sequence)) {
-                    next = Box::pin(self.next_after_gate(sequence, &mut request, context)).await;
-                }
-                if pending.is_none() {
-                    // A run in the catalog of the awaited change must not skip the value.
-                    callee.kind = CallKind::Next(request.seen.generation);
+                    next = Box::pin(self.next_after_gate(sequence, request, context)).await;
                 }
                 next?
             }
         };
         let value = match next {
-            Next::Shared(value) => value,
+            Next::Shared(value, generation) => {
+                if pending.is_none() {
+                    callee.kind = CallKind::Next(generation);
+                }
+                value
+            }
             Next::Private(value) => {
                 let pending = Pending::Private(Position::after(value));
                 self.transaction.pending_sequences.insert(sequence, pending);
@@ -295,7 +314,7 @@ impl ExecutionContext {
             let (blocks, store) = (&self.session.sequences, &*self.session.store);
             let mut set = blocks.set(store, sequence, position, Gate::Unknown).await;
             if set.as_ref().is_err_and(|error| is_closed(error, sequence)) {
-                let gate = self.await_gate(sequence, context).await?;
+                let (gate, _) = self.await_gate(sequence, context).await?;
                 set = blocks.set(store, sequence, position, gate).await;
                 self.leave_gate(sequence).await;
             }

@@ -81,8 +81,8 @@ pub(super) struct Request {
 
 /// A result of `nextval`.
 pub(super) enum Next {
-    /// The position that all transactions use has moved past it.
-    Shared(i64),
+    /// The position that all transactions use has moved past it, in this generation.
+    Shared(i64, u32),
     /// That position has not moved, so the transaction must keep its own.
     Private(i64),
 }
@@ -212,9 +212,9 @@ impl Sequences {
             && number.is_none_or(|number| number < block.ordered_calls)
             && block.serves(seen, altered)
         {
-            let value = block.advance();
+            let next = Next::Shared(block.advance(), block.version.generation);
             if is_ordered || altered.is_some() {
-                return Ok(Next::Shared(value));
+                return Ok(next);
             }
             if stock.demand.take_surplus() && block.left() > usual_block(sequence) {
                 let ahead = stock.ahead.take().await;
@@ -223,7 +223,7 @@ impl Sequences {
             } else if block.take_low_water() {
                 stock.ahead = Ahead::request(store, sequence, *block, [None; 2], size(&stock.demand));
             }
-            return Ok(Next::Shared(value));
+            return Ok(next);
         }
         let wanted = size(&stock.demand);
         let old = stock.take().await;
@@ -240,7 +240,7 @@ impl Sequences {
             };
             let mut block = record.reserve(altered, size)?;
             block.ordered_calls = shared.ordered_calls.load(Ordering::SeqCst);
-            Ok((Next::Shared(block.last), Some(block)))
+            Ok((Next::Shared(block.last, block.version.generation), Some(block)))
         };
         // Boxed, because every call would otherwise allocate and move its large future.
         let reserved = Box::pin(Record::change(&**store, sequence, gate, reserve)).await;

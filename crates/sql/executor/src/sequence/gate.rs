@@ -12,7 +12,7 @@ use meridian_sql_ir::catalog::{Catalog, Sequence, keys};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
-use meridian_types::{Lock, LockMode};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use super::blocks::{CONCURRENT_RELEASES, Next, Request};
 use super::pending::{Pending, PendingSequences};
@@ -69,42 +69,50 @@ impl PendingSequences {
 }
 
 impl ExecutionContext {
-    /// Repeats a call that has met the gate. Updates the version in its request.
+    /// Repeats a call that has met the gate.
     pub(super) async fn next_after_gate(
         &self,
         sequence: &Sequence,
-        request: &mut Request,
+        mut request: Request,
         context: &Context,
     ) -> SqlResult<Next> {
         let store = &self.session.store;
-        request.gate = self.await_gate(sequence, context).await?;
+        let (gate, changed_at) = self.await_gate(sequence, context).await?;
+        request.gate = gate;
         if request.gate == Gate::Passed {
-            return self.session.sequences.next(store, sequence, *request).await;
+            return self.session.sequences.next(store, sequence, request).await;
         }
-        let record = Record::read(&**store, sequence.oid).await?;
+        let record = Record::read_after(&**store, sequence.oid, changed_at).await?;
         request.seen = record.ok_or_else(|| dropped(sequence))?.version();
         self.sequence_calls().renew_version(sequence.oid, request.seen);
-        let next = self.session.sequences.next(store, sequence, *request).await;
+        let next = self.session.sequences.next(store, sequence, request).await;
         self.leave_gate(sequence).await;
         next
     }
 
     /// Waits until the transaction may use a sequence, and keeps the gate open if it has queued.
-    pub(super) async fn await_gate(&self, sequence: &Sequence, context: &Context) -> SqlResult<Gate> {
+    /// It then returns the timestamp of the last change too, whose locks end before it is visible.
+    pub(super) async fn await_gate(
+        &self,
+        sequence: &Sequence,
+        context: &Context,
+    ) -> SqlResult<(Gate, Option<u64>)> {
         // A rehearsal cannot wait, so it leaves the call to its statement.
         if self.locking.locks_writes && self.locking.snapshot.is_none() {
             return Err(closed(sequence));
         }
         if self.may_pass_gate(sequence) {
-            return Ok(Gate::Passed);
+            return Ok((Gate::Passed, None));
         }
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let (held, lock) = (
             &self.transaction.held,
             gate_lock(sequence, LockMode::RowExclusive),
         );
-        held.take(vec![lock], Vec::new(), Waiting::of(context)).await?;
-        Ok(Gate::Open)
+        let watched = vec![KeyRange::point(Key(keys::descriptor(sequence.oid)))];
+        let grant = held.take(vec![lock], watched, Waiting::of(context)).await?;
+        let newest = grant.map(|grant| grant.newest.0);
+        Ok((Gate::Open, newest.filter(|newest| *newest > 0)))
     }
 
     pub(super) async fn leave_gate(&self, sequence: &Sequence) {

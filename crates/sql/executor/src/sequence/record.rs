@@ -86,7 +86,20 @@ impl Record {
         if let Some(found) = store.read(Self::keys(oid), None).await? {
             return Self::decode(oid, &found.values);
         }
-        let txn = store.begin(Begin::default()).await?;
+        Self::read_after(store, oid, None).await
+    }
+
+    /// The same, with the commits up to a timestamp, which may lie in the future.
+    pub(super) async fn read_after(
+        store: &dyn Store,
+        oid: Oid,
+        min_start: Option<u64>,
+    ) -> SqlResult<Option<Self>> {
+        let begin = Begin {
+            min_start,
+            ..Begin::default()
+        };
+        let txn = store.begin(begin).await?;
         let values = txn.get(Self::keys(oid), false).await?;
         txn.rollback().await;
         Self::decode(oid, &values)

@@ -85,7 +85,7 @@ impl ExecutionContext {
             now: self.now(),
         };
         let next = self.session.sequences.next(store, &counter, request);
-        let (Next::Shared(number) | Next::Private(number)) = next.await?;
+        let (Next::Shared(number, _) | Next::Private(number)) = next.await?;
         Ok(value(*known.get_or_init(|| number)))
     }
 }

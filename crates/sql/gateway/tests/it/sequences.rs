@@ -299,10 +299,9 @@ async fn as_in_postgresql_calls_wait_for_an_open_change() {
         b: INSERT INTO x DEFAULT VALUES
         a: BEGIN; TRUNCATE x RESTART IDENTITY
         b: BEGIN; SELECT 1 => 1
-        b: INSERT INTO x DEFAULT VALUES => waits
+        b: INSERT INTO x DEFAULT VALUES RETURNING id => waits
         a: COMMIT
-        b resumes
-        b: SELECT nextval('x_id_seq') - id FROM x => 1";
+        b resumes => 1";
     read_committed(script).await;
 }
 
@@ -317,5 +316,23 @@ async fn as_in_postgresql_an_earlier_user_does_not_wait_for_a_restart() {
         c: SELECT nextval('s') => waits
         a: COMMIT
         c resumes => 100";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_wait_at_the_gate_hides_no_void_value() {
+    let script = "
+        a: CREATE SEQUENCE s; CREATE SEQUENCE pause START 7; CREATE TABLE x (id bigint PRIMARY KEY)
+        c: SELECT nextval('s') => 1
+        b: SELECT setval('s', 500) => 500
+        b: BEGIN; ALTER SEQUENCE pause RESTART
+        c: BEGIN; SELECT 1 => 1
+        c: INSERT INTO x VALUES (nextval('s')), (nextval('pause')), (nextval('s')) => waits
+        a: BEGIN; ALTER SEQUENCE s RESTART 100
+        b: ROLLBACK
+        c waits for a
+        a: COMMIT
+        c resumes
+        c: SELECT array_agg(id ORDER BY id) FROM x => {7,100,101}";
     read_committed(script).await;
 }

@@ -104,7 +104,7 @@ impl ExecutionContext {
         if skipped.is_empty() {
             return Ok(());
         }
-        let NeededLocks { locks, watched } = self.needed_locks(is_shared).unwrap_or_default();
+        let NeededLocks { locks, watched } = self.needed_locks(env, is_shared).unwrap_or_default();
         let mark = self.transaction.held.mark();
         let written = self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env);
         // Skipped rows are often busy ones, whose updates would restart each attempt.

@@ -120,6 +120,7 @@ impl ExecutionContext {
             .collect();
         self.transaction.held.retain_uncovered(&mut earlier, Tenure::Firm);
         if !earlier.is_empty() {
+            self.add_sequence_locks(&mut earlier, &env.catalog);
             earlier.append(locks);
             *locks = earlier;
             watched.extend_from_slice(&noted.watched);
@@ -224,7 +225,7 @@ impl ExecutionContext {
     }
 
     /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.
-    pub fn needed_locks(&self, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
+    pub fn needed_locks(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
         let noted = self.statement.write_locks.lock();
         if noted.tables.iter().any(|table| table.has_overflowed) {
             return None;
@@ -232,6 +233,7 @@ impl ExecutionContext {
         let mut locks = noted.locks.clone();
         self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         retain_shared(&mut locks, is_shared);
+        self.add_sequence_locks(&mut locks, &env.catalog);
         let watched = noted.watched.clone();
         Some(NeededLocks { locks, watched })
     }
@@ -275,6 +277,7 @@ impl ExecutionContext {
         if locks.is_empty() {
             return Ok(());
         }
+        self.add_sequence_locks(&mut locks, &env.catalog);
         let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched));
         let _shown = env.context.backend.show_wait(wait_event(&locks));
         let grant = self.take(locks, watched, waiting, is_awaited).await?;

@@ -4,9 +4,10 @@
 //! restart then voids all blocks. The commit of a reservation checks the gate, so the lock refuses
 //! it (R24). Only then does the caller queue, in its own session, so that deadlocks are found.
 //!
-//! A transaction that has used the sequence passes. In PostgreSQL the change would have waited for
-//! it, so a wait in the other direction could be a false deadlock.
+//! A transaction that has used the sequence passes, because the change is to wait for it. If it
+//! writes the table that owns the sequence, it holds the [key of users](users_key) for that.
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{Catalog, Sequence, keys};
 use meridian_sql_types::backends::WaitEvent;
@@ -18,7 +19,7 @@ use super::blocks::{CONCURRENT_RELEASES, Next, Request};
 use super::pending::{Pending, PendingSequences};
 use super::record::{Record, dropped};
 use crate::locks::lock_on;
-use crate::{ExecutionContext, SessionScope, Waiting};
+use crate::{ExecutionContext, SessionScope, Tenure, Waiting};
 
 /// What a caller knows about the gate.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,7 +45,29 @@ fn gate_lock(sequence: &Sequence, mode: LockMode) -> Lock {
     lock_on(keys::sequence_gate(sequence.oid), mode)
 }
 
+/// A key that is only locked: in ROW SHARE by the users of a sequence, and briefly by a change that
+/// waits for them. It lies below the turn of the owning table, so it needs no request of its own.
+fn users_key(storage: u32, sequence: Oid) -> Bytes {
+    keys::lock_marker(storage, u64::MAX - 2 - u64::from(sequence.0))
+}
+
+/// The storage id of the table that owns a sequence.
+fn owner(catalog: &Catalog, sequence: Oid) -> Option<u32> {
+    let (table, _) = catalog.sequence(sequence)?.owned_by?;
+    Some(catalog.table(table)?.storage)
+}
+
 impl PendingSequences {
+    /// The locks that wait for the users of these sequences. `has_writers`: whether others may be
+    /// writing the table with this storage id.
+    pub fn against_users(catalog: &Catalog, changed: &[Oid], has_writers: impl Fn(u32) -> bool) -> Vec<Lock> {
+        let lock = |oid: &Oid| {
+            let storage = owner(catalog, *oid).filter(|storage| has_writers(*storage))?;
+            Some(lock_on(users_key(storage, *oid), LockMode::Exclusive))
+        };
+        changed.iter().filter_map(lock).collect()
+    }
+
     /// Voids the blocks of those of these locked sequences that the transaction has restarted.
     /// Other changes repeat no value, and must leave no gap.
     pub async fn void_restarted(
@@ -69,6 +92,24 @@ impl PendingSequences {
 }
 
 impl ExecutionContext {
+    /// Adds the locks of used sequences to a request for rows of the tables that own them.
+    pub(crate) fn add_sequence_locks(&self, locks: &mut Vec<Lock>, catalog: &Catalog) {
+        let held = &self.transaction.held;
+        for oid in held.used_sequences.lock().iter() {
+            let Some(storage) = owner(catalog, *oid) else {
+                continue;
+            };
+            let is_row = |lock: &Lock| {
+                lock.mode >= LockMode::ForNoKeyUpdate && keys::storage(&lock.key.0) == Some(storage)
+            };
+            if let Some(at) = locks.iter().position(is_row) {
+                let mut wanted = vec![lock_on(users_key(storage, *oid), LockMode::RowShare)];
+                held.retain_uncovered(&mut wanted, Tenure::Firm);
+                locks.splice(at..at, wanted);
+            }
+        }
+    }
+
     /// Repeats a call that has met the gate.
     pub(super) async fn next_after_gate(
         &self,

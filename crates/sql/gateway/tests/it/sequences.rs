@@ -336,3 +336,21 @@ async fn a_wait_at_the_gate_hides_no_void_value() {
         c: SELECT array_agg(id ORDER BY id) FROM x => {7,100,101}";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn as_in_postgresql_a_restart_waits_for_open_inserts() {
+    let script = "
+        a: CREATE TABLE x (id serial PRIMARY KEY)
+        c: BEGIN; INSERT INTO x DEFAULT VALUES RETURNING id => 1
+        a: ALTER SEQUENCE x_id_seq RESTART 100 => waits
+        b: SELECT nextval('x_id_seq') => waits
+        c: INSERT INTO x DEFAULT VALUES RETURNING id => 2
+        c: COMMIT
+        a resumes
+        b resumes => 100
+        c: BEGIN; INSERT INTO x VALUES (50)
+        a: ALTER SEQUENCE x_id_seq RESTART 200
+        c: INSERT INTO x DEFAULT VALUES RETURNING id => 200
+        c: COMMIT";
+    read_committed(script).await;
+}

@@ -12,7 +12,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event};
+use meridian_sql_executor::{
+    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event,
+};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::{Context, Oid, SqlResult};
@@ -171,10 +173,20 @@ impl TransactionState {
         let grant = take_for_change(held, locks, watched, waiting, is_concurrent).await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
-        } else if let Some(session) = self.session.get().filter(|_| self.locks_writes()) {
-            // Nobody can tell whether a call came before or during an autocommit statement.
+            return Ok(());
+        }
+        let has_writers = |storage| self.strong_mode(storage).is_none();
+        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
+        // Nobody can tell whether a call came before or during a brief autocommit statement.
+        let may_last = self.locks_writes() || !users.is_empty();
+        if let Some(session) = self.session.get().filter(|_| may_last) {
             let pending = &self.scope.pending_sequences;
             pending.void_restarted(session, &self.catalog, sequences).await?;
+        }
+        // New users wait at the gate by now. Those who pass it must not wait for these locks.
+        for lock in users {
+            held.take(vec![lock.clone()], Vec::new(), waiting).await?;
+            held.release(&[lock], 0).await;
         }
         Ok(())
     }

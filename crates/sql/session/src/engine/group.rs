@@ -90,7 +90,10 @@ impl EngineSession {
         {
             return Ok(());
         }
-        let Some(own) = frame.run.needed_locks(|storage| open.is_open_to_others(storage)) else {
+        let Some(own) = frame
+            .run
+            .needed_locks(&frame.env, |storage| open.is_open_to_others(storage))
+        else {
             return Ok(());
         };
         let skipping = open.may_skip_grants().then_some(&*plan.plan);

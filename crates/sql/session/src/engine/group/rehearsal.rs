@@ -114,7 +114,7 @@ impl<'a> Rehearsal<'a> {
                 .push(takes_values.then(|| frame.run.take_effects()));
             let needed = frame
                 .run
-                .needed_locks(|storage| self.open.is_open_to_others(storage));
+                .needed_locks(&frame.env, |storage| self.open.is_open_to_others(storage));
             let Some(needed) = needed.filter(|needed| result.is_ok() && needed.size() <= room) else {
                 rehearsed.locks.push(NeededLocks::default());
                 return result;

@@ -6,6 +6,8 @@
 //!
 //! A transaction that has used the sequence passes, because the change is to wait for it. If it
 //! writes the table that owns the sequence, it holds the [key of users](users_key) for that.
+//! It may go on to change the sequence itself, so changes share the gate, and exclude each other
+//! only after that wait.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -164,7 +166,7 @@ impl ExecutionContext {
     fn may_pass_gate(&self, sequence: &Sequence) -> bool {
         let held = &self.transaction.held;
         self.locking.snapshot.is_none()
-            || held.has(&gate_lock(sequence, LockMode::ShareRowExclusive))
+            || held.has(&gate_lock(sequence, LockMode::Share))
             || held.used_sequences.lock().contains(&sequence.oid)
     }
 }

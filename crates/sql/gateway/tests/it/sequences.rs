@@ -354,3 +354,26 @@ async fn as_in_postgresql_a_restart_waits_for_open_inserts() {
         c: COMMIT";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn as_in_postgresql_an_awaited_user_changes_the_sequence_first() {
+    for change in ["ALTER SEQUENCE x_id_seq RESTART", "TRUNCATE x RESTART IDENTITY"] {
+        let script = format!(
+            "a: CREATE TABLE x (id serial PRIMARY KEY)
+             c: BEGIN; INSERT INTO x DEFAULT VALUES
+             a: BEGIN; ALTER SEQUENCE x_id_seq RESTART 100 => waits
+             b: SELECT nextval('x_id_seq') => waits
+             c: {change}; SELECT nextval('x_id_seq') => 1
+             c: COMMIT
+             a resumes
+             a: COMMIT
+             b resumes => 100
+             a: BEGIN; ALTER SEQUENCE x_id_seq INCREMENT 10
+             c: {change} => waits
+             a: COMMIT
+             c resumes
+             c: SELECT nextval('x_id_seq'), nextval('x_id_seq') => 1|11"
+        );
+        read_committed(&script).await;
+    }
+}

@@ -163,9 +163,20 @@ impl TransactionState {
                 watched.push(KeyRange::new(Key(start), Key(end)));
             }
         }
+        let has_writers = |storage| {
+            self.strong_mode(storage).is_none()
+                && !locks.contains(&table_lock(storage, LockMode::AccessExclusive))
+        };
+        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
+        let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
-            locks.push(lock_on(keys::sequence_gate(*oid), LockMode::ShareRowExclusive));
-            watched.push(KeyRange::point(Key(keys::descriptor(*oid))));
+            locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));
+            turns.push(sequence_turn(*oid));
+            descriptors.push(KeyRange::point(Key(keys::descriptor(*oid))));
+        }
+        watched.extend_from_slice(&descriptors);
+        if users.is_empty() {
+            locks.append(&mut turns);
         }
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
@@ -175,8 +186,6 @@ impl TransactionState {
             held.note_outdated(grant.newest.0);
             return Ok(());
         }
-        let has_writers = |storage| self.strong_mode(storage).is_none();
-        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
         // Nobody can tell whether a call came before or during a brief autocommit statement.
         let may_last = self.locks_writes() || !users.is_empty();
         if let Some(session) = self.session.get().filter(|_| may_last) {
@@ -187,6 +196,12 @@ impl TransactionState {
         for lock in users {
             held.take(vec![lock.clone()], Vec::new(), waiting).await?;
             held.release(&[lock], 0).await;
+        }
+        if !turns.is_empty()
+            && let Some(grant) = held.take(turns, descriptors, waiting).await?
+            && grant.newest.0 > snapshot
+        {
+            held.note_outdated(grant.newest.0);
         }
         Ok(())
     }
@@ -287,6 +302,12 @@ impl TransactionState {
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }
     }
+}
+
+/// The lock by which the changes of a sequence exclude each other. Its key is never written.
+fn sequence_turn(oid: Oid) -> Lock {
+    let key = [&keys::sequence(oid)[..], b"t"].concat();
+    lock_on(key.into(), LockMode::ShareUpdateExclusive)
 }
 
 /// Whether a lock is on a gate, a turn or the catalog. The holder of a table may need these, so

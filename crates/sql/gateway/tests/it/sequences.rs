@@ -299,10 +299,9 @@ async fn as_in_postgresql_calls_wait_for_an_open_change() {
         b: INSERT INTO x DEFAULT VALUES
         a: BEGIN; TRUNCATE x RESTART IDENTITY
         b: BEGIN; SELECT 1 => 1
-        b: INSERT INTO x DEFAULT VALUES => waits
+        b: INSERT INTO x DEFAULT VALUES RETURNING id => waits
         a: COMMIT
-        b resumes
-        b: SELECT nextval('x_id_seq') - id FROM x => 1";
+        b resumes => 1";
     read_committed(script).await;
 }
 
@@ -318,4 +317,63 @@ async fn as_in_postgresql_an_earlier_user_does_not_wait_for_a_restart() {
         a: COMMIT
         c resumes => 100";
     read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_wait_at_the_gate_hides_no_void_value() {
+    let script = "
+        a: CREATE SEQUENCE s; CREATE SEQUENCE pause START 7; CREATE TABLE x (id bigint PRIMARY KEY)
+        c: SELECT nextval('s') => 1
+        b: SELECT setval('s', 500) => 500
+        b: BEGIN; ALTER SEQUENCE pause RESTART
+        c: BEGIN; SELECT 1 => 1
+        c: INSERT INTO x VALUES (nextval('s')), (nextval('pause')), (nextval('s')) => waits
+        a: BEGIN; ALTER SEQUENCE s RESTART 100
+        b: ROLLBACK
+        c waits for a
+        a: COMMIT
+        c resumes
+        c: SELECT array_agg(id ORDER BY id) FROM x => {7,100,101}";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn as_in_postgresql_a_restart_waits_for_open_inserts() {
+    let script = "
+        a: CREATE TABLE x (id serial PRIMARY KEY)
+        c: BEGIN; INSERT INTO x DEFAULT VALUES RETURNING id => 1
+        a: ALTER SEQUENCE x_id_seq RESTART 100 => waits
+        b: SELECT nextval('x_id_seq') => waits
+        c: INSERT INTO x DEFAULT VALUES RETURNING id => 2
+        c: COMMIT
+        a resumes
+        b resumes => 100
+        c: BEGIN; INSERT INTO x VALUES (50)
+        a: ALTER SEQUENCE x_id_seq RESTART 200
+        c: INSERT INTO x DEFAULT VALUES RETURNING id => 200
+        c: COMMIT";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn as_in_postgresql_an_awaited_user_changes_the_sequence_first() {
+    for change in ["ALTER SEQUENCE x_id_seq RESTART", "TRUNCATE x RESTART IDENTITY"] {
+        let script = format!(
+            "a: CREATE TABLE x (id serial PRIMARY KEY)
+             c: BEGIN; INSERT INTO x DEFAULT VALUES
+             a: BEGIN; ALTER SEQUENCE x_id_seq RESTART 100 => waits
+             b: SELECT nextval('x_id_seq') => waits
+             c: {change}; SELECT nextval('x_id_seq') => 1
+             c: COMMIT
+             a resumes
+             a: COMMIT
+             b resumes => 100
+             a: BEGIN; ALTER SEQUENCE x_id_seq INCREMENT 10
+             c: {change} => waits
+             a: COMMIT
+             c resumes
+             c: SELECT nextval('x_id_seq'), nextval('x_id_seq') => 1|11"
+        );
+        read_committed(&script).await;
+    }
 }

@@ -164,7 +164,9 @@ impl State {
             return false;
         };
         if self.spare.contains(&hold.number) {
-            hold.number = self.spare.end;
+            // A request that backs off releases what it has taken since its mark, and this too.
+            hold.number = self.next;
+            self.next += 1;
         }
         hold.serves(tenure)
     }
@@ -269,7 +271,6 @@ impl HeldLocks {
     pub fn restart_statement(&self, mark: usize) {
         let state = &mut *self.state.lock();
         state.spare = mark..state.next;
-        state.next += 1;
     }
 
     /// Releases those that its last attempt has not asked for. Tentative ones are asked for once.

@@ -234,3 +234,20 @@ async fn an_autocommit_deletion_waits_without_its_row_and_its_guard() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn a_restarted_statement_waits_for_a_guard_without_its_row() {
+    // The first attempt locks row 7 as a new key, which needs no guard.
+    let script = "
+        a: BEGIN; INSERT INTO t VALUES (7)
+        c: BEGIN; INSERT INTO t VALUES (6)
+        b: BEGIN; INSERT INTO t VALUES (6), (7) ON CONFLICT (id) DO UPDATE SET u = 7 => waits
+        a: COMMIT
+        a: BEGIN; INSERT INTO child VALUES (1, 7)
+        c: ROLLBACK
+        b waits for a
+        a: UPDATE t SET n = 70 WHERE id = 7; COMMIT
+        b resumes
+        b: COMMIT; SELECT n + u FROM t WHERE id = 7 => 77";
+    read_committed(script).await;
+}

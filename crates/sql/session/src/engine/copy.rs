@@ -6,6 +6,7 @@ mod format;
 mod input;
 mod lines;
 mod output;
+mod whole;
 
 use std::sync::Arc;
 
@@ -315,6 +316,7 @@ impl EngineSession {
         let shown = show(&frame, "COPY FROM", table.oid, "writing");
         let has_triggers = !table.triggers.is_empty();
         let target = CopyTable {
+            name: name.clone(),
             table,
             positions,
             filter: filter.cloned(),
@@ -364,6 +366,7 @@ impl EngineSession {
             .main_modify()
             .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
         {
+            copy.target = Some(target).filter(|_| !is_large);
             return Ok(());
         }
         let Some(table) = open.begin_bulk_load(&target.table, is_large).await? else {
@@ -406,7 +409,7 @@ impl EngineSession {
         if is_large {
             self.try_bulk_load(true).await?;
         }
-        if !is_large && !is_last {
+        if !is_large && (!is_last || self.can_restart_copy()) {
             return Ok(());
         }
         for _ in 0..MAX_REPETITIONS {
@@ -469,13 +472,23 @@ impl EngineSession {
             )),
             None => self.copy_read(&[], true).await,
         };
-        let copy = self.copy.take().ok_or_else(no_copy)?;
+        let can_restart = self.can_restart_copy();
+        let mut copy = self.copy.take().ok_or_else(no_copy)?;
         read?;
-        copy.frame.run.end_postponing(&copy.frame.env).await?;
-        self.lock_writes(&copy.frame).await?;
+        if can_restart {
+            Box::pin(self.copy_whole(&mut copy)).await?;
+        } else {
+            self.end_copied_rows(&copy.frame).await?;
+        }
         self.keep_loaded(&copy).await?;
         self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))
+    }
+
+    /// After the last row: runs the checks and the AFTER triggers, and takes the locks.
+    async fn end_copied_rows(&mut self, frame: &Frame) -> SqlResult<()> {
+        frame.run.end_postponing(&frame.env).await?;
+        self.lock_writes(frame).await
     }
 
     /// Keeps the transaction replayable although the data was sent once, if it has no other effect

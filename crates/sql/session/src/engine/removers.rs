@@ -1,4 +1,4 @@
-//! Under READ COMMITTED, COPY and deferred checks wait for the remover of a duplicate key, like
+//! Under READ COMMITTED, a long COPY and deferred checks wait for the remover of an obstacle, like
 //! other statements. But they cannot restart as a whole, so they repeat only what has failed.
 
 use meridian_sql_executor::{ConstraintModes, Effects};

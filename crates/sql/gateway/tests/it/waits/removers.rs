@@ -76,3 +76,59 @@ async fn copy_waits_for_a_deletion() {
         assert_eq!(answer(c, "SELECT id FROM t ORDER BY id").await, "1 2 3 4 9");
     }
 }
+
+/// Lets `b` copy rows into a table, and commits `a` when `b` waits. Returns the count or SQLSTATE.
+async fn copy_until_commit(sessions: &Sessions, table: &str, data: String) -> String {
+    let [a, b, c] = ["a", "b", "c"].map(|name| sessions.client(name));
+    let pid = answer(b, "SELECT pg_backend_pid()").await;
+    let is_blocked = format!("SELECT cardinality(pg_blocking_pids({pid}))");
+    let statement = format!("COPY {table} FROM STDIN");
+    let copy = async {
+        let mut sink = Box::pin(b.copy_in(statement.as_str()).await.unwrap());
+        sink.send(Bytes::from(data)).await.unwrap();
+        sink.as_mut().finish().await
+    };
+    let commit = async {
+        eventually(c, &is_blocked, "1").await;
+        a.batch_execute("COMMIT").await.unwrap();
+    };
+    match tokio::join!(copy, commit).0 {
+        Ok(count) => count.to_string(),
+        Err(error) => error.code().unwrap().code().to_owned(),
+    }
+}
+
+#[tokio::test]
+async fn a_short_copy_restarts_with_its_triggers_and_checks() {
+    let mut sessions = Sessions::read_committed().await;
+    let schema = "
+        a: CREATE TABLE fired (id serial); CREATE TABLE d (u int UNIQUE DEFERRABLE); INSERT INTO d VALUES (1)
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fired DEFAULT VALUES; RETURN NEW; END'
+        a: CREATE TRIGGER t1 BEFORE INSERT ON t EXECUTE FUNCTION f()
+        a: CREATE TRIGGER t2 BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()
+        a: CREATE TRIGGER t3 AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()";
+    sessions.run(schema).await;
+    for (change, table, data, result) in [
+        ("DELETE FROM t WHERE id = 1", "t (id)", "9\n1\n", "2"),
+        ("DELETE FROM d", "d", "1\n", "1"),
+        ("INSERT INTO child VALUES (1)", "child", "1\t2\n", "23505"),
+        ("DELETE FROM t WHERE id = 3", "child", "2\t3\n", "23503"),
+    ] {
+        sessions.run(&format!("a: BEGIN; {change}\nb: BEGIN")).await;
+        assert_eq!(
+            copy_until_commit(&sessions, table, data.to_owned()).await,
+            result,
+            "{change}"
+        );
+        sessions.run("b: COMMIT").await;
+    }
+    sessions.run("a: SELECT count(*) FROM fired => 5").await;
+}
+
+#[tokio::test]
+async fn a_long_copy_repeats_the_batch_of_a_deleted_duplicate() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run("a: BEGIN; DELETE FROM t WHERE id = 4").await;
+    let ids: Vec<String> = (4..1_204).map(|id| format!("{id}\n")).collect();
+    assert_eq!(copy_until_commit(&sessions, "t (id)", ids.concat()).await, "1200");
+}

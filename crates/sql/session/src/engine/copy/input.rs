@@ -8,7 +8,7 @@ use meridian_sql_executor::ExecutionContext;
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
-use meridian_sql_parser::ast::Expr;
+use meridian_sql_parser::ast::{Expr, QualifiedName};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::Notice;
@@ -27,6 +27,7 @@ const KEPT_BYTES: usize = 1 << 20;
 
 /// A table whose bulk load has not begun yet.
 pub(super) struct CopyTable {
+    pub(super) name: QualifiedName,
     pub(super) table: Arc<Table>,
     /// The positions of the columns.
     pub(super) positions: Vec<usize>,

@@ -1,0 +1,71 @@
+//! Under READ COMMITTED, a COPY of less than one batch waits and restarts like an INSERT, because
+//! all its rows are still in memory.
+
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::Refusal;
+
+use super::{CopyIn, no_copy};
+use crate::engine::client::EngineSession;
+use crate::engine::conflict_queue::has_ended_wait;
+
+impl EngineSession {
+    /// Whether the running COPY is at that level, has written nothing, and is no bulk load.
+    pub(super) fn can_restart_copy(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| copy.target.is_some())
+            && self.open.as_ref().is_some_and(|open| open.is_read_committed())
+    }
+
+    /// Writes, checks and locks all rows.
+    pub(super) async fn copy_whole(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        let held = copy.frame.run.transaction.held.clone();
+        let (rows, mark) = (std::mem::take(&mut copy.rows), held.mark());
+        // A restart drops the notices of its triggers, but must keep the warnings about the data.
+        self.notices.extend(self.context.objects.take_notices());
+        loop {
+            let start = self.statement_start().await?;
+            (copy.rows, copy.count) = (rows.clone(), 0);
+            let result = self.attempt_copy(copy).await;
+            let may_restart = !result.as_ref().is_err_and(has_ended_wait);
+            let restarts = may_restart && self.restarts(start).await?;
+            copy.frame.run.release_unreported().await?;
+            if !restarts {
+                held.release_spare().await;
+                return result;
+            }
+            held.restart_statement(mark);
+            self.context.take_requests();
+            self.context.objects.take_notices();
+            self.plan_copy_again(copy)?;
+        }
+    }
+
+    async fn attempt_copy(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
+        let mut result = copy.write().await;
+        if result.is_ok() {
+            result = self.end_copied_rows(&copy.frame).await;
+        }
+        let is_violation = result.as_ref().is_err_and(|error| error.code.starts_with("23"));
+        if is_violation && let Some(open) = &self.open {
+            let is_shared = |storage| open.is_open_to_others(storage);
+            Box::pin(copy.frame.run.await_removers(&copy.frame.env, is_shared)).await?;
+        }
+        result
+    }
+
+    /// Gives it the frame and the plan of its next attempt.
+    fn plan_copy_again(&self, copy: &mut CopyIn) -> SqlResult<()> {
+        let (old, target) = (&copy.frame, copy.target.as_mut().ok_or_else(no_copy)?);
+        let (params, earlier) = (old.env.params.to_vec(), old.run.take_effects());
+        let frame = self.frame_after(&old.prepared, params, earlier, old.run.attempt + 1)?;
+        let table = frame.binder("").copied_table(&target.name)?;
+        // The rows were read for the former columns.
+        if table.oid != target.table.oid || table.columns != target.table.columns {
+            return Err(Refusal::Outdated.error());
+        }
+        target.table = table;
+        copy.plan = target.plan(&frame)?;
+        frame.run.begin_postponing();
+        copy.frame = frame;
+        Ok(())
+    }
+}

@@ -4,9 +4,10 @@
 //! constraint is due, and its commit fails if another transaction has added one meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::catalog::{Action, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Scan;
 use meridian_sql_types::error::state;
@@ -65,27 +66,30 @@ pub(super) fn resolve(env: &Env, (table, index): (Oid, Oid)) -> Option<(&Table, 
 }
 
 impl ExecutionContext {
-    /// Waits for the remover of the first duplicate that [`Self::check_deferred`] would report. If
-    /// that commits, the snapshot is outdated.
+    /// Waits for the remover of the first duplicate or referencing row that
+    /// [`Self::check_deferred`] would report. If that commits, the snapshot is outdated.
     pub async fn await_deferred_duplicate(
         &self,
         modes: Option<&ConstraintModes>,
-        env: &Env,
+        env: &Arc<Env>,
         is_shared: impl Fn(u32) -> bool,
     ) -> SqlResult<()> {
         let mut chunks = self.transaction.deferred.lock().clone().into_chunks();
         let mut escalated = BTreeSet::new();
         while let Some(mut checks) = chunks.next().await? {
             checks.retain(|check| {
-                check.kind == CheckKind::Unique
+                matches!(check.kind, CheckKind::Unique | CheckKind::Children)
                     && modes.is_none_or(|modes| !modes.defers(check, &env.catalog))
             });
+            let checks = self.without_unreferenced(checks, env).await?;
             for check in self.without_unique(checks, env).await? {
-                match self
-                    .check_unique(check.id, &check.values, &mut escalated, env)
-                    .await
-                {
-                    Err(error) if error.code == state::UNIQUE_VIOLATION => {
+                let (id, values) = (check.id, &check.values);
+                let checked = match check.kind {
+                    CheckKind::Unique => self.check_unique(id, values, &mut escalated, env).await,
+                    _ => self.check_children(id, values, Action::NoAction, env).await,
+                };
+                match checked {
+                    Err(error) if error.code.starts_with("23") => {
                         return self.await_obstacles(env, is_shared).await;
                     }
                     checked => checked?,

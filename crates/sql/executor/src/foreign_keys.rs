@@ -192,7 +192,7 @@ impl ExecutionContext {
 
     /// Drops the checks of values that no row refers to, or that a row has again, with one search
     /// for each foreign key.
-    async fn without_unreferenced(
+    pub(super) async fn without_unreferenced(
         &self,
         mut checks: Vec<PendingCheck>,
         env: &Arc<Env>,
@@ -249,7 +249,7 @@ impl ExecutionContext {
         Err(violation(state::FOREIGN_KEY_VIOLATION, what, child, &key.name, env).detail(detail))
     }
 
-    async fn check_children(
+    pub(super) async fn check_children(
         &self,
         key: (Oid, Oid),
         gone: &Row,

@@ -1,6 +1,8 @@
 //! Under READ COMMITTED, a long COPY and deferred checks wait for the remover of an obstacle, like
 //! other statements. But they cannot restart as a whole, so they repeat only what has failed.
 
+use std::sync::Arc;
+
 use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::SqlResult;
@@ -25,7 +27,7 @@ impl EngineSession {
     ) -> SqlResult<()> {
         for _ in 0..MAX_REPETITIONS {
             let open = self.open.as_ref().ok_or_else(no_transaction)?;
-            let env = Env::new(self.context.clone(), open.catalog.clone());
+            let env = Arc::new(Env::new(self.context.clone(), open.catalog.clone()));
             let run = self.engine.new_run(open, &self.sequences, Effects::default());
             let is_shared = |storage| open.is_open_to_others(storage);
             run.await_deferred_duplicate(modes, &env, is_shared).await?;

@@ -132,3 +132,31 @@ async fn a_long_copy_repeats_the_batch_of_a_deleted_duplicate() {
     let ids: Vec<String> = (4..1_204).map(|id| format!("{id}\n")).collect();
     assert_eq!(copy_until_commit(&sessions, "t (id)", ids.concat()).await, "1200");
 }
+
+#[tokio::test]
+async fn a_deferred_foreign_key_waits_for_the_deletion_of_a_child() {
+    let mut sessions = Sessions::read_committed().await;
+    let table =
+        "a: CREATE TABLE d (p int REFERENCES t INITIALLY DEFERRED); INSERT INTO d VALUES (1), (2), (3)";
+    sessions.run(table).await;
+    for (id, statements) in [
+        (1, "DELETE FROM t WHERE id = 1"),
+        (2, "BEGIN; DELETE FROM t WHERE id = 2; COMMIT"),
+        (
+            3,
+            "BEGIN; DELETE FROM t WHERE id = 3; SET CONSTRAINTS ALL IMMEDIATE; COMMIT",
+        ),
+    ] {
+        for (end, result, left) in [("ROLLBACK", "error 23503", 1), ("COMMIT", "", 0)] {
+            let script = format!(
+                "
+                a: BEGIN; DELETE FROM d WHERE p = {id}
+                b: {statements} => waits
+                a: {end}
+                b resumes => {result}
+                b: ROLLBACK; SELECT count(*) FROM t WHERE id = {id} => {left}"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}

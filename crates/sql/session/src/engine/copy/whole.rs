@@ -44,10 +44,14 @@ impl EngineSession {
         if result.is_ok() {
             result = self.end_copied_rows(&copy.frame).await;
         }
-        let is_violation = result.as_ref().is_err_and(|error| error.code.starts_with("23"));
-        if is_violation && let Some(open) = &self.open {
-            let is_shared = |storage| open.is_open_to_others(storage);
-            Box::pin(copy.frame.run.await_removers(&copy.frame.env, is_shared)).await?;
+        let Some(open) = &self.open else { return result };
+        let (run, env) = (&copy.frame.run, &copy.frame.env);
+        let is_shared = |storage| open.is_open_to_others(storage);
+        if result.as_ref().is_err_and(|error| error.code.starts_with("23")) {
+            Box::pin(run.await_removers(env, is_shared)).await?;
+        } else if result.is_ok() && !open.locks_writes() && open.has_deferred_checks() {
+            // Outside a block, the commit awaits no remover.
+            Box::pin(run.await_deferred_duplicate(None, env, is_shared)).await?;
         }
         result
     }

@@ -111,6 +111,7 @@ async fn a_short_copy_restarts_with_its_triggers_and_checks() {
     for (change, table, data, result) in [
         ("DELETE FROM t WHERE id = 1", "t (id)", "9\n1\n", "2"),
         ("DELETE FROM d", "d", "1\n", "1"),
+        ("DELETE FROM d; ALTER TABLE d ADD v int", "d (u)", "1\n", "1"),
         ("INSERT INTO child VALUES (1)", "child", "1\t2\n", "23505"),
         ("DELETE FROM t WHERE id = 3", "child", "2\t3\n", "23503"),
     ] {

@@ -1,6 +1,7 @@
 //! Under READ COMMITTED, a COPY of less than one batch waits and restarts like an INSERT, because
 //! all its rows are still in memory.
 
+use meridian_sql_ir::catalog::Table;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 
@@ -63,9 +64,12 @@ impl EngineSession {
         let frame = self.frame_after(&old.prepared, params, earlier, old.run.attempt + 1)?;
         let table = frame.binder("").copied_table(&target.name)?;
         // The rows were read for the former columns.
-        if table.oid != target.table.oid || table.columns != target.table.columns {
+        let column = |table: &Table, at: usize| table.columns.get(at).map(|known| (known.id, known.ty));
+        let has_changed = |at: &usize| column(&table, *at) != column(&target.table, *at);
+        if table.oid != target.table.oid || target.positions.iter().any(has_changed) {
             return Err(Refusal::Outdated.error());
         }
+        frame.binder("").require_copy_into(&table, &target.positions)?;
         target.table = table;
         copy.plan = target.plan(&frame)?;
         frame.run.begin_postponing();

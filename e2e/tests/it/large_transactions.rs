@@ -11,6 +11,8 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 /// Only detects a test that hangs.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// A transaction is suspended after this time without use.
+const IDLE: Duration = Duration::from_secs(5);
 /// The list of layers. It has more than its format while there is one.
 pub const LAYERS: &[u8] = b"\xffSc\0\0";
 
@@ -231,6 +233,7 @@ async fn an_idle_transaction_continues_after_a_restart_a_takeover_and_a_split() 
     let table = "create table w (id int primary key, n int, pad text);
         insert into w select id, 0, repeat('x', 1000) from generate_series(1, 3000) id";
     rows(&other, table).await;
+    let began = Instant::now();
     rows(
         &writer,
         "begin; update w set n = 1 where id = 1; savepoint s; delete from w where id = 3",
@@ -242,8 +245,15 @@ async fn an_idle_transaction_continues_after_a_restart_a_takeover_and_a_split() 
         declare c cursor for select id from (select id, pad from w where n = 0 offset 0) s where pad like 'x%'";
     rows(&reader, cursor).await;
     let mut fetched = vec![rows(&reader, "fetch 500 from c").await];
+    // A query processor in the process of the SQL node would not count those with small reads.
+    let open = figures(&client, "query", "transactions_open").await[0];
+    assert!(
+        open >= 3 || began.elapsed() >= IDLE,
+        "only {open} can be seen to be suspended"
+    );
     let is_suspended = async || figures(&client, "query", "transactions_open").await == [0];
     until("the query processor holds no transaction", is_suspended).await;
+    assert!(began.elapsed() >= IDLE, "they ended before they were idle");
     rows(&other, "delete from w where id = 2 or id > 2000").await;
     for node in ["query-1", "adjudicator-1"] {
         fetched.push(rows(&reader, "fetch 500 from c").await);

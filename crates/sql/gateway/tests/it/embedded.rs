@@ -103,7 +103,7 @@ pub struct Embedded {
     /// The addresses of the SQL nodes, for clients without TLS.
     pub nodes: Vec<SocketAddr>,
     cluster: Cluster,
-    _runtime: OwnRuntime,
+    runtime: OwnRuntime,
     _directory: tempfile::TempDir,
 }
 
@@ -142,7 +142,7 @@ impl Embedded {
         Self {
             nodes,
             cluster,
-            _runtime: runtime,
+            runtime,
             _directory: directory,
         }
     }
@@ -173,7 +173,12 @@ impl Embedded {
 
     /// Changes the users, as `kv-cli` does.
     pub async fn change(&self, change: AccessChange) {
-        let store = self.store();
+        // A connection has one second for its handshake. The test's thread can block for longer,
+        // as when it drops another cluster, so the client's tasks run beside the server.
+        let store = {
+            let _entered = self.runtime.0.as_ref().unwrap().enter();
+            self.store()
+        };
         // The router waits only two seconds for the stored users, which a busy machine can exceed.
         for _ in 0..10 {
             match store.change_access(change.clone()).await {

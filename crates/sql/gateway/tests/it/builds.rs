@@ -269,6 +269,15 @@ async fn a_writer_from_before_an_index_commits_at_any_moment_of_its_build() {
 
 #[tokio::test]
 async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up() {
+    write_before_backfill("COMMIT").await;
+}
+
+#[tokio::test]
+async fn a_writer_with_a_token_replaces_the_same_backfilled_entries() {
+    write_before_backfill("SHOW meridian.commit_token; COMMIT").await;
+}
+
+async fn write_before_backfill(commit: &str) {
     for (write, commits) in [
         ("DELETE FROM t WHERE id < 3", true),
         ("UPDATE t SET a = id + 10 WHERE id < 3", true),
@@ -276,6 +285,7 @@ async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up
         ("UPDATE t SET a = NULL WHERE id = 1", true),
         ("UPDATE t SET b = 1 WHERE id < 3", true),
         ("UPDATE t SET id = 9 WHERE id = 1", true),
+        ("UPDATE t SET c = 1; DELETE FROM t WHERE id = 1", true),
         ("INSERT INTO t VALUES (9, 1)", false),
         (
             "UPDATE t SET c = 1 WHERE id = 1; INSERT INTO t VALUES (9, 1)",
@@ -300,7 +310,7 @@ async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up
         engine(store(), 1).continue_building().await.unwrap();
         let valid = "SELECT 1 FROM pg_index WHERE indisvalid AND indexrelid = 'built'::regclass";
         assert_eq!(run(&mut user, valid).await.unwrap().len(), 1, "{write}");
-        match run(&mut writer, "COMMIT").await {
+        match run(&mut writer, commit).await {
             Ok(_) => assert!(commits, "{write}"),
             Err(error) => assert!(
                 !commits && error.code == state::SERIALIZATION_FAILURE,
@@ -308,6 +318,31 @@ async fn a_writer_replaces_the_backfilled_entries_only_of_rows_that_give_them_up
             ),
         }
         assert_eq!(writing.verify().await.unwrap(), [""; 0], "{write}");
+    }
+}
+
+#[tokio::test]
+async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statements() {
+    for commit in ["COMMIT", "SHOW meridian.commit_token; COMMIT"] {
+        let cluster = FakeCluster::new();
+        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let writing = engine(store(), 0);
+        let mut user = writing.session("me", &[]).unwrap();
+        for text in [
+            "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (1, 1), (2, 2)",
+            "CREATE UNIQUE INDEX ASYNC built ON t (a)",
+            "SET meridian.read_committed = on",
+            "BEGIN; SAVEPOINT s; ROLLBACK TO s",
+            "UPDATE t SET a = 3 WHERE id = 1",
+        ] {
+            run(&mut user, text).await.unwrap();
+        }
+        cluster.forget_locks();
+        engine(store(), 1).continue_building().await.unwrap();
+        run(&mut user, "DELETE FROM t WHERE id = 2").await.unwrap();
+        run(&mut user, commit).await.unwrap();
+        assert_eq!(run(&mut user, "TABLE t").await.unwrap().len(), 1, "{commit}");
+        assert_eq!(writing.verify().await.unwrap(), [""; 0], "{commit}");
     }
 }
 

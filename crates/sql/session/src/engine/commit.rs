@@ -10,7 +10,7 @@ use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_jobs::Kind;
 use meridian_sql_transaction::retry::{Next, Rerun};
-use meridian_sql_transaction::{CommitSettings, Submission};
+use meridian_sql_transaction::{CommitSettings, Submission, logged};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::Shown;
@@ -282,6 +282,7 @@ impl Engine {
     ) -> SqlResult<()> {
         let before = open.before.clone();
         let changes_schema = open.catalog.version != before.version;
+        open.lock_out_backfills(context).await?;
         if !changes_schema
             && open.scope.held.count() == 0
             && self.latest_catalog(&before).await?.0.version <= before.version
@@ -303,6 +304,8 @@ impl Engine {
         // The commit reports what these cannot pass.
         open.pass_versions();
         self.renew_key_shares(open).await;
+        let passed = Box::pin(self.pass_all_backfills(open)).await;
+        logged(passed, "compare the entries of a unique index");
         if open.needs_refit() {
             // The checks may use indexes that lack its rows until then.
             return Ok(());

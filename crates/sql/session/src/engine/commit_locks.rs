@@ -208,8 +208,9 @@ impl TransactionState {
                 || Waiting::of(context).timeout_ms > 0)
     }
 
-    /// Waits for every lock that could hold up its writes and checks (R24).
-    pub(super) async fn take_write_locks(&self, context: &Context) -> SqlResult<()> {
+    /// Waits for every lock that could hold up its writes and checks (R24). Returns the newest
+    /// write of their keys.
+    pub(super) async fn take_write_locks(&self, context: &Context) -> SqlResult<u64> {
         let mut locks = BTreeSet::new();
         for key in self.workspace.written_keys(MAX_TXN_KEYS).await? {
             if self.holds(&key, LockMode::permits_writes) {
@@ -233,7 +234,7 @@ impl TransactionState {
         locks.retain(|wanted| {
             keys::storage(&wanted.key.0).is_some_and(|storage| self.is_open_to_others(storage))
         });
-        self.queue_for(locks, context).await.map(drop)
+        self.queue_for(locks, context).await
     }
 
     /// Holds up the schema changes of others until it ends. Its other locks come first, because

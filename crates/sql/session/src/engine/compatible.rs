@@ -269,8 +269,6 @@ pub(super) struct Refined {
     pub(super) checks_markers_by_row: bool,
     /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
     pub(super) marks_locked_rows: bool,
-    /// A new snapshot has brought another catalog, so its statements may have seen a build end.
-    pub(super) has_refreshed_catalog: bool,
     /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
     /// have done the same there, if the table is defined as before.
     pub(super) late_grants: BTreeMap<u32, Option<u64>>,

@@ -36,7 +36,6 @@ impl Engine {
         let latest = self
             .load_catalog(&open.workspace.committed(), &open.before)
             .await?;
-        open.refined.has_refreshed_catalog |= latest.version != open.before.version;
         open.is_refreshing = !open.follow_catalog(&latest);
         open.has_fresh_snapshot = open.begin.at.is_none();
         Ok(!open.is_refreshing)

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::store::{Transaction, pace};
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::{Context, SqlResult};
 
 use crate::engine::Engine;
 use crate::engine::locks::rows_of;
@@ -30,47 +30,96 @@ impl Engine {
         let Some((table, index)) = found else {
             return Ok(false);
         };
-        // In a complete index, a statement replaces a row's entry without asking who holds it. That
-        // may have been a duplicate, which this transaction wrote during the build.
-        if !index.is_building && open.refined.has_refreshed_catalog {
-            return Ok(false);
-        }
         let written = vec![(refused.clone(), own_value(open, refused).await?)];
-        if !self.pass_entries(open, table, index, written).await? {
-            return Ok(false);
-        }
-        let mut rest = keys::entries(table.storage, index.id);
-        for _ in 0..MAX_KEYS / CHUNK {
-            let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? else {
-                break;
-            };
-            self.pass_entries(open, table, index, written).await?;
-        }
-        Ok(true)
+        let found = self.replacing_keys(open, table, index, written).await?;
+        Ok(!found.is_empty() && self.pass_entries(open, table, index, found).await?)
     }
 
-    /// Passes the writes that may replace the committed entries. Returns whether there is one.
+    /// The same before the only attempt of a transaction with a token, which has no refused key.
+    pub(in crate::engine) async fn pass_all_backfills(&self, open: &TransactionState) -> SqlResult<()> {
+        for (table, index) in open.written_unique_indexes() {
+            // The change may have been the end of the build.
+            if index.is_building || open.refined.changed_tables.contains_key(&table.storage) {
+                self.pass_entries(open, table, index, Vec::new()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the keys in `found`, and others like them. Returns `false` if it passes none.
     async fn pass_entries(
         &self,
         open: &TransactionState,
         table: &Table,
         index: &Index,
-        written: Vec<(Bytes, Option<Bytes>)>,
+        mut found: Vec<Bytes>,
     ) -> SqlResult<bool> {
-        let (committed, now) = (open.workspace.committed(), open.workspace.snapshot());
+        let mut rest = keys::entries(table.storage, index.id);
+        for _ in 0..MAX_KEYS / CHUNK {
+            let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? else {
+                break;
+            };
+            found.extend(self.replacing_keys(open, table, index, written).await?);
+        }
+        if found.is_empty() {
+            return Ok(false);
+        }
+        // In a complete index, a statement replaces a row's entry without asking who holds it. That
+        // may have been a duplicate, which this transaction wrote during the build.
+        if !index.is_building && !self.has_all_entries(open, table, index).await? {
+            return Ok(false);
+        }
+        let now = open.workspace.snapshot().unwrap_or_default();
+        for key in found {
+            open.workspace.set_floor(key, now);
+        }
+        Ok(true)
+    }
+
+    /// Whether each written row holds its entry.
+    async fn has_all_entries(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        index: &Index,
+    ) -> SqlResult<bool> {
+        let mut rest = rows_of(table);
+        while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
+            let kept = written.into_iter().filter_map(|(key, row)| Some((key, row?)));
+            let mut rows: Vec<(Bytes, Bytes)> = kept.collect();
+            let Ok(missing) = self.missing_entries(open, table, index.oid, &mut rows).await? else {
+                return Ok(false);
+            };
+            // Entries with a NULL are not unique, so they are listed even if they exist.
+            let wanted: Vec<Bytes> = missing.into_iter().map(|(key, _)| key).collect();
+            if !wanted.is_empty() && open.txn.get(wanted, false).await?.contains(&None) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The keys of those writes that may replace the committed entries.
+    async fn replacing_keys(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        index: &Index,
+        written: Vec<(Bytes, Option<Bytes>)>,
+    ) -> SqlResult<Vec<Bytes>> {
+        let committed = open.workspace.committed();
         let wanted: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
         let stored = committed.get(wanted, false).await?;
-        let mut has_passed = false;
+        let mut found = Vec::new();
         for ((key, own), stored) in written.into_iter().zip(stored) {
             pace(1).await;
             let Some(stored) = stored else { continue };
             let holder = row_key(table, index, &stored);
             if self.may_replace(open, table, index, &key, own, holder).await? {
-                open.workspace.set_floor(key, now.unwrap_or_default());
-                has_passed = true;
+                found.push(key);
             }
         }
-        Ok(has_passed)
+        Ok(found)
     }
 
     /// Whether writing `own` to a key is right, although the row `holder` has that key by now.
@@ -104,6 +153,41 @@ impl Engine {
                 .iter()
                 .all(|(needed, value)| needed != key || own.as_ref() == Some(value))
         }))
+    }
+}
+
+impl TransactionState {
+    /// With a token: keeps builders from its keys, so that its next snapshot shows all that they
+    /// add there before the commit.
+    pub(in crate::engine) async fn lock_out_backfills(&self, context: &Context) -> SqlResult<()> {
+        let is_building = self
+            .written_unique_indexes()
+            .iter()
+            .any(|(_, index)| index.is_building);
+        if is_building {
+            if self.needs_commit_locks() {
+                self.take_commit_locks(context).await?;
+            }
+            let newest = self.take_write_locks(context).await?;
+            self.scope.held.note_outdated(newest);
+        }
+        Ok(())
+    }
+
+    /// The secondary unique indexes of its written tables, if it may pass a backfill at all.
+    fn written_unique_indexes(&self) -> Vec<(&Table, &Index)> {
+        let mut found = Vec::new();
+        if self.workspace.has_weak_locks() {
+            let written = self.scope.written_tables.lock();
+            for table in written
+                .iter()
+                .filter_map(|storage| self.catalog.table_stored_at(*storage))
+            {
+                let unique = table.indexes.iter().skip(1).filter(|index| index.is_unique);
+                found.extend(unique.map(|index| (table, index)));
+            }
+        }
+        found
     }
 }
 

@@ -348,7 +348,13 @@ async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statemen
 
 #[tokio::test]
 async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
-    for last in ["DELETE FROM t WHERE id = 1", "UPDATE t SET b = 1 WHERE id = 1"] {
+    for last in [
+        "DELETE FROM t WHERE id = 1",
+        "UPDATE t SET b = 1 WHERE id = 1",
+        "DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (8, 1); SHOW meridian.commit_token",
+        "DELETE FROM t WHERE id = 1; SHOW meridian.commit_token",
+        "UPDATE t SET b = 1 WHERE id = 1; SHOW meridian.commit_token",
+    ] {
         let cluster = FakeCluster::new();
         let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
         let writing = engine(store(), 0);

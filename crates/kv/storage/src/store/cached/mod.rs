@@ -137,8 +137,9 @@ impl CachedStore {
     }
 
     /// Caches some keys from `first` on, up to one that is cached already. The engine needs far
-    /// longer to find a key than to go on to the next.
-    fn read_ahead(&self, first: &[u8], among: &KeyRange) -> Result<()> {
+    /// longer to find a key than to go on to the next. Returns the newest version of `first`, if it
+    /// has read one, also if a concurrent write keeps that out of the cache.
+    fn read_ahead(&self, first: &[u8], among: &KeyRange) -> Result<Option<Version<Bytes>>> {
         let changes: Vec<u64> = self.shards.iter().map(|shard| shard.lock().changes()).collect();
         let keys = KeyRange {
             start: Key::from(first),
@@ -161,12 +162,16 @@ impl CachedStore {
             READ_AHEAD_STEPS,
             &mut collect,
         )?;
+        let mut newest = None;
         for (index, key, version) in found {
             self.shards[index]
                 .lock()
                 .keep(&key.0, Some(&version), changes[index]);
+            if key.0[..] == *first {
+                newest = Some(version);
+            }
         }
-        Ok(())
+        Ok(newest)
     }
 
     /// Updates the cache after a change of the engine. If the change failed, the engine's content
@@ -268,24 +273,26 @@ impl VersionStore for CachedStore {
         at: Timestamp,
         visit: &mut VisitNewest<'_>,
     ) -> Result<()> {
-        let mut visit_cached = || -> Option<Miss> {
-            let shard = self.shard(key);
-            let found = shard.look_up(key, at);
-            if let Ok(Some(version)) = found {
-                visit(version);
-            }
-            found.err()
-        };
-        let mut miss = visit_cached();
+        let shard = self.shard(key);
+        let found = shard.look_up(key, at);
+        if let Ok(Some(version)) = found {
+            visit(version);
+        }
+        let miss = found.err();
+        let reads_ahead = matches!(miss, Some(Miss::Absent { .. })) && shard.may_read_ahead(key);
+        drop(shard);
         self.count_lookup(miss.is_none());
-        let reads_ahead = miss.is_some() && self.shard(key).may_read_ahead(key);
-        if reads_ahead {
-            self.read_ahead(key, among)?;
-            miss = visit_cached();
-        }
-        if let Some(miss) = miss {
-            self.read_through(key, at, miss)?.iter().for_each(visit);
-        }
+        let Some(miss) = miss else { return Ok(()) };
+        let newest = match reads_ahead {
+            true => self.read_ahead(key, among)?,
+            false => None,
+        };
+        let visible = match newest {
+            Some(version) if version.timestamp <= at => Some(version),
+            Some(_) => self.engine.newest(key, at)?,
+            None => self.read_through(key, at, miss)?,
+        };
+        visible.iter().for_each(visit);
         Ok(())
     }
 

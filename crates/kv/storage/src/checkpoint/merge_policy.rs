@@ -67,8 +67,12 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         return false;
     };
     let total: u64 = parts.iter().map(|part| part.size).sum();
-    // Each version in another part may replace one of the base.
-    let mut waste = total - base.size;
+    // Each version in another part may replace one, once the horizon has reached it.
+    let is_narrowed = parts.iter().any(|part| !keys.includes(&part.header.keys));
+    let is_reached = |part: &Part| part.earliest.is_none_or(|earliest| earliest <= expiry.horizon);
+    let others = parts.iter().filter(|part| !Arc::ptr_eq(part, base));
+    let replacing: Vec<&Arc<Part>> = others.filter(|part| is_narrowed || is_reached(part)).collect();
+    let mut waste: u64 = replacing.iter().map(|part| part.size).sum();
     if base.counts.latest <= expiry.horizon {
         waste += base.counts.superseded_bytes;
     }
@@ -82,7 +86,7 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         .filter(|deletion| deletion.timestamp <= expiry.deletions)
         .collect();
     waste += expired.len() as u64 * DELETION_BYTES;
-    if !expired.is_empty() || !keys.includes(&base.header.keys) {
+    if !expired.is_empty() || is_narrowed {
         let deleted = newest_of(expired);
         let is_gone = |key: &[u8]| deleted.get(key).is_some() || !keys.contains(key);
         let gone = base.frames.iter().filter(|frame| is_gone(&frame.first.0));

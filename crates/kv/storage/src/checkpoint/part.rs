@@ -23,6 +23,8 @@ pub(crate) struct Part {
     pub file: Arc<dyn File>,
     pub size: u64,
     pub counts: Counts,
+    /// The lowest timestamp of its versions, if it has any.
+    pub earliest: Option<Timestamp>,
     pub deletions: Vec<RangeDeletion>,
     /// Its frames of versions, in order.
     pub frames: Vec<Frame>,
@@ -146,18 +148,24 @@ impl Checkpoints {
         let (header, mut reader) = Reader::open(file.clone())?;
         check_header(&header, self.cluster, &self.keys)?;
         let (mut deletions, mut frames) = (Vec::new(), Vec::new());
+        let mut earliest: Option<Timestamp> = None;
         let footer = loop {
             let began = Instant::now();
             let (at, before) = (reader.at(), reader.counts().versions);
             match reader.next()? {
                 Next::Deletions(more) => deletions.extend(more),
-                Next::Versions(versions) => frames.extend(versions.iter().next().map(|first| Frame {
-                    first: first.key.into(),
-                    at,
-                    bytes: usize::try_from(reader.at() - at).unwrap_or(usize::MAX),
-                    crc: reader.crc(),
-                    versions: reader.counts().versions - before,
-                })),
+                Next::Versions(versions) => {
+                    for version in versions.iter() {
+                        earliest = Some(earliest.unwrap_or(Timestamp::MAX).min(version.timestamp));
+                    }
+                    frames.extend(versions.iter().next().map(|first| Frame {
+                        first: first.key.into(),
+                        at,
+                        bytes: usize::try_from(reader.at() - at).unwrap_or(usize::MAX),
+                        crc: reader.crc(),
+                        versions: reader.counts().versions - before,
+                    }));
+                }
                 Next::List(_) => {
                     let what = "it is a manifest";
                     return Err(CheckpointFault::Corrupt { at, what });
@@ -173,6 +181,7 @@ impl Checkpoints {
             file,
             size: reader.size(),
             counts: reader.counts(),
+            earliest,
             deletions,
             frames,
         })

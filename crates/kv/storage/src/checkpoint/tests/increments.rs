@@ -199,6 +199,25 @@ async fn merges_bound_the_files_their_size_and_their_own_cost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn overwritten_versions_cause_a_merge_only_when_it_can_drop_them() {
+    let node = Node::with_base(
+        2_000,
+        Config {
+            checkpoint_chunk: 50,
+            ..config()
+        },
+    )
+    .await;
+    let whole = node.size();
+    node.write(0..1_500, true);
+    assert!(node.checkpoint().await < whole);
+    node.expire();
+    node.checkpoint().await;
+    assert!(node.size() < whole * 11 / 10, "{} for {whole}", node.size());
+    node.assert_restores(0..2_000).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn deleted_keys_free_their_space_once_they_have_expired_and_are_closed() {
     for is_range in [true, false] {
         let node = Node::with_base(
@@ -417,6 +436,7 @@ async fn a_damaged_part_is_found_and_replaced_from_the_store() {
         assert!(restored.shared.checkpoints.verified().is_none());
         if is_merged {
             node.write(0..900, true);
+            node.expire();
             node.checkpoint().await;
         } else {
             sleep(INTERVAL * 145).await;

@@ -41,6 +41,11 @@ fn spread(number: u64) -> u64 {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
+/// The hash that decides whether a key is in a sample.
+pub(crate) fn sampling_hash(key: &[u8]) -> u32 {
+    (spread(crc32c::crc32c(key).into()) >> 32) as u32
+}
+
 /// The measurements of one replica.
 #[derive(Default)]
 pub(crate) struct Usage {

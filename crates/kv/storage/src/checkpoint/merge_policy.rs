@@ -18,6 +18,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, Timestamp};
 
 use super::Part;
+use super::key_sample::unique_bytes;
 use super::thinning::Thinning;
 use crate::store::VersionRef;
 
@@ -91,6 +92,9 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         let is_gone = |key: &[u8]| deleted.get(key).is_some() || !keys.contains(key);
         let gone = base.frames.iter().filter(|frame| is_gone(&frame.first.0));
         waste += gone.map(|frame| frame.bytes as u64).sum::<u64>();
+    } else {
+        // An insert replaces nothing.
+        waste = waste.saturating_sub(replacing.iter().map(|part| unique_bytes(part, parts)).sum());
     }
     waste >= min_bytes.max(total / 3).max(1)
 }

@@ -21,6 +21,7 @@ mod format;
 mod increment;
 mod initial;
 mod kept;
+mod key_sample;
 mod merge;
 mod merge_policy;
 mod merged;

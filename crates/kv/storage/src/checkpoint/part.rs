@@ -10,6 +10,7 @@ use meridian_types::{Key, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::format::{self, Content, FRAME_BYTES};
+use super::key_sample::KeySample;
 use super::reader::Counts;
 use super::{Checkpoint, CheckpointId, Checkpoints, Header, Listed, Next, Reader, Throttle, check_header};
 use crate::error::CheckpointFault;
@@ -25,6 +26,7 @@ pub(crate) struct Part {
     pub counts: Counts,
     /// The lowest timestamp of its versions, if it has any.
     pub earliest: Option<Timestamp>,
+    pub sample: KeySample,
     pub deletions: Vec<RangeDeletion>,
     /// Its frames of versions, in order.
     pub frames: Vec<Frame>,
@@ -149,6 +151,7 @@ impl Checkpoints {
         check_header(&header, self.cluster, &self.keys)?;
         let (mut deletions, mut frames) = (Vec::new(), Vec::new());
         let mut earliest: Option<Timestamp> = None;
+        let mut sample = KeySample::default();
         let footer = loop {
             let began = Instant::now();
             let (at, before) = (reader.at(), reader.counts().versions);
@@ -156,6 +159,7 @@ impl Checkpoints {
                 Next::Deletions(more) => deletions.extend(more),
                 Next::Versions(versions) => {
                     for version in versions.iter() {
+                        sample.note(version);
                         earliest = Some(earliest.unwrap_or(Timestamp::MAX).min(version.timestamp));
                     }
                     frames.extend(versions.iter().next().map(|first| Frame {
@@ -182,6 +186,7 @@ impl Checkpoints {
             size: reader.size(),
             counts: reader.counts(),
             earliest,
+            sample,
             deletions,
             frames,
         })

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::{Key, Timestamp};
 
-use super::spread;
+use super::sampling_hash;
 use crate::store::VersionRef;
 
 /// With half to all of these, the estimate is usually within a twentieth.
@@ -53,7 +53,7 @@ impl SizeSample {
             timestamp,
             value,
         } = version;
-        let hash = (spread(crc32c::crc32c(key).into()) >> 32) as u32;
+        let hash = sampling_hash(key);
         let bytes = value.map_or(0, |value| (key.len() + value.len()) as u64);
         if is_sampled(hash, bytes, self.grain) {
             self.highest = self.highest.max(hash);

@@ -218,6 +218,32 @@ async fn overwritten_versions_cause_a_merge_only_when_it_can_drop_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn inserts_cause_no_complete_merge_until_they_are_deleted() {
+    for is_range in [true, false] {
+        let node = Node::with_base(
+            2_000,
+            Config {
+                checkpoint_chunk: 50,
+                ..config()
+            },
+        )
+        .await;
+        let whole = node.size();
+        node.write(2_000..3_500, true);
+        node.expire();
+        assert!(node.checkpoint().await < whole);
+        match is_range {
+            true => node.delete(2_000..3_500),
+            false => node.write(2_000..3_500, false),
+        }
+        node.expire();
+        node.checkpoint().await;
+        assert!(node.size() < whole * 11 / 10, "{} for {whole}", node.size());
+        node.assert_restores(0..3_500).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn deleted_keys_free_their_space_once_they_have_expired_and_are_closed() {
     for is_range in [true, false] {
         let node = Node::with_base(

@@ -10,6 +10,7 @@ use meridian_types::{Key, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::format::{self, Content, FRAME_BYTES};
+use super::key_sample::KeySample;
 use super::reader::Counts;
 use super::{Checkpoint, CheckpointId, Checkpoints, Header, Listed, Next, Reader, Throttle, check_header};
 use crate::error::CheckpointFault;
@@ -23,6 +24,9 @@ pub(crate) struct Part {
     pub file: Arc<dyn File>,
     pub size: u64,
     pub counts: Counts,
+    /// The lowest timestamp of its versions, if it has any.
+    pub earliest: Option<Timestamp>,
+    pub sample: KeySample,
     pub deletions: Vec<RangeDeletion>,
     /// Its frames of versions, in order.
     pub frames: Vec<Frame>,
@@ -146,18 +150,26 @@ impl Checkpoints {
         let (header, mut reader) = Reader::open(file.clone())?;
         check_header(&header, self.cluster, &self.keys)?;
         let (mut deletions, mut frames) = (Vec::new(), Vec::new());
+        let mut earliest: Option<Timestamp> = None;
+        let mut sample = KeySample::default();
         let footer = loop {
             let began = Instant::now();
             let (at, before) = (reader.at(), reader.counts().versions);
             match reader.next()? {
                 Next::Deletions(more) => deletions.extend(more),
-                Next::Versions(versions) => frames.extend(versions.iter().next().map(|first| Frame {
-                    first: first.key.into(),
-                    at,
-                    bytes: usize::try_from(reader.at() - at).unwrap_or(usize::MAX),
-                    crc: reader.crc(),
-                    versions: reader.counts().versions - before,
-                })),
+                Next::Versions(versions) => {
+                    for version in versions.iter() {
+                        sample.note(version);
+                        earliest = Some(earliest.unwrap_or(Timestamp::MAX).min(version.timestamp));
+                    }
+                    frames.extend(versions.iter().next().map(|first| Frame {
+                        first: first.key.into(),
+                        at,
+                        bytes: usize::try_from(reader.at() - at).unwrap_or(usize::MAX),
+                        crc: reader.crc(),
+                        versions: reader.counts().versions - before,
+                    }));
+                }
                 Next::List(_) => {
                     let what = "it is a manifest";
                     return Err(CheckpointFault::Corrupt { at, what });
@@ -173,6 +185,8 @@ impl Checkpoints {
             file,
             size: reader.size(),
             counts: reader.counts(),
+            earliest,
+            sample,
             deletions,
             frames,
         })

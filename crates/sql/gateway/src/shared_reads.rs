@@ -1,4 +1,4 @@
-//! Batches the reads of several sessions into one request, if they have to wait for storage.
+//! Batches the reads of several sessions into one, with one snapshot and one admission.
 //!
 //! The first reader opens a group, yields once, closes the group and then sends the request. So the
 //! snapshot is chosen after each member has asked, and is as recent as one of its own would be.
@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_client::{Client, Error, Execute, Key};
+use meridian_client::{Client, Error, Execute, Key, Timestamp};
+use meridian_sql::store::Found;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -25,8 +26,6 @@ const SUSPENSION: Duration = Duration::from_secs(1);
 /// After so many lone readers, only one in so many opens a group, because its yield costs a system
 /// call.
 const LONE_READERS: u64 = 16;
-
-type Values = Vec<Option<Bytes>>;
 
 /// The reads of a process that need no transaction.
 pub(crate) struct SharedReads {
@@ -45,12 +44,12 @@ struct State {
 
 struct Member {
     keys: Vec<Bytes>,
-    answer: oneshot::Sender<Values>,
+    answer: oneshot::Sender<Found>,
 }
 
 enum Role<'a> {
     First(OpenGroup<'a>),
-    Member(oneshot::Receiver<Values>),
+    Member(oneshot::Receiver<Found>),
     Alone,
 }
 
@@ -77,17 +76,24 @@ impl SharedReads {
     }
 
     /// The values of the keys in one snapshot, which has all commits from before this call.
-    pub(crate) async fn read(&self, keys: &[Bytes]) -> Result<Values, Error> {
+    pub(crate) async fn read(&self, keys: &[Bytes]) -> Result<Found, Error> {
         let shared = match self.join(keys) {
             Role::First(group) => Box::pin(self.read_for(group, keys)).await,
             Role::Member(answer) => answer.await.ok(),
             Role::Alone => None,
         };
-        match shared {
-            Some(values) => Ok(values),
+        match shared.or_else(|| self.read_now(keys, None)) {
+            Some(found) => Ok(found),
             // Boxed because a request is much larger than what a member needs.
             None => Box::pin(self.request(keys)).await,
         }
+    }
+
+    /// Reads alone, in the present or `at` an earlier answer's snapshot. `None` if that would wait.
+    pub(crate) fn read_now(&self, keys: &[Bytes], at: Option<u64>) -> Option<Found> {
+        let (values, at) = self.client.read_now(keys, at.map(Timestamp))?;
+        let at = Some(at.0);
+        Some(Found { values, at })
     }
 
     fn join(&self, keys: &[Bytes]) -> Role<'_> {
@@ -117,34 +123,52 @@ impl SharedReads {
     }
 
     /// Answers the members, and returns the values of `own`. `None`: everyone reads alone.
-    async fn read_for(&self, mut group: OpenGroup<'_>, own: &[Bytes]) -> Option<Values> {
+    async fn read_for(&self, mut group: OpenGroup<'_>, own: &[Bytes]) -> Option<Found> {
         tokio::task::yield_now().await;
         let members = group.close();
         if members.is_empty() {
             return None;
         }
-        let all = members.iter().flat_map(|member| &member.keys).chain(own);
-        let mut all: Vec<Bytes> = all.cloned().collect();
+        // Nearly all ask for the catalog's version and the layers, which need no sorting then.
+        let asked = members.iter().flat_map(|member| &member.keys);
+        let mut all: Vec<Bytes> = asked.filter(|key| !own.contains(key)).cloned().collect();
         all.sort_unstable();
         all.dedup();
-        let Ok(found) = timeout(GROUP_TIMEOUT, self.request(&all)).await else {
+        let sorted = all.len();
+        all.extend_from_slice(own);
+        let found = if let Some(found) = self.read_now(&all, None) {
+            // A member has saved only a call, which pays for about one more yield.
+            self.state.lock().lone_readers = LONE_READERS.saturating_sub(members.len() as u64);
+            found
+        } else if let Ok(found) = Box::pin(timeout(GROUP_TIMEOUT, self.request(&all))).await {
+            found.ok()?
+        } else {
             self.state.lock().suspended_until = Some(Instant::now() + SUSPENSION);
             return None;
         };
-        let found = found.ok()?;
-        let value = |key: &Bytes| found.get(all.binary_search(key).ok()?).cloned();
-        let values = |keys: &[Bytes]| keys.iter().map(value).collect::<Option<Values>>();
+        let value = |key: &Bytes| {
+            let index = match own.iter().position(|known| known == key) {
+                Some(index) => sorted + index,
+                None => all[..sorted].binary_search(key).ok()?,
+            };
+            found.values.get(index).cloned()
+        };
+        let answer = |keys: &[Bytes]| {
+            let values = keys.iter().map(value).collect::<Option<Vec<_>>>()?;
+            Some(Found { values, at: found.at })
+        };
         for member in members {
             // It may have been cancelled.
-            let _ = member.answer.send(values(&member.keys)?);
+            let _ = member.answer.send(answer(&member.keys)?);
         }
-        values(own)
+        answer(own)
     }
 
-    async fn request(&self, keys: &[Bytes]) -> Result<Values, Error> {
+    async fn request(&self, keys: &[Bytes]) -> Result<Found, Error> {
         let read = keys.iter().cloned().map(Key).fold(Execute::new(), Execute::get);
         let values = self.client.execute(&read).await?.values.into_iter();
-        Ok(values.map(|found| found.map(|found| found.value)).collect())
+        let values = values.map(|found| found.map(|found| found.value)).collect();
+        Ok(Found { values, at: None })
     }
 }
 
@@ -167,7 +191,8 @@ mod tests {
     }
 
     async fn read(reads: &SharedReads, key: &'static str) -> String {
-        match reads.read(&[key.into()]).await.as_deref() {
+        let values = reads.read(&[key.into()]).await.map(|found| found.values);
+        match values.as_deref() {
             Ok([Some(value)]) => value.escape_ascii().to_string(),
             Ok(_) => "none".to_owned(),
             Err(_) => "error".to_owned(),

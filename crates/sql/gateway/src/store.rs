@@ -63,15 +63,11 @@ impl Store for ClientStore {
         async move {
             // A caller that reads in a loop must still yield to other tasks.
             tokio::task::consume_budget().await;
-            if let Some((values, at)) = self.client.read_now(&keys, at.map(Timestamp)) {
-                let at = Some(at.0);
-                return Ok(Some(Found { values, at }));
-            }
             if at.is_some() {
-                return Ok(None);
+                return Ok(self.reads.read_now(&keys, at));
             }
             match self.reads.read(&keys).await {
-                Ok(values) => Ok(Some(Found { values, at: None })),
+                Ok(found) => Ok(Some(found)),
                 // A transaction can read the rows in several steps.
                 Err(error) if exceeds_limit(&error) => Ok(None),
                 Err(failed) => Err(error(failed)),

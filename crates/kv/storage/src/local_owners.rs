@@ -70,7 +70,13 @@ pub(crate) fn close_now(shared: &Shared, range: RangeId, at: Timestamp) -> Optio
             .closed
             .send_if_modified(|closed| closed.close(range, closed_ts.x));
     } else {
-        let keys: BTreeSet<Key> = answer.in_flight?.keys.into_iter().map(Key).collect();
+        let Some(in_flight) = answer.in_flight else {
+            // The next reads would find too many keys as well. They share a request, whose answer
+            // brings the shortcut back.
+            shared.local_owners.0.lock().remove(&range);
+            return None;
+        };
+        let keys: BTreeSet<Key> = in_flight.keys.into_iter().map(Key).collect();
         log_nearly_complete(&closed_ts, &keys);
         shared
             .closed

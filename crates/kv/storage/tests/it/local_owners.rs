@@ -53,12 +53,28 @@ async fn a_read_is_ready_at_once_unless_a_missing_entry_may_write_its_key() {
     assert!(is_ready(&[(1, 1)], None));
     assert!(is_ready(&[(1, 2)], Some("other")));
     assert!(!is_ready(&[(1, 2)], Some("k")));
-    assert!(!is_ready(&[(1, 2)], None), "the keys are not listed");
     assert!(!is_ready(&[(1, 2), (2, 1)], Some("other")), "another stream");
     for journal in &world.journals {
         journal.mood.send_replace(Mood::Down);
     }
     eventually("no read without a feed", || !is_ready(&[(1, 1)], None)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_lists_no_keys_is_called_again_only_after_a_request() {
+    let world = World::new();
+    let node = start(&world).await;
+    let shortcut = node.shortcut().await.unwrap();
+    let is_ready = |at, lsn| {
+        offer(&world, at, &[(1, lsn)], None);
+        shortcut(&get("k", at)).is_some()
+    };
+    assert!(is_ready(AGO + 1, 1));
+    assert!(!is_ready(AGO + 2, 2), "the keys are not listed");
+    assert!(!is_ready(AGO + 3, 1), "the owner is not called");
+    world.owners[0].manner.send_replace(Manner::OnlyThrough(AGO + 3));
+    assert!(node.reader().await.get("k", AGO + 3).await.unwrap().is_some());
+    assert!(is_ready(AGO + 4, 1));
 }
 
 /// I6.

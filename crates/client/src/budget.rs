@@ -50,30 +50,23 @@ impl Tokens {
 
     /// Takes the token for one retry; false if there is none left.
     pub(crate) fn take(&self) -> bool {
-        self.change(|level| {
-            let enough = *level >= 1.0;
-            if enough {
-                *level -= 1.0;
-            }
-            enough
-        })
-    }
-
-    /// Adds what a successful call earns.
-    pub(crate) fn succeeded(&self) {
-        self.change(|level| *level += self.budget.per_success);
-    }
-
-    fn change<T>(&self, apply: impl FnOnce(&mut f64) -> T) -> T {
         let mut state = self.level.lock();
         let now = Instant::now();
         let (level, since) = &mut *state;
         let refill = now.duration_since(*since).as_secs_f64() * self.budget.per_second;
         *level = (*level + refill).min(self.budget.capacity);
         *since = now;
-        let result = apply(level);
-        *level = level.min(self.budget.capacity);
-        result
+        let enough = *level >= 1.0;
+        if enough {
+            *level -= 1.0;
+        }
+        enough
+    }
+
+    /// Adds what a successful call earns.
+    pub(crate) fn succeeded(&self) {
+        // The next `take` adds what the time has earned, and applies the capacity.
+        self.level.lock().0 += self.budget.per_success;
     }
 }
 

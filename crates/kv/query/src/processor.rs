@@ -206,6 +206,7 @@ impl Processor {
         purpose: IdPurpose,
         client: &Client,
     ) -> KvResult<Arc<Txn>> {
+        self.check_accepts_transactions()?;
         let (id, options, now) = self.check_begin(request, purpose, client)?;
         let held = self.budget.reserve(client.usage.clone());
         self.count_begin(self.registry.begin(id, purpose, client.usage.clone(), |slot| {
@@ -237,6 +238,7 @@ impl Processor {
 
     /// Admits a stateless read if a transaction could begin.
     pub(crate) fn admit_read(&self, request: &BeginRequest, client: &Client) -> KvResult<(TxnId, OpenSlot)> {
+        self.check_accepts_transactions()?;
         let (id, ..) = self.check_begin(request, IdPurpose::Read, client)?;
         let slot = self.count_begin(self.registry.admit_read(id, client.usage.clone()))?;
         Ok((id, slot))
@@ -249,7 +251,6 @@ impl Processor {
         purpose: IdPurpose,
         client: &Client,
     ) -> KvResult<(TxnId, Options, Timestamp)> {
-        self.check_accepts_transactions()?;
         self.env.network.activity().note();
         let now = self.env.clock.now().latest;
         let options = Options::new(request, &self.config, now)?;

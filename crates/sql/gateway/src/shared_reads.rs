@@ -4,7 +4,8 @@
 //! snapshot is chosen after each member has asked, and is as recent as one of its own would be.
 //!
 //! One member must not harm the others. If the request fails, takes long or is cancelled, each
-//! reads alone.
+//! reads alone. And only readers whose own keys have to wait share a request: groups for a call of
+//! the local replica are separate.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// The limit of readers that join the first one.
-const MAX_MEMBERS: usize = 128;
+/// The limit of readers that join the first one. A call reads at most 128 keys.
+const MAX_MEMBERS: usize = 120;
 /// A reader with more keys reads alone.
 const MAX_KEYS: usize = 8;
 /// How long a group waits for its answer. The range of one key may be unavailable.
@@ -26,10 +27,20 @@ const SUSPENSION: Duration = Duration::from_secs(1);
 /// After so many lone readers, only one in so many opens a group, because its yield costs a system
 /// call.
 const LONE_READERS: u64 = 16;
+/// Of lone readers, one in so many opens a group for a call, where there is less to save.
+const LONE_CALLERS: u64 = 256;
 
 /// The reads of a process that need no transaction.
 pub(crate) struct SharedReads {
     client: Client,
+    calls: Groups,
+    requests: Groups,
+}
+
+/// Gathers readers, in one group at a time.
+struct Groups {
+    /// Of lone readers, one in so many opens a group.
+    period: u64,
     state: Mutex<State>,
 }
 
@@ -54,11 +65,32 @@ enum Role<'a> {
 }
 
 /// Closes the group also if its first reader is cancelled.
-struct OpenGroup<'a>(Option<&'a SharedReads>);
+struct OpenGroup<'a>(Option<&'a Groups>);
 
 impl OpenGroup<'_> {
+    /// Lets others join, and closes the group. `None` if nobody has joined.
+    async fn gather(mut self, own: &[Bytes]) -> Option<ClosedGroup> {
+        tokio::task::yield_now().await;
+        let members = self.close();
+        if members.is_empty() {
+            return None;
+        }
+        // Nearly all ask for the catalog's version and the layers, which need no sorting then.
+        let asked = members.iter().flat_map(|member| &member.keys);
+        let mut keys: Vec<Bytes> = asked.filter(|key| !own.contains(key)).cloned().collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let sorted = keys.len();
+        keys.extend_from_slice(own);
+        Some(ClosedGroup {
+            members,
+            keys,
+            sorted,
+        })
+    }
+
     fn close(&mut self) -> Vec<Member> {
-        let members = self.0.take().and_then(|reads| reads.state.lock().group.take());
+        let members = self.0.take().and_then(|groups| groups.state.lock().group.take());
         members.unwrap_or_default()
     }
 }
@@ -69,31 +101,40 @@ impl Drop for OpenGroup<'_> {
     }
 }
 
-impl SharedReads {
-    pub(crate) fn new(client: Client) -> Self {
-        let state = Mutex::default();
-        Self { client, state }
-    }
+struct ClosedGroup {
+    members: Vec<Member>,
+    /// `sorted` keys that only members read, then those of the first reader.
+    keys: Vec<Bytes>,
+    sorted: usize,
+}
 
-    /// The values of the keys in one snapshot, which has all commits from before this call.
-    pub(crate) async fn read(&self, keys: &[Bytes]) -> Result<Found, Error> {
-        let shared = match self.join(keys) {
-            Role::First(group) => Box::pin(self.read_for(group, keys)).await,
-            Role::Member(answer) => answer.await.ok(),
-            Role::Alone => None,
+impl ClosedGroup {
+    /// Answers the members, and returns the values of the first reader.
+    fn answer(self, found: &Found) -> Option<Found> {
+        let (others, own) = self.keys.split_at(self.sorted);
+        let value = |key: &Bytes| {
+            let index = match own.iter().position(|known| known == key) {
+                Some(index) => self.sorted + index,
+                None => others.binary_search(key).ok()?,
+            };
+            found.values.get(index).cloned()
         };
-        match shared.or_else(|| self.read_now(keys, None)) {
-            Some(found) => Ok(found),
-            // Boxed because a request is much larger than what a member needs.
-            None => Box::pin(self.request(keys)).await,
+        let answer = |keys: &[Bytes]| {
+            let values = keys.iter().map(value).collect::<Option<Vec<_>>>()?;
+            Some(Found { values, at: found.at })
+        };
+        for member in self.members {
+            // It may have been cancelled.
+            let _ = member.answer.send(answer(&member.keys)?);
         }
+        answer(own)
     }
+}
 
-    /// Reads alone, in the present or `at` an earlier answer's snapshot. `None` if that would wait.
-    pub(crate) fn read_now(&self, keys: &[Bytes], at: Option<u64>) -> Option<Found> {
-        let (values, at) = self.client.read_now(keys, at.map(Timestamp))?;
-        let at = Some(at.0);
-        Some(Found { values, at })
+impl Groups {
+    fn new(period: u64) -> Self {
+        let state = Mutex::default();
+        Self { period, state }
     }
 
     fn join(&self, keys: &[Bytes]) -> Role<'_> {
@@ -105,7 +146,7 @@ impl SharedReads {
         match &mut state.group {
             None => {
                 state.lone_readers += 1;
-                if state.lone_readers > LONE_READERS && !state.lone_readers.is_multiple_of(LONE_READERS) {
+                if state.lone_readers > LONE_READERS && !state.lone_readers.is_multiple_of(self.period) {
                     return Role::Alone;
                 }
                 state.group = Some(Vec::new());
@@ -122,46 +163,65 @@ impl SharedReads {
         }
     }
 
+    /// Reads by `read_now`, in a group if possible. `None` if these keys alone have to wait.
+    async fn call(&self, keys: &[Bytes], read_now: impl Fn(&[Bytes]) -> Option<Found>) -> Option<Found> {
+        let shared = match self.join(keys) {
+            Role::First(group) => group.gather(keys).await.and_then(|group| {
+                let found = read_now(&group.keys);
+                // Each saved call pays for about one more yield.
+                let saved = if found.is_some() { group.members.len() } else { 0 };
+                self.state.lock().lone_readers = LONE_READERS.saturating_sub(saved as u64);
+                group.answer(&found?)
+            }),
+            Role::Member(answer) => answer.await.ok(),
+            Role::Alone => None,
+        };
+        shared.or_else(|| read_now(keys))
+    }
+}
+
+impl SharedReads {
+    pub(crate) fn new(client: Client) -> Self {
+        Self {
+            client,
+            calls: Groups::new(LONE_CALLERS),
+            requests: Groups::new(LONE_READERS),
+        }
+    }
+
+    /// The values of the keys in one snapshot, which has all commits from before this call.
+    pub(crate) async fn read(&self, keys: &[Bytes]) -> Result<Found, Error> {
+        let read_now = |keys: &[Bytes]| self.read_now(keys, None);
+        if let Some(found) = self.calls.call(keys, read_now).await {
+            return Ok(found);
+        }
+        let shared = match self.requests.join(keys) {
+            Role::First(group) => Box::pin(self.read_for(group, keys)).await,
+            Role::Member(answer) => answer.await.ok(),
+            Role::Alone => None,
+        };
+        match shared {
+            Some(found) => Ok(found),
+            // Boxed because a request is much larger than what a member needs.
+            None => Box::pin(self.request(keys)).await,
+        }
+    }
+
+    /// Reads alone, in the present or `at` an earlier answer's snapshot. `None` if that would wait.
+    pub(crate) fn read_now(&self, keys: &[Bytes], at: Option<u64>) -> Option<Found> {
+        let (values, at) = self.client.read_now(keys, at.map(Timestamp))?;
+        let at = Some(at.0);
+        Some(Found { values, at })
+    }
+
     /// Answers the members, and returns the values of `own`. `None`: everyone reads alone.
-    async fn read_for(&self, mut group: OpenGroup<'_>, own: &[Bytes]) -> Option<Found> {
-        tokio::task::yield_now().await;
-        let members = group.close();
-        if members.is_empty() {
-            return None;
-        }
-        // Nearly all ask for the catalog's version and the layers, which need no sorting then.
-        let asked = members.iter().flat_map(|member| &member.keys);
-        let mut all: Vec<Bytes> = asked.filter(|key| !own.contains(key)).cloned().collect();
-        all.sort_unstable();
-        all.dedup();
-        let sorted = all.len();
-        all.extend_from_slice(own);
-        let found = if let Some(found) = self.read_now(&all, None) {
-            // A member has saved only a call, which pays for about one more yield.
-            self.state.lock().lone_readers = LONE_READERS.saturating_sub(members.len() as u64);
-            found
-        } else if let Ok(found) = Box::pin(timeout(GROUP_TIMEOUT, self.request(&all))).await {
-            found.ok()?
-        } else {
-            self.state.lock().suspended_until = Some(Instant::now() + SUSPENSION);
+    async fn read_for(&self, group: OpenGroup<'_>, own: &[Bytes]) -> Option<Found> {
+        let group = group.gather(own).await?;
+        let Ok(found) = timeout(GROUP_TIMEOUT, self.request(&group.keys)).await else {
+            self.requests.state.lock().suspended_until = Some(Instant::now() + SUSPENSION);
             return None;
         };
-        let value = |key: &Bytes| {
-            let index = match own.iter().position(|known| known == key) {
-                Some(index) => sorted + index,
-                None => all[..sorted].binary_search(key).ok()?,
-            };
-            found.values.get(index).cloned()
-        };
-        let answer = |keys: &[Bytes]| {
-            let values = keys.iter().map(value).collect::<Option<Vec<_>>>()?;
-            Some(Found { values, at: found.at })
-        };
-        for member in members {
-            // It may have been cancelled.
-            let _ = member.answer.send(answer(&member.keys)?);
-        }
-        answer(own)
+        group.answer(&found.ok()?)
     }
 
     async fn request(&self, keys: &[Bytes]) -> Result<Found, Error> {
@@ -187,7 +247,10 @@ mod tests {
         for key in ["a", "b"] {
             client.put(key, key).await.unwrap();
         }
-        (cluster, SharedReads::new(client))
+        let reads = SharedReads::new(client);
+        // So the first group that a test opens is one for a request.
+        reads.calls.state.lock().lone_readers = LONE_READERS;
+        (cluster, reads)
     }
 
     async fn read(reads: &SharedReads, key: &'static str) -> String {
@@ -197,6 +260,34 @@ mod tests {
             Ok(_) => "none".to_owned(),
             Err(_) => "error".to_owned(),
         }
+    }
+
+    /// For each concurrent reader, the number of the call that answers it. `busy` has to wait.
+    async fn answering_calls(groups: &Groups, keys: [&'static str; 3]) -> Vec<Option<u64>> {
+        let calls = std::cell::Cell::new(0_u64);
+        let read_now = |keys: &[Bytes]| {
+            calls.set(calls.get() + 1);
+            let values = keys.iter().cloned().map(Some).collect();
+            let at = Some(calls.get());
+            (!keys.contains(&Bytes::from("busy"))).then_some(Found { values, at })
+        };
+        join_all(keys.map(|key| async move {
+            let keys = [key, "version"].map(Bytes::from);
+            let found = groups.call(&keys, read_now).await?;
+            assert_eq!(found.values, keys.map(Some));
+            found.at
+        }))
+        .await
+    }
+
+    #[tokio::test]
+    async fn readers_share_a_call_but_do_not_wait_for_the_key_of_another() {
+        let groups = Groups::new(LONE_CALLERS);
+        assert_eq!(answering_calls(&groups, ["b", "c", "a"]).await, [Some(1); 3]);
+        let calls = answering_calls(&groups, ["a", "busy", "b"]).await;
+        assert_eq!(calls, [Some(2), None, Some(4)]);
+        let opens = |_: &u64| matches!(groups.join(&[]), Role::First(_));
+        assert_eq!((0..LONE_CALLERS).filter(opens).count(), 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -211,7 +302,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lone_readers_rarely_open_a_group_until_one_is_joined() {
         let (_cluster, reads) = cluster().await;
-        let opens = |_: &u64| matches!(reads.join(&[]), Role::First(_));
+        let opens = |_: &u64| matches!(reads.requests.join(&[]), Role::First(_));
         let groups = || (0..LONE_READERS).filter(opens).count() as u64;
         assert_eq!([groups(), groups()], [LONE_READERS, 1]);
         join_all((0..=LONE_READERS).map(|_| read(&reads, "a"))).await;
@@ -242,9 +333,9 @@ mod tests {
         cluster.inject([Fault::Silence]);
         let found = join_all(["a", "b"].map(|key| read(&reads, key))).await;
         assert_eq!(found, ["a", "b"]);
-        assert!(matches!(reads.join(&[]), Role::Alone));
+        assert!(matches!(reads.requests.join(&[]), Role::Alone));
         tokio::time::sleep(SUSPENSION).await;
-        assert!(matches!(reads.join(&[]), Role::First(_)));
+        assert!(matches!(reads.requests.join(&[]), Role::First(_)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,7 +16,8 @@
 //! writers, and a builder that followed them might never catch up.
 //!
 //! Locks only keep the builder from starving: it queues for a row on which it loses again and
-//! again, and for the table before it changes the descriptor.
+//! again, and for the table before it changes the descriptor. If a lock on the table refuses a
+//! step, the next one tries to take SHARE, with which it passes the other holders of that mode.
 //!
 //! Any process can continue a job, because its position is never committed before the entries.
 //! Two builders of one index conflict in the job, so one of them gives way.
@@ -43,7 +44,7 @@ use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
-use self::step::{Step, Work};
+use self::step::{Obstacle, Step, Work};
 use super::Engine;
 use super::locks::rows_of;
 
@@ -109,6 +110,7 @@ impl Engine {
             pace: Pace::new(self.options.index_rows),
             total: None,
             is_scanned: false,
+            obstacle: None,
         };
         let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
@@ -116,7 +118,7 @@ impl Engine {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced { job, is_scanned }) => {
                     (work.pace, failures) = (work.pace.advanced(), 0);
-                    work.is_scanned = is_scanned;
+                    (work.is_scanned, work.obstacle) = (is_scanned, None);
                     begin.backs_off = false;
                     if let Some(background) = background {
                         background
@@ -127,11 +129,15 @@ impl Engine {
                     }
                 }
                 Ok(Step::Busy) => self.store.wait().await,
+                Err(error) if work.obstacle.is_none() && Obstacle::of(&error).is_some() => {
+                    work.obstacle = Obstacle::of(&error);
+                }
                 Err(error)
                     if error.is_refusal()
                         || error.code == state::PROGRAM_LIMIT_EXCEEDED && work.pace.rows != 1 =>
                 {
                     work.pace = work.pace.refused();
+                    work.obstacle = Obstacle::of(&error);
                     begin = Begin::after(&error);
                 }
                 // A single row exceeds a limit if a value is too long for an index.

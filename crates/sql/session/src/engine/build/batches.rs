@@ -14,6 +14,7 @@ use meridian_sql_types::{Oid, SqlResult};
 use super::super::Engine;
 use super::super::transaction::TransactionState;
 use super::entries::{next_rows, put_all};
+use super::step::fail_if_locked;
 
 /// The batches of one step. Older nodes take over a job that does not move for seconds.
 const BATCHES: usize = 8;
@@ -98,6 +99,7 @@ impl Engine {
         open: &TransactionState,
         entries: Vec<KeyValue>,
     ) -> BoxFuture<'static, SqlResult<()>> {
+        fail_if_locked(open);
         let txn = open.txn.clone();
         let commit = async move {
             put_all(&*txn, entries).await?;

@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_sql_executor::{Tenure, Waiting, lock_on};
+use meridian_sql_executor::{Tenure, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::liveness::{Runner, is_vacant};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use meridian_types::{LockMode, LockWait};
@@ -53,6 +53,26 @@ pub(super) struct Work<'a> {
     pub(super) total: Option<u64>,
     /// Whether the backfill has reached the end of the table in some snapshot.
     pub(super) is_scanned: bool,
+    /// The lock that has refused the last step. This one passes it, or waits for it.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+/// What another transaction has locked.
+#[derive(Clone, Copy)]
+pub(super) enum Obstacle {
+    /// The table with this storage.
+    Table(u32),
+    Other,
+}
+
+impl Obstacle {
+    pub(super) fn of(error: &SqlError) -> Option<Self> {
+        let Refusal::Locked(key) = error.refusal()? else {
+            return None;
+        };
+        let table = keys::storage(key).filter(|storage| *key == keys::table_version(*storage));
+        Some(table.map_or(Self::Other, Self::Table))
+    }
 }
 
 impl Engine {
@@ -80,6 +100,11 @@ impl Engine {
                 is_locked = true;
                 work.is_scanned = matches!(step, Step::Ended(Ok(())));
             } else {
+                match work.obstacle {
+                    None if !is_locked => fail_if_locked(&open),
+                    Some(Obstacle::Table(storage)) if !is_locked => try_share(&open, storage).await?,
+                    _ => {}
+                }
                 match open.txn.commit().await {
                     // It keeps the lock, for which it may have waited long.
                     Err(error) if is_locked && conflicts < LOCKED_CONFLICTS => note_conflict(&open, error)?,
@@ -107,6 +132,7 @@ impl Engine {
             pace,
             total,
             mut is_scanned,
+            obstacle,
         } = work;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
@@ -133,7 +159,7 @@ impl Engine {
             Some((table, _)) => {
                 job.rows_total = total.unwrap_or(job.rows_total);
                 // Batches are transactions of their own, which would wait for the step's lock.
-                let is_pipelined = pace.is_steady() && !is_locked;
+                let is_pipelined = pace.is_steady() && !is_locked && obstacle.is_none();
                 if is_scanned {
                     complete(txn, table, &mut job).await?;
                 } else if !(is_pipelined && self.add_batches(table, &mut job, rows).await?) {
@@ -237,6 +263,33 @@ impl Engine {
         job.changed = now;
         job.store(txn).await
     }
+}
+
+/// Has the commit report a lock of another transaction, instead of waiting for it.
+pub(super) fn fail_if_locked(open: &TransactionState) {
+    if let Some(validation) = open.txn.validation() {
+        validation.set_commit_options(CommitOptions {
+            fails_if_locked: true,
+            ..open.scope.held.commit_options()
+        });
+    }
+}
+
+/// Lets the commit pass the holders of SHARE on a table (R24), unless someone writes that.
+async fn try_share(open: &TransactionState, storage: u32) -> SqlResult<()> {
+    let waiting = Waiting {
+        wait: LockWait::Never {
+            wanted: 1,
+            unchanged_since: None,
+        },
+        tenure: Tenure::Yielding,
+        timeout_ms: 0,
+    };
+    let held = &open.scope.held;
+    held.take(vec![table_lock(storage, LockMode::Share)], Vec::new(), waiting)
+        .await?;
+    held.prepare_commit(&*open.txn);
+    Ok(())
 }
 
 /// Lets the next snapshot show the winner of a conflict. Returns any other error.

@@ -80,10 +80,6 @@ impl Ddl<'_> {
         let locks = &self.run.transaction.locks;
         for (relation, mode) in named {
             locks.add_schema_locks([SchemaLock::Relation(relation, mode)]);
-            if mode == Share {
-                // Otherwise the next attempt would wait for its turn while it holds the table.
-                locks.add_schema_locks([SchemaLock::Descriptor(relation, LockMode::ForKeyShare)]);
-            }
         }
     }
 
@@ -95,10 +91,15 @@ impl Ddl<'_> {
                 locks.use_table(table.storage, *mode, self.run.locking.since);
             }
         }
+        let changes_privileges = self.before.privileges_differ(&self.catalog);
         for table in self.before.differing_tables(&self.catalog) {
-            // Only this lock orders a GRANT and another change of the same descriptor.
-            let mode = match modes.get(&table.oid) {
-                Some(mode) if *mode >= ShareUpdateExclusive => LockMode::ForKeyShare,
+            let mergeable = self.catalog.table(table.oid).filter(|new| {
+                !changes_privileges && (new.storage, new.schema) == (table.storage, table.schema)
+            });
+            // This lock orders the changes that neither the table's lock orders nor a merge joins.
+            let mode = match (mergeable, modes.get(&table.oid)) {
+                (Some(_), Some(mode)) if *mode >= ShareUpdateExclusive => LockMode::ForKeyShare,
+                (Some(new), _) if table != new && table.is_relabelled_as(new) => LockMode::ForKeyShare,
                 _ => LockMode::ForUpdate,
             };
             locks.add_schema_locks([SchemaLock::Descriptor(table.oid, mode)]);

@@ -3,7 +3,7 @@
 use meridian_sql_binder::definitions::parse_stored;
 use meridian_sql_binder::output_name;
 use meridian_sql_ir::catalog::operator_classes::OperatorClass;
-use meridian_sql_ir::catalog::{Column, Index, IndexColumn, InvertedMethod, PG_CATALOG, Table};
+use meridian_sql_ir::catalog::{Column, Index, IndexColumn, InvertedMethod, PG_CATALOG, Table, keys};
 use meridian_sql_ir::expr::Kind;
 use meridian_sql_parser::ast::{self, ExprKind, Ident, IndexElement, IndexKey, Literal, QualifiedName};
 use meridian_sql_types::encoding::key::is_indexable;
@@ -62,6 +62,11 @@ impl Ddl<'_> {
         if name.is_some() && self.exists(table.schema, &index.name, *if_not_exists)? {
             return Ok(());
         }
+        // An earlier run of the statement may have found that another transaction has the next id.
+        let held = &self.run.transaction.held;
+        let reserved = (table.next_index..table.next_index + keys::RESERVABLE_IDS)
+            .find(|id| held.has(&keys::index_reservation(table.storage, *id)));
+        table.next_index = reserved.unwrap_or(table.next_index);
         let first = table.indexes.len();
         self.attach_index(&mut table, index).await?;
         match is_async {

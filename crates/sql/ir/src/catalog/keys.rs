@@ -539,9 +539,37 @@ pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
 }
 
 /// A key that is only locked: by a transaction that changes the table's descriptor under SHARE.
-/// That mode admits a second change, and two changes of one descriptor cannot be merged.
+/// That mode admits a second change, so only those that can be merged share this lock.
 pub fn change_turn(storage: u32) -> Bytes {
     lock_marker(storage, u64::MAX - 1)
+}
+
+/// The same for one index or constraint of the table, under any lock on that.
+pub fn part_turn(storage: u32, part: Oid) -> Bytes {
+    turn_for(storage, b'p', &part.0.to_be_bytes())
+}
+
+/// The same for a name that one of its indexes gets.
+pub fn name_turn(storage: u32, name: &str) -> Bytes {
+    turn_for(storage, b'n', name.as_bytes())
+}
+
+/// The lock that reserves an id for an index that is not committed yet. Nobody waits for it.
+pub fn index_reservation(storage: u32, id: u32) -> meridian_types::Lock {
+    meridian_types::Lock {
+        key: meridian_types::Key(turn_for(storage, b'i', &id.to_be_bytes())),
+        mode: LockMode::ForUpdate,
+    }
+}
+
+/// How far beyond a table's next index id one may be reserved.
+pub const RESERVABLE_IDS: u32 = 256;
+
+fn turn_for(storage: u32, kind: u8, subject: &[u8]) -> Bytes {
+    let mut key = change_turn(storage).to_vec();
+    key.put_u8(kind);
+    key.put_slice(subject);
+    key.into()
 }
 
 /// The lowest number for the markers of a mode. They follow the markers of rows, in an order that

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! They commute unless
-//! - both change one object, or the record of the database;
+//! - both change one object, or the record of the database, except as `tables` allows;
 //! - both take one name or OID;
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
@@ -18,6 +18,7 @@
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
 mod needs;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -158,7 +159,14 @@ impl<'a> Side<'a> {
         if other.changed.iter().all(|oid| self.base.object(*oid).is_none()) {
             return true;
         }
-        self.stored().all(|(_, object)| {
+        self.stored().all(|(old, object)| {
+            let versions = old.and_then(Object::as_table).zip(object.as_table());
+            // The other side's descriptor then says what the table needs.
+            if other.changed.contains(&object.oid())
+                && versions.is_some_and(|(old, new)| old != new && old.is_relabelled_as(new))
+            {
+                return true;
+            }
             let needed = needs(self.catalog, object, mentioned);
             let mut affected = needed.intersection(&other.changed);
             affected.all(|oid| still_serves(object, *oid, self.base, other.catalog))
@@ -195,11 +203,13 @@ impl<'a> Side<'a> {
 
 /// `theirs` with the changes from `base` to `ours`, if they commute. Its version is the next one,
 /// and the objects that `ours` has not touched are shared with `theirs`.
+/// `combines_tables`: both may have changed a table, whose descriptor the caller stores again.
 pub fn merge(
     base: &Catalog,
     ours: &Arc<Catalog>,
     theirs: &Arc<Catalog>,
     mentioned: Mentioned<'_>,
+    combines_tables: bool,
 ) -> Option<Catalog> {
     let covered = &base.overlay.covered;
     let stored = [base, ours].map(Catalog::without_overlay);
@@ -209,7 +219,7 @@ pub fn merge(
     let own = Side::new(base, ours, Arc::ptr_eq);
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
     let has_changed_database = ours.database != base.database;
-    let commutes = own.changed.is_disjoint(&other.changed)
+    let commutes = (combines_tables || own.changed.is_disjoint(&other.changed))
         && !own.changed.iter().any(|oid| covered.contains_key(oid))
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
@@ -230,6 +240,10 @@ pub fn merge(
     }
     for oid in &own.changed {
         match ours.object(*oid) {
+            _ if other.changed.contains(oid) => {
+                let table = tables::combine(base.table(*oid)?, ours.table(*oid)?, theirs.table(*oid)?)?;
+                merged.insert(Object::Table(table));
+            }
             // A schema is told the owner of the database, which may have changed.
             Some(object) => merged.insert((**object).clone()),
             None => drop(merged.remove(*oid)),

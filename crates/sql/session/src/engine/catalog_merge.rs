@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
@@ -22,10 +23,49 @@ impl TransactionState {
         }
         self.compare_definitions(latest);
         self.scope.locks.require_refit();
-        self.replace_catalogs(|own| match own.version == before.version {
+        let combines_tables = self.is_read_committed();
+        let fits = self.replace_catalogs(|own| match own.version == before.version {
             true => Some(latest.clone()),
-            false => catalog::merge(&before, own, latest, &mentioned).map(Arc::new),
-        })
+            false => catalog::merge(&before, own, latest, &mentioned, combines_tables).map(Arc::new),
+        });
+        if let Some(now) = self.workspace.snapshot().filter(|_| fits && combines_tables) {
+            for table in self.before.differing_tables(&self.catalog) {
+                self.workspace.set_floor(keys::descriptor(table.oid), now);
+                self.merged_tables.insert(table.oid);
+            }
+        }
+        fits
+    }
+
+    /// Whether this is the key of a descriptor that [`Self::follow_catalog`] would try to combine.
+    pub(super) fn may_merge_descriptor(&self, key: &Bytes) -> bool {
+        self.is_read_committed()
+            && self
+                .before
+                .differing_tables(&self.catalog)
+                .any(|table| *key == keys::descriptor(table.oid))
+    }
+
+    /// Replaces the descriptors that its statements have written before a merge.
+    async fn store_merged_tables(&self) -> SqlResult<()> {
+        let mut changed = self.catalog.differences(&self.before);
+        changed.retain(|oid| self.merged_tables.contains(oid));
+        for oid in changed {
+            let Some(object) = self.catalog.object(oid) else {
+                continue;
+            };
+            if let Some((old, new)) = self.before.table(oid).zip(object.as_table()) {
+                // If a reservation was lost, another index may have come and gone under that id.
+                for index in old.added_indexes(new).filter(|index| index.id < old.next_index) {
+                    let mark = keys::dropped_index(new.storage, index.id);
+                    self.workspace
+                        .check_key_since(mark, self.workspace.first_snapshot());
+                }
+            }
+            let descriptor = catalog::encode_descriptor(object)?;
+            self.txn.put(keys::descriptor(oid), descriptor).await?;
+        }
+        Ok(())
     }
 
     /// Before the commit: a transaction that has only created objects and dropped them again, as
@@ -46,6 +86,7 @@ impl TransactionState {
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
+        self.store_merged_tables().await?;
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.

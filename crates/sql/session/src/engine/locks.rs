@@ -315,7 +315,7 @@ impl TransactionState {
     }
 
     /// Waits until no other transaction writes or alters these tables, for a change of their
-    /// descriptors by the engine itself. Returns whether the snapshot is still current. If not,
+    /// indexes by the engine itself. Returns whether the snapshot is still current. If not,
     /// [`Engine::reopen`] gives one that is.
     ///
     /// [`Engine::reopen`]: super::Engine::reopen
@@ -326,7 +326,7 @@ impl TransactionState {
         let mut locks = Vec::new();
         for storage in storages {
             locks.push(table_lock(*storage, self.mode_for_cluster(LockMode::Share)));
-            locks.push(lock_on(keys::change_turn(*storage), LockMode::ForUpdate));
+            locks.push(lock_on(keys::change_turn(*storage), LockMode::ForKeyShare));
             let descriptor = self
                 .shared_table(*storage)
                 .map(|table| keys::descriptor(table.oid));
@@ -338,7 +338,7 @@ impl TransactionState {
             timeout_ms: 0,
         };
         let held = &self.scope.held;
-        let grant = take_for_change(held, locks, Vec::new(), waiting, true).await?;
+        let grant = take_for_change(held, locks, &[], Vec::new(), waiting, true).await?;
         held.prepare_commit(&*self.txn);
         let outdated = grant
             .map(|grant| grant.newest.0)

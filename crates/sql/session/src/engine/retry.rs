@@ -37,7 +37,8 @@ impl EngineSession {
         };
         // A redo compares the catalog itself, and rows protect their derived keys.
         let is_exempt = refusal.key().is_some_and(|key| {
-            keys::orders_schema_changes(key) || usage.is_written && open.is_derived_key(key)
+            keys::orders_schema_changes(key)
+                || usage.is_written && (open.is_derived_key(key) || open.may_merge_descriptor(key))
         });
         let unawaited = refusal.key().filter(|key| open.has_skipped_grant(key));
         let obstacle = open

@@ -1,5 +1,6 @@
 //! The state of an open transaction.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -79,6 +80,8 @@ pub(super) struct TransactionState {
     pub(super) origins: Mutex<Origins>,
     pub(super) redo: Redo,
     pub(super) refined: Refined,
+    /// Its changed tables whose descriptors may have taken up the changes of others since.
+    pub(super) merged_tables: BTreeSet<Oid>,
     pub(super) concurrency: Concurrency,
     /// It has left a snapshot without reaching the next, because a statement was cancelled.
     pub(super) is_refreshing: bool,
@@ -229,6 +232,7 @@ impl Engine {
             origins: Mutex::default(),
             redo: Redo::Allowed,
             refined: Refined::default(),
+            merged_tables: BTreeSet::new(),
             concurrency: Concurrency::Optimistic,
             is_refreshing: false,
             has_fresh_snapshot: begin.at.is_none(),

@@ -373,18 +373,17 @@ async fn a_writer_with_a_token_does_not_commit_into_a_table_that_was_replaced() 
     sessions.run(script).await;
 }
 
-/// In PostgreSQL, both indexes are built at once.
 #[tokio::test]
-async fn the_second_index_of_a_table_waits_instead_of_failing() {
+async fn a_write_after_a_new_index_waits_for_a_second_index() {
     let script = format!(
         "
         a: SET meridian.read_committed = on
         b: SET meridian.read_committed = on
         a: {BEGIN}; CREATE INDEX ON t (n, u)
-        b: {BEGIN}; CREATE UNIQUE INDEX ON t (n) => waits
-        a: INSERT INTO t VALUES (5, 50); COMMIT
-        b resumes
+        b: {BEGIN}; CREATE UNIQUE INDEX ON t (n)
+        a: INSERT INTO t VALUES (5, 50); COMMIT => waits
         b: COMMIT
+        a resumes
         c: INSERT INTO t VALUES (6, 50) => error 23505"
     );
     by_default(&script).await;

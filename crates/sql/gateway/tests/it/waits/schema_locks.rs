@@ -133,3 +133,77 @@ async fn two_holders_of_share_both_create_an_index() {
         c: SELECT count(*) FROM pg_indexes WHERE tablename = 't' => 5";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn an_online_build_ends_beside_a_holder_of_share() {
+    let script = "
+        a: INSERT INTO child SELECT generate_series(1, 2100)
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK child IN SHARE MODE
+        b: CREATE INDEX ON child (parent)
+        a: COMMIT";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn an_online_build_ends_beside_an_uncommitted_index() {
+    let script = "
+        a: INSERT INTO child SELECT generate_series(1, 2100)
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE UNIQUE INDEX ON child (abs(id))
+        b: CREATE UNIQUE INDEX ON child ((id % 5000))
+        a: COMMIT
+        c: INSERT INTO child VALUES (-1) => error 23505
+        c: INSERT INTO child VALUES (5001) => error 23505";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_holder_of_share_adds_an_index_beside_an_uncommitted_one() {
+    let script = "
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE UNIQUE INDEX ON t (n)
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK t IN SHARE MODE
+        b: CREATE UNIQUE INDEX ON t (abs(id))
+        a: INSERT INTO t VALUES (5, 50) => waits
+        b: COMMIT
+        a resumes
+        a: COMMIT
+        c: INSERT INTO t VALUES (6, 10) => error 23505
+        c: INSERT INTO t VALUES (6, 50) => error 23505
+        c: INSERT INTO t VALUES (-1, 60) => error 23505
+        c: INSERT INTO t VALUES (-5, 60) => error 23505
+        c: INSERT INTO t VALUES (10, 1)";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn names_hints_and_comments_of_indexes_pass_other_changes() {
+    let script = "
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE INDEX i ON t (n)
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; ALTER INDEX t_u_key RENAME TO j
+        c: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON INDEX t_pkey IS 'x'; SAVEPOINT r
+        b: ALTER INDEX j SET (fillfactor = 50); COMMIT
+        a: COMMIT
+        a: ALTER TABLE t ADD more int
+        c: COMMENT ON INDEX t_pkey IS 'y'; ROLLBACK TO r; COMMIT
+        b: SELECT obj_description('t_pkey'::regclass, 'pg_class') => x
+        b: SELECT reloptions[1] FROM pg_class WHERE relname = 'j' => fillfactor=50
+        b: DROP INDEX i; ALTER TABLE t DROP more";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn changes_of_one_index_or_name_wait_for_each_other() {
+    let script = "
+        a: BEGIN; CREATE INDEX i ON t (n)
+        b: CREATE INDEX i ON t (n, u) => waits
+        a: ROLLBACK
+        b resumes
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON INDEX i IS 'a'
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON INDEX t_pkey IS 'b'
+        b: COMMENT ON INDEX i IS 'b' => waits
+        a: COMMIT
+        b resumes
+        c: DROP INDEX i => waits
+        b: COMMIT
+        c resumes";
+    read_committed(script).await;
+}

@@ -187,7 +187,7 @@ fn reloaded(catalog: &Catalog) -> Arc<Catalog> {
 fn merged(ours: Change, theirs: Change) -> Option<Catalog> {
     let base = base();
     let theirs = reloaded(&changed(&base, theirs));
-    merge(&base, &changed(&base, ours), &theirs, &|_, _| Vec::new())
+    merge(&base, &changed(&base, ours), &theirs, &|_, _| Vec::new(), false)
 }
 
 #[test]
@@ -269,8 +269,8 @@ fn changes_that_do_not_commute_are_refused_in_both_orders() {
 fn what_a_definition_mentions_is_needed() {
     let base = base();
     let (ours, theirs) = (changed(&base, create_b), changed(&base, drop_parent));
-    assert!(merge(&base, &ours, &theirs, &|_, _| vec![OTHER]).is_some());
-    assert!(merge(&base, &ours, &theirs, &|_, _| vec![PARENT]).is_none());
+    assert!(merge(&base, &ours, &theirs, &|_, _| vec![OTHER], false).is_some());
+    assert!(merge(&base, &ours, &theirs, &|_, _| vec![PARENT], false).is_none());
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn exactly_the_untouched_objects_are_shared_with_theirs() {
     let base = base();
     let ours = changed(&base, |catalog| alter_parent(catalog, |_| {}));
     let theirs = reloaded(&changed(&base, create_a));
-    let merged = merge(&base, &ours, &theirs, &|_, _| Vec::new()).expect("commutes");
+    let merged = merge(&base, &ours, &theirs, &|_, _| Vec::new(), false).expect("commutes");
     for (found, object) in merged.objects().zip(theirs.objects()) {
         assert_eq!(Arc::ptr_eq(found, object), object.oid() != PARENT);
     }

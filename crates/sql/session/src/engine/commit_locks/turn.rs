@@ -1,19 +1,108 @@
-//! Takes SHARE on a table together with its [turn](keys::change_turn).
+//! Takes a table together with its [turns](keys::change_turn), which order the changes that its
+//! lock admits at once, but that cannot be merged.
 //!
 //! A request never waits for one of the two while it holds the other. The holder of the turn may go
 //! on to write the table, and a writer may go on to create an index, so either order could
 //! deadlock.
 
-use meridian_sql_executor::{HeldLocks, Waiting};
+use meridian_sql_executor::{HeldLocks, Waiting, lock_on};
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_types::SqlResult;
-use meridian_types::{Grant, KeyRange, Lock, LockWait, Timestamp};
+use meridian_sql_types::{Oid, SqlResult};
+use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
+
+use crate::engine::transaction::TransactionState;
+
+impl TransactionState {
+    /// The transactions that only add indexes to a table share its turn.
+    pub(super) fn turn_mode(&self, table: Oid) -> LockMode {
+        match self.before.table(table).zip(self.catalog.table(table)) {
+            Some((old, new)) if old.indexes.len() < new.indexes.len() && old.is_extended_by(new) => {
+                LockMode::ForKeyShare
+            }
+            _ => LockMode::ForUpdate,
+        }
+    }
+
+    /// The turns for the parts of a table that it has changed, and for the new names of indexes.
+    pub(super) fn part_turns(&self, table: Oid) -> Vec<Lock> {
+        let Some((old, new)) = self.before.table(table).zip(self.catalog.table(table)) else {
+            return Vec::new();
+        };
+        let mut turns = Vec::new();
+        for part in old.changed_parts(new) {
+            // A new part has another OID in each run of its statement, and nobody else knows it.
+            if old.indexes.iter().any(|index| index.oid == part)
+                || old.constraints().any(|(_, oid)| oid == part)
+            {
+                turns.push(lock_on(keys::part_turn(old.storage, part), LockMode::ForUpdate));
+            }
+        }
+        for index in &new.indexes {
+            if old.indexes.iter().all(|known| known.name != index.name) {
+                turns.push(lock_on(
+                    keys::name_turn(old.storage, &index.name),
+                    LockMode::ForUpdate,
+                ));
+            }
+        }
+        turns
+    }
+
+    /// [`take_for_change`], which also reserves the ids of its new indexes. If one is taken, it
+    /// reserves a later one, with which the statement must run again.
+    pub(super) async fn take_with_index_ids(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        is_concurrent: bool,
+    ) -> SqlResult<Option<Grant>> {
+        let held = &self.scope.held;
+        let mut ids = self.ids_under_shared_turns(&locks);
+        let reservation = |(storage, id): &(u32, u32)| keys::index_reservation(*storage, *id);
+        let tried: Vec<Lock> = ids.iter().map(reservation).collect();
+        let grant = take_for_change(held, locks, &tried, watched.clone(), waiting, is_concurrent).await?;
+        ids.retain(|id| grant.is_some() && !held.has(&reservation(id)));
+        for (storage, first) in ids {
+            // Without a free one, the merge finds the collision.
+            for id in first..first + keys::RESERVABLE_IDS {
+                let lock = keys::index_reservation(storage, id);
+                if held.has(&lock) {
+                    continue;
+                }
+                let newest = take_free(held, std::slice::from_ref(&lock), &watched, waiting).await?;
+                if held.has(&lock) {
+                    held.note_outdated(newest.0.max(self.workspace.snapshot().unwrap_or_default()));
+                    break;
+                }
+            }
+        }
+        Ok(grant)
+    }
+
+    /// The storage and id of each index that it adds while others may do the same.
+    fn ids_under_shared_turns(&self, locks: &[Lock]) -> Vec<(u32, u32)> {
+        let mut ids = Vec::new();
+        for lock in locks {
+            if lock.mode == LockMode::ForKeyShare
+                && is_turn(lock)
+                && let Some(old) = keys::storage(&lock.key.0).and_then(|storage| self.shared_table(storage))
+                && let Some(new) = self.catalog.table(old.oid)
+            {
+                ids.extend(old.added_indexes(new).map(|index| (old.storage, index.id)));
+            }
+        }
+        ids
+    }
+}
 
 /// Like [`HeldLocks::take`], for the locks of a schema change, in which the tables come first.
+/// `tried`: further locks, which it takes with a turn if they are free.
 /// `is_concurrent`: later writers pass it while it waits for a long transaction.
 pub(in crate::engine) async fn take_for_change(
     held: &HeldLocks,
     locks: Vec<Lock>,
+    tried: &[Lock],
     watched: Vec<KeyRange>,
     waiting: Waiting,
     is_concurrent: bool,
@@ -21,10 +110,11 @@ pub(in crate::engine) async fn take_for_change(
     let mut newest = Timestamp::ZERO;
     let mark = held.mark();
     let has_turn = locks.iter().any(is_turn);
+    let all = [tried, locks.as_slice()].concat();
     loop {
         // Only a request that may wait confirms the locks of earlier statements.
         if has_turn && held.unconfirmed().is_empty() {
-            newest = newest.max(take_free(held, &locks, &watched, waiting).await?);
+            newest = newest.max(take_free(held, &all, &watched, waiting).await?);
         }
         let busy = locks.iter().position(|lock| has_turn && !held.has(lock));
         let (_, rest) = locks.split_at(busy.unwrap_or_default());
@@ -69,6 +159,6 @@ async fn take_free(
     Ok(grant.unwrap_or_default().newest)
 }
 
-fn is_turn(lock: &Lock) -> bool {
-    keys::storage(&lock.key.0).is_some_and(|storage| lock.key.0 == keys::change_turn(storage))
+pub(super) fn is_turn(lock: &Lock) -> bool {
+    keys::storage(&lock.key.0).is_some_and(|storage| lock.key.0.starts_with(&keys::change_turn(storage)))
 }

@@ -134,8 +134,15 @@ impl TransactionState {
 
     /// Garbage collection may be done with a dropped index, so later entries would stay forever.
     async fn delete_dropped_entries(&self, table: &Table) -> SqlResult<()> {
+        // Its own new index may have a lower id than one that was committed meanwhile.
+        let own = self.catalog.table(table.oid).unwrap_or(table);
         for id in 1..table.next_index {
-            if table.indexes.iter().any(|index| index.id == id) {
+            if table
+                .indexes
+                .iter()
+                .chain(&own.indexes)
+                .any(|index| index.id == id)
+            {
                 continue;
             }
             let mut rest = keys::entries(table.storage, id);

@@ -1,0 +1,167 @@
+//! Combines two changes of one table, which its locks let run side by side.
+//!
+//! *Labels* are the names and hints of indexes, and the comments on indexes and constraints. They
+//! commute with every change that keeps what they label. New indexes commute with other changes of
+//! the secondary indexes, if their ids differ.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_types::Oid;
+
+use crate::catalog::{Index, PartComment, Table};
+
+impl Table {
+    /// Whether `new` differs at most in the names and hints of indexes, and in `part_comments`.
+    pub fn is_relabelled_as(&self, new: &Self) -> bool {
+        self.indexes.len() == new.indexes.len() && self.is_extended_by(new)
+    }
+
+    /// The same, but `new` may also have further indexes that replace none.
+    pub fn is_extended_by(&self, new: &Self) -> bool {
+        let kept = new.indexes.iter().take(self.indexes.len());
+        without_parts(self) == without_parts(new)
+            && kept.map(unlabelled).eq(self.indexes.iter().map(unlabelled))
+            && self.added_indexes(new).all(|index| index.replaces.is_none())
+    }
+
+    /// The indexes that only `new` has.
+    pub fn added_indexes<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = &'a Index> {
+        new.indexes
+            .iter()
+            .filter(move |index| index_in(self, index.oid).is_none())
+    }
+
+    /// The indexes and constraints that have another comment in `new`, and its own indexes that
+    /// were altered or dropped there.
+    pub fn changed_parts(&self, new: &Self) -> BTreeSet<Oid> {
+        let indexes = self.indexes.iter().filter(|index| !new.indexes.contains(index));
+        let comments = comments_only_in(self, new).chain(comments_only_in(new, self));
+        indexes
+            .map(|index| index.oid)
+            .chain(comments.map(|comment| comment.oid))
+            .collect()
+    }
+}
+
+/// The table with both changes, if they commute.
+pub(super) fn combine(base: &Table, ours: &Table, theirs: &Table) -> Option<Table> {
+    // The names of indexes were found free in one schema.
+    if ours.schema != theirs.schema {
+        return None;
+    }
+    if base.is_relabelled_as(theirs) {
+        apply(base, theirs, ours)
+    } else if base.is_relabelled_as(ours) {
+        apply(base, ours, theirs)
+    } else {
+        let has_same_rows = without_parts(base) == without_parts(theirs)
+            && base.primary().map(unlabelled) == theirs.primary().map(unlabelled);
+        apply(base, ours, theirs).filter(|_| has_same_rows && base.is_extended_by(ours))
+    }
+}
+
+/// `onto` with the labels and indexes that `from` has got since `base`.
+fn apply(base: &Table, from: &Table, onto: &Table) -> Option<Table> {
+    let mut table = onto.clone();
+    for (old, new) in base.indexes.iter().zip(&from.indexes) {
+        if old == new {
+            continue;
+        }
+        let index = table.indexes.iter_mut().find(|index| index.oid == old.oid)?;
+        set(&mut index.name, &old.name, &new.name)?;
+        set(&mut index.options, &old.options, &new.options)?;
+        for (key, (old, new)) in index.columns.iter_mut().zip(old.columns.iter().zip(&new.columns)) {
+            set(
+                &mut key.statistics_target,
+                &old.statistics_target,
+                &new.statistics_target,
+            )?;
+        }
+    }
+    table.indexes.extend(base.added_indexes(from).cloned());
+    table.next_index = table.next_index.max(from.next_index);
+    let comments = &mut table.part_comments;
+    comments.retain(|comment| comments_only_in(base, from).all(|removed| removed != comment));
+    comments.extend(comments_only_in(from, base).cloned());
+    let exists =
+        |oid: Oid| index_in(&table, oid).is_some() || table.constraints().any(|(_, known)| known == oid);
+    let is_valid = are_distinct(table.indexes.iter().map(|index| index.id))
+        && are_distinct(table.constraints().map(|(name, _)| name))
+        && are_distinct(
+            table
+                .part_comments
+                .iter()
+                .map(|comment| (comment.oid, comment.is_constraint)),
+        )
+        && comments_only_in(from, base).all(|comment| exists(comment.oid));
+    is_valid.then_some(table)
+}
+
+/// Repeats a change from `old` to `new`. `None`: the label has been changed too.
+fn set<T: Clone + PartialEq>(label: &mut T, old: &T, new: &T) -> Option<()> {
+    match old == new {
+        true => Some(()),
+        false => (*label == *old).then(|| label.clone_from(new)),
+    }
+}
+
+fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
+    let mut seen = BTreeSet::new();
+    items.all(|item| seen.insert(item))
+}
+
+fn index_in(table: &Table, oid: Oid) -> Option<&Index> {
+    table.indexes.iter().find(|index| index.oid == oid)
+}
+
+fn comments_only_in<'a>(table: &'a Table, other: &'a Table) -> impl Iterator<Item = &'a PartComment> {
+    table
+        .part_comments
+        .iter()
+        .filter(move |comment| !other.part_comments.contains(comment))
+}
+
+fn unlabelled(index: &Index) -> Index {
+    let mut index = index.clone();
+    index.name.clear();
+    index.options.clear();
+    for key in &mut index.columns {
+        key.statistics_target = None;
+    }
+    index
+}
+
+fn without_parts(table: &Table) -> Table {
+    Table {
+        indexes: Vec::new(),
+        next_index: 0,
+        part_comments: Vec::new(),
+        ..table.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_index(table: &Table, oid: u32, id: u32) -> Table {
+        let mut table = table.clone();
+        table
+            .indexes
+            .push(Index::new(Oid(oid), format!("i{oid}"), id, Vec::new()));
+        table.next_index = table.next_index.max(id + 1);
+        table
+    }
+
+    /// Only a lost lock lets the refused ones meet.
+    #[test]
+    fn a_new_index_needs_its_own_id_and_the_same_rows() {
+        let base = with_index(&Table::default(), 10, 1);
+        let (ours, mut theirs) = (with_index(&base, 11, 2), with_index(&base, 12, 3));
+        assert_eq!(combine(&base, &ours, &theirs), Some(with_index(&theirs, 11, 2)));
+        assert_eq!(combine(&base, &ours, &with_index(&base, 12, 2)), None);
+        theirs.storage += 1;
+        assert_eq!(combine(&base, &ours, &theirs), None);
+        assert_eq!(combine(&base, &theirs, &ours), None);
+    }
+}

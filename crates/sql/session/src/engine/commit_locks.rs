@@ -21,6 +21,7 @@ use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
+use self::turn::is_turn;
 pub(super) use self::turn::take_for_change;
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
@@ -79,7 +80,9 @@ impl TransactionState {
         }
         let parents = new_parents(&self.before, &self.catalog);
         let locks = self.schema_locks(self.scope.locks.schema_locks());
-        for Lock { key: Key(key), .. } in &locks {
+        // The holder of a turn also holds the descriptor, which the commit writes.
+        let needed: Vec<&Lock> = locks.iter().filter(|lock| !is_turn(lock)).collect();
+        for Lock { key: Key(key), .. } in needed {
             // A gate is always free, and the commit writes the versions of new parents.
             let is_settled = keys::storage(key).is_some_and(|storage| {
                 *key == share_gate(storage) || parents.iter().any(|parent| parent.storage == storage)
@@ -108,10 +111,13 @@ impl TransactionState {
             };
             if mode == LockMode::Share && changed.contains(&oid) {
                 if self.may_change_under_share(storage) {
-                    locks.push(lock_on(keys::change_turn(storage), LockMode::ForUpdate));
+                    locks.push(lock_on(keys::change_turn(storage), self.turn_mode(oid)));
                 } else {
                     mode = LockMode::ShareRowExclusive;
                 }
+            }
+            if matches!(lock, SchemaLock::Descriptor(_, LockMode::ForKeyShare)) {
+                locks.extend(self.part_turns(oid));
             }
             locks.push(match lock {
                 SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
@@ -149,11 +155,17 @@ impl TransactionState {
     pub(super) async fn lock_changed_tables(&self, context: &Context, is_concurrent: bool) -> SqlResult<()> {
         let noted = self.scope.locks.take_schema_locks();
         let sequences = self.shared_sequences(&noted);
+        // It may hold a descriptor already, beside the transaction that it is about to wait for.
+        let mut watched = Vec::new();
+        for lock in &noted {
+            if let SchemaLock::Descriptor(oid, _) = lock {
+                watched.push(KeyRange::point(Key(keys::descriptor(*oid))));
+            }
+        }
         let mut locks = self.schema_locks(noted);
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
         };
-        let mut watched = Vec::new();
         for lock in &locks {
             if let Some(storage) = keys::storage(&lock.key.0)
                 && lock.mode.excludes_checks()
@@ -181,7 +193,9 @@ impl TransactionState {
         let _shown = context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(context);
-        let grant = take_for_change(held, locks, watched, waiting, is_concurrent).await?;
+        let grant = self
+            .take_with_index_ids(locks, watched, waiting, is_concurrent)
+            .await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
             return Ok(());
@@ -314,8 +328,7 @@ fn sequence_turn(oid: Oid) -> Lock {
 /// Whether a lock is on a gate, a turn or the catalog. The holder of a table may need these, so
 /// they must not be held while the table is waited for.
 fn follows_table(lock: &Lock) -> bool {
-    keys::storage(&lock.key.0)
-        .is_none_or(|storage| [share_gate(storage), keys::change_turn(storage)].contains(&lock.key.0))
+    is_turn(lock) || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
 }
 
 /// Whether a key is locked in the modes of tables, which can hold up its checks too.

@@ -273,7 +273,7 @@ impl TransactionState {
 
 impl Engine {
     /// Moves a transaction with a token past the compatible commits of others. If it changes the
-    /// schema, they may only have changed temporary objects.
+    /// schema outside READ COMMITTED, they may only have changed temporary objects.
     async fn catch_up(
         &self,
         open: &mut TransactionState,
@@ -293,7 +293,9 @@ impl Engine {
         if changes_schema {
             open.lock_catalog(context).await?;
         }
-        if !self.refresh(open).await? || changes_schema && !open.before.has_permanent_objects_of(&before) {
+        let needs_same_objects = changes_schema && !open.is_read_committed();
+        if !self.refresh(open).await? || needs_same_objects && !open.before.has_permanent_objects_of(&before)
+        {
             let what = "could not serialize access due to concurrent update (OC001)";
             return Err(Refusal::Outdated
                 .with_message(what)

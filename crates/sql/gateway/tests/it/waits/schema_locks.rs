@@ -207,3 +207,22 @@ async fn changes_of_one_index_or_name_wait_for_each_other() {
         c resumes";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn two_new_indexes_commit_with_tokens() {
+    let mut sessions = Sessions::by_default().await;
+    for (name, key) in [("a", "n"), ("b", "abs(id)")] {
+        sessions
+            .run(&format!("{name}: SET meridian.read_committed = on"))
+            .await;
+        let begin = format!("BEGIN; CREATE UNIQUE INDEX ON t ({key}); SHOW meridian.commit_token");
+        sessions.client(name).batch_execute(&begin).await.unwrap();
+    }
+    let script = "
+        b: COMMIT
+        a: COMMIT
+        c: INSERT INTO t VALUES (6, 10) => error 23505
+        c: INSERT INTO t VALUES (-1, 60) => error 23505";
+    sessions.run(script).await;
+    sessions.verify().await;
+}

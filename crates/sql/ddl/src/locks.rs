@@ -91,11 +91,14 @@ impl Ddl<'_> {
                 locks.use_table(table.storage, *mode, self.run.locking.since);
             }
         }
-        let changes_privileges = self.before.privileges_differ(&self.catalog);
+        // Its other objects may need the table as it is, or the table may need them.
+        let may_merge = self.before.differences(&self.catalog).len() == 1
+            && !self.before.privileges_differ(&self.catalog);
         for table in self.before.differing_tables(&self.catalog) {
-            let mergeable = self.catalog.table(table.oid).filter(|new| {
-                !changes_privileges && (new.storage, new.schema) == (table.storage, table.schema)
-            });
+            let mergeable = self
+                .catalog
+                .table(table.oid)
+                .filter(|new| may_merge && (new.storage, new.schema) == (table.storage, table.schema));
             // This lock orders the changes that neither the table's lock orders nor a merge joins.
             let mode = match (mergeable, modes.get(&table.oid)) {
                 (Some(_), Some(mode)) if *mode >= ShareUpdateExclusive => LockMode::ForKeyShare,

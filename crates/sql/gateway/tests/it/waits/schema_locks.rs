@@ -243,3 +243,17 @@ async fn a_serial_column_waits_for_a_renamed_index_instead_of_failing() {
         b resumes";
     Sessions::by_default().await.run(script).await;
 }
+
+#[tokio::test]
+async fn a_restarted_routine_keeps_the_id_of_its_index() {
+    let script = "
+        a: CREATE FUNCTION f() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE INDEX ON t (n); END'
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE INDEX ON t (n, u)
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT f()
+        c: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE INDEX ON t (u, n)
+        c: COMMIT
+        b: COMMIT
+        a: COMMIT
+        c: SELECT count(*) FROM pg_indexes WHERE tablename = 't' => 5";
+    read_committed(script).await;
+}

@@ -121,10 +121,14 @@ pub(in crate::engine) async fn take_for_change(
         let awaited = match rest.first().filter(|_| busy.is_some()) {
             Some(lock) => {
                 let released = if is_turn(lock) { locks.as_slice() } else { rest };
-                held.release(released, mark).await;
+                held.release(&[tried, released].concat(), mark).await;
                 vec![lock.clone()]
             }
-            None => locks.clone(),
+            None => {
+                // A restarted statement keeps only the locks that it asks for again.
+                let kept = tried.iter().filter(|lock| held.has(lock));
+                locks.iter().chain(kept).cloned().collect()
+            }
         };
         let grant = match is_concurrent {
             true => {

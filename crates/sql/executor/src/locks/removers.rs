@@ -3,6 +3,8 @@
 //! One request tries all such keys, so a statement pays one round trip if nobody removes them. It
 //! keeps none of these locks: two statements would deadlock when both go on to write the key.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use futures::future::try_join;
 use meridian_sql_ir::catalog::keys;
@@ -41,9 +43,19 @@ impl Obstacle {
         Self { key, lock }
     }
 
+    /// A table, whose exclusive holder removes rows without their locks.
+    fn table(storage: u32) -> Self {
+        let key = keys::table_version(storage);
+        let lock = lock_on(key.clone(), LockMode::RowShare);
+        Self { key, lock }
+    }
+
     /// Includes the locked key, so that one call to their owner serves both.
     fn watched(&self) -> KeyRange {
-        span(under(self.key.clone()))
+        match keys::index_of(&self.key) {
+            Some(_) => span(under(self.key.clone())),
+            None => KeyRange::point(self.lock.key.clone()),
+        }
     }
 }
 
@@ -80,7 +92,7 @@ impl ExecutionContext {
     /// table or the obstacle. If one of them commits, the statement is outdated.
     pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
-        let obstacles = self.removable(obstacles, &is_shared);
+        let obstacles = self.with_tables(self.removable(obstacles, &is_shared));
         self.want_only_tables();
         // The holder of a table removes rows without their locks, so the table comes first.
         self.lock_writes(env, None, is_shared).await?;
@@ -100,7 +112,7 @@ impl ExecutionContext {
     /// meanwhile, so that [`Self::lock_writes`] needs no second round trip.
     pub async fn await_skipped(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
-        let skipped = self.removable(skipped, &is_shared);
+        let skipped = self.with_tables(self.removable(skipped, &is_shared));
         if skipped.is_empty() {
             return Ok(());
         }
@@ -128,6 +140,18 @@ impl ExecutionContext {
                     .has(&lock_on(key.clone(), LockMode::ForUpdate))
         });
         obstacles
+    }
+
+    /// Puts their tables first for an autocommit statement, which does not lock these.
+    fn with_tables(&self, obstacles: Vec<Obstacle>) -> Vec<Obstacle> {
+        if self.locking.locks_writes {
+            return obstacles;
+        }
+        let tables: BTreeSet<u32> = obstacles
+            .iter()
+            .filter_map(|obstacle| keys::storage(&obstacle.key))
+            .collect();
+        tables.into_iter().map(Obstacle::table).chain(obstacles).collect()
     }
 
     /// Those that a remover has locked. `watches`: a change of any makes the statement outdated.

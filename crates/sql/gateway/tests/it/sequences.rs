@@ -377,3 +377,24 @@ async fn as_in_postgresql_an_awaited_user_changes_the_sequence_first() {
         read_committed(&script).await;
     }
 }
+
+#[tokio::test]
+async fn as_in_postgresql_an_autocommit_insert_meets_no_truncated_duplicate() {
+    let script = "
+        a: CREATE TABLE x (id serial PRIMARY KEY)
+        a: INSERT INTO x DEFAULT VALUES";
+    let mut script = script.to_owned();
+    for id in ["DEFAULT", "1"] {
+        for clause in ["", "ON CONFLICT DO NOTHING"] {
+            let steps = format!(
+                "
+                a: BEGIN; TRUNCATE x RESTART IDENTITY
+                b: INSERT INTO x VALUES ({id}) {clause} RETURNING id => waits
+                a: COMMIT
+                b resumes => 1"
+            );
+            script.push_str(&steps);
+        }
+    }
+    read_committed(&script).await;
+}

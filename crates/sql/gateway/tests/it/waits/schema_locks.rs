@@ -227,7 +227,7 @@ async fn two_new_indexes_commit_with_tokens() {
     sessions.verify().await;
 }
 
-/// PostgreSQL does not wait here.
+/// PostgreSQL does not wait for the identity.
 #[tokio::test]
 async fn a_serial_column_waits_for_a_renamed_index_instead_of_failing() {
     let script = "

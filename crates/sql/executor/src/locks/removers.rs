@@ -50,12 +50,10 @@ impl Obstacle {
         Self { key, lock }
     }
 
-    /// Includes the locked key, so that one call to their owner serves both.
-    fn watched(&self) -> KeyRange {
-        match keys::index_of(&self.key) {
-            Some(_) => span(under(self.key.clone())),
-            None => KeyRange::point(self.lock.key.clone()),
-        }
+    /// Includes the locked key, so that one call to their owner serves both. A table has none: its
+    /// grant names the newest write, and a watch would make even a try wait for the holder.
+    fn watched(&self) -> Option<KeyRange> {
+        keys::index_of(&self.key).map(|_| span(under(self.key.clone())))
     }
 }
 
@@ -167,7 +165,7 @@ impl ExecutionContext {
         let locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
         let mut watched = Vec::new();
         if watches {
-            watched.extend(obstacles.iter().take(MAX_WATCHED).map(Obstacle::watched));
+            watched.extend(obstacles.iter().filter_map(Obstacle::watched).take(MAX_WATCHED));
             watch_fences(locks.iter(), &mut watched);
         }
         let waiting = Waiting {
@@ -197,7 +195,7 @@ impl ExecutionContext {
         let held = &self.transaction.held;
         while !busy.is_empty() {
             let first = busy.remove(0);
-            let (watched, locks, mark) = (vec![first.watched()], vec![first.lock], held.mark());
+            let (watched, locks, mark) = (Vec::from_iter(first.watched()), vec![first.lock], held.mark());
             self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env)
                 .await?;
             held.release(&locks, mark).await;

@@ -398,3 +398,14 @@ async fn as_in_postgresql_an_autocommit_insert_meets_no_truncated_duplicate() {
     }
     read_committed(&script).await;
 }
+
+#[tokio::test]
+async fn as_in_postgresql_lock_timeout_ends_the_wait_for_a_truncated_duplicate() {
+    let script = "
+        a: CREATE TABLE x (id int PRIMARY KEY)
+        a: INSERT INTO x VALUES (1)
+        a: BEGIN; TRUNCATE x
+        b: SET lock_timeout = 50
+        b: INSERT INTO x VALUES (1) => error 55P03";
+    read_committed(script).await;
+}

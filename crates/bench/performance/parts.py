@@ -51,7 +51,7 @@ ALL = [
             kv_bench(
                 "sql --workload point-read,point-read-text,join,range,aggregate,"
                 "read-beside-writer,point-update,insert,tpcb",
-                "--keys 20000 --scale 10 --clients 64,1 --rounds 3 --seconds 0.8 --warm-up 0.3",
+                "--keys 100000 --scale 10 --clients 64,1 --rounds 3 --seconds 1 --warm-up 0.5",
             ),
             # With many clients, a transaction would take as long as one of those rounds.
             kv_bench(

@@ -461,8 +461,10 @@ async fn a_damaged_part_is_found_and_replaced_from_the_store() {
         let restored = TestNode::restored_from(&node.files, config()).await;
         assert!(restored.shared.checkpoints.verified().is_none());
         if is_merged {
-            node.write(0..900, true);
+            // If all of the increment expired, the replacement would be merged too.
+            node.write(0..1, true);
             node.expire();
+            node.write(1..900, true);
             node.checkpoint().await;
         } else {
             sleep(INTERVAL * 145).await;

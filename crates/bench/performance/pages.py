@@ -15,12 +15,14 @@ HEADLINES = {
     ("key-value", "get"): "key-value: get",
     ("key-value", "put"): "key-value: put",
     ("sql", "point-read"): "SQL: read a row by its key",
+    ("sql", "read-beside-writer"): "SQL: the same beside a writer",
     ("sql", "join"): "SQL: join three tables by their keys",
     ("sql", "range"): "SQL: read 100 rows through an index",
     ("sql", "aggregate"): "SQL: aggregate a table",
     ("sql", "point-update"): "SQL: update a row by its key",
     ("sql", "tpcb"): "SQL: TPC-B",
     ("sql", "tpcc"): "SQL: TPC-C",
+    ("sql", "tpcc-read-committed"): "SQL: TPC-C, READ COMMITTED",
 }
 
 

@@ -10,7 +10,7 @@ use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
-use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
+use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, Table};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
@@ -73,6 +73,7 @@ impl Ddl<'_> {
                 .for_each(|table| need((table.oid, for_version)));
         }
         self.add_locks(&order, &modes);
+        self.add_descriptor_locks(statement, &modes);
     }
 
     /// The same for a statement that has found violating rows, which a writer may be repairing.
@@ -91,19 +92,42 @@ impl Ddl<'_> {
                 locks.use_table(table.storage, *mode, self.run.locking.since);
             }
         }
-        // Its other objects may need the table as it is, or the table may need them.
-        let may_merge = self.before.differences(&self.catalog).len() == 1
-            && !self.before.privileges_differ(&self.catalog);
+    }
+
+    /// These locks order the changes that neither a relation's lock orders nor a merge joins.
+    fn add_descriptor_locks(&self, statement: &ast::Ddl, modes: &BTreeMap<Oid, LockMode>) {
+        let locks = &self.run.transaction.locks;
+        // A REVOKE that finds nothing to revoke must still wait for an open GRANT.
+        let sets_privileges = matches!(
+            statement,
+            ast::Ddl::Grant(_)
+                | ast::Ddl::Role(_)
+                | ast::Ddl::DropOwned { .. }
+                | ast::Ddl::ReassignOwned { .. }
+        );
+        for view in self
+            .before
+            .differing(&self.catalog)
+            .filter_map(|old| old.as_view())
+        {
+            let mode = match sets_privileges {
+                true => LockMode::ForUpdate,
+                false => LockMode::ForKeyShare,
+            };
+            locks.add_schema_locks([SchemaLock::Descriptor(view.oid, mode)]);
+        }
         for table in self.before.differing_tables(&self.catalog) {
-            let mergeable = self
-                .catalog
-                .table(table.oid)
-                .filter(|new| may_merge && (new.storage, new.schema) == (table.storage, table.schema));
-            // This lock orders the changes that neither the table's lock orders nor a merge joins.
-            let mode = match (mergeable, modes.get(&table.oid)) {
-                (Some(_), Some(mode)) if *mode >= ShareUpdateExclusive => LockMode::ForKeyShare,
-                (Some(new), _) if table != new && table.is_relabelled_as(new) => LockMode::ForKeyShare,
-                _ => LockMode::ForUpdate,
+            let is_ordered = modes
+                .get(&table.oid)
+                .is_some_and(|mode| *mode >= ShareUpdateExclusive);
+            let mergeable = self.catalog.table(table.oid).filter(|new| {
+                (new.storage, new.schema, &new.owner) == (table.storage, table.schema, &table.owner)
+                    && (is_ordered || table.is_relabelled_as(new))
+            });
+            let mode = match mergeable {
+                Some(new) if sets_privileges || changes_class_row(table, new) => LockMode::ForNoKeyUpdate,
+                Some(_) => LockMode::ForKeyShare,
+                None => LockMode::ForUpdate,
             };
             locks.add_schema_locks([SchemaLock::Descriptor(table.oid, mode)]);
         }
@@ -253,6 +277,14 @@ fn is_replaced(old: &Object, new: &Object) -> bool {
         || old.schema() != new.schema()
         || old.owner() != new.owner()
         || old.columns().map(shape).ne(new.columns().map(shape))
+}
+
+/// Whether PostgreSQL would update the table's row of `pg_class`, for which a GRANT waits.
+fn changes_class_row(old: &Table, new: &Table) -> bool {
+    (&old.name, old.next_column, &old.options) != (&new.name, new.next_column, &new.options)
+        || old.checks.len() != new.checks.len()
+        || old.row_security.is_enabled != new.row_security.is_enabled
+        || old.row_security.is_forced != new.row_security.is_forced
 }
 
 /// The same foreign key in another version of the catalog.

@@ -93,7 +93,8 @@ pub struct TableUse {
 pub enum SchemaLock {
     /// On a table or view.
     Relation(Oid, LockMode),
-    /// On the descriptor of a table, as on a row of `pg_class`.
+    /// On the descriptor of a table or view, as on a row of `pg_class`. Changes of a table that a
+    /// merge joins take FOR KEY SHARE, or FOR NO KEY UPDATE if a GRANT must wait for them.
     Descriptor(Oid, LockMode),
     /// On a sequence with a new generation. Only READ COMMITTED takes it.
     Sequence(Oid),

@@ -128,7 +128,7 @@ impl Catalog {
     }
 
     /// Whether the types and domains within the columns of a table are defined alike.
-    fn has_same_types(&self, later: &Self, table: &Table) -> bool {
+    pub fn has_same_types(&self, later: &Self, table: &Table) -> bool {
         self.object(table.oid).is_some_and(|object| {
             let nested = self.nested_types(object.used_types()).into_iter();
             let mut holders = nested.filter_map(|ty| self.type_holder(ty));

@@ -111,6 +111,21 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
     all
 }
 
+/// Whether two versions of an object differ at most in privileges, or in the labels of a table.
+fn is_defined_alike(old: &Object, new: &Object) -> bool {
+    if let Some((old, new)) = old.as_table().zip(new.as_table()) {
+        return old.is_relabelled_as(new);
+    }
+    let mut regranted = old.clone();
+    regranted.acl_mut().clone_from(new.acl());
+    for column in new.columns() {
+        if let Some(own) = regranted.column_mut(column.id) {
+            own.acl.clone_from(&column.acl);
+        }
+    }
+    regranted == *new
+}
+
 /// The changes that lead from `base` to `catalog`.
 struct Side<'a> {
     base: &'a Catalog,
@@ -144,6 +159,13 @@ impl<'a> Side<'a> {
         self.changed.iter().filter_map(versions)
     }
 
+    /// Those of them that may need something else than before.
+    fn redefined(&self) -> impl Iterator<Item = &'a Object> {
+        self.stored()
+            .filter(|(old, new)| old.is_none_or(|old| !is_defined_alike(old, new)))
+            .map(|(_, new)| new)
+    }
+
     fn new_claims(&self) -> BTreeSet<Claim<'a>> {
         let mut all = BTreeSet::new();
         for (old, new) in self.stored() {
@@ -159,14 +181,7 @@ impl<'a> Side<'a> {
         if other.changed.iter().all(|oid| self.base.object(*oid).is_none()) {
             return true;
         }
-        self.stored().all(|(old, object)| {
-            let versions = old.and_then(Object::as_table).zip(object.as_table());
-            // The other side's descriptor then says what the table needs.
-            if other.changed.contains(&object.oid())
-                && versions.is_some_and(|(old, new)| old != new && old.is_relabelled_as(new))
-            {
-                return true;
-            }
+        self.redefined().all(|object| {
             let needed = needs(self.catalog, object, mentioned);
             let mut affected = needed.intersection(&other.changed);
             affected.all(|oid| still_serves(object, *oid, self.base, other.catalog))
@@ -195,7 +210,7 @@ impl<'a> Side<'a> {
     /// Whether the other side has changed the publications of a table that this one has stored. It
     /// may not know the table's storage, so its writers would not notice.
     fn lacks_publications(&self, other: &Side<'_>) -> bool {
-        let mut tables = self.stored().filter_map(|(_, object)| object.as_table());
+        let mut tables = self.redefined().filter_map(Object::as_table);
         other.changed.contains(&PG_CATALOG)
             && tables.any(|table| !self.base.publishes_like(other.catalog, table))
     }
@@ -211,7 +226,10 @@ pub fn merge(
     mentioned: Mentioned<'_>,
     combines_tables: bool,
 ) -> Option<Catalog> {
-    let covered = &base.overlay.covered;
+    let (covered, still_covered) = (&base.overlay.covered, &ours.overlay.covered);
+    // A change from before the overlay has none of its privileges, so it can be combined.
+    let is_mixed =
+        |oid: &Oid| covered.contains_key(oid) && !(combines_tables && still_covered.contains_key(oid));
     let stored = [base, ours].map(Catalog::without_overlay);
     let base = stored[0].as_deref().unwrap_or(base);
     let ours = stored[1].as_ref().unwrap_or(ours);
@@ -220,7 +238,7 @@ pub fn merge(
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
     let has_changed_database = ours.database != base.database;
     let commutes = (combines_tables || own.changed.is_disjoint(&other.changed))
-        && !own.changed.iter().any(|oid| covered.contains_key(oid))
+        && !own.changed.iter().any(is_mixed)
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other)

@@ -85,11 +85,14 @@ impl<'a> NewPrivileges<'a> {
             if self.base.object(oid) == Some(&own) {
                 catalog.exchange(combined.clone());
             } else {
-                // Only a replay can put the transaction's own change after the other one.
+                // Only a merge or a replay puts the transaction's own change after the other one.
                 catalog.exchange(Arc::new(combine(&own, combined)));
                 catalog.overlay.outdated.insert(oid);
             }
-            catalog.overlay.covered.entry(oid).or_insert(own);
+            // What it has changed under an earlier overlay is combined, and must stay uncovered.
+            if !self.base.overlay.covered.contains_key(&oid) {
+                catalog.overlay.covered.entry(oid).or_insert(own);
+            }
         }
         if let Some(new) = self.database {
             let own = &mut catalog.database;

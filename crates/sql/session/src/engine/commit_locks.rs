@@ -116,7 +116,12 @@ impl TransactionState {
                     mode = LockMode::ShareRowExclusive;
                 }
             }
-            if matches!(lock, SchemaLock::Descriptor(_, LockMode::ForKeyShare)) {
+            // On the descriptor itself, this mode would hold up the commits of its sharers (R24).
+            if mode == LockMode::ForNoKeyUpdate {
+                locks.push(lock_on(keys::part_turn(storage, oid), LockMode::ForUpdate));
+                mode = LockMode::ForKeyShare;
+            }
+            if mode == LockMode::ForKeyShare {
                 locks.extend(self.part_turns(oid));
             }
             locks.push(match lock {

@@ -108,8 +108,5 @@ fn shape(column: &Column) -> impl PartialEq {
 /// Foreign keys need unique indexes, and GROUP BY needs primary keys.
 fn index_serves(old: &Index, new: &Index) -> bool {
     let kind = |index: &Index| (index.oid, index.is_unique, index.is_constraint, index.is_primary);
-    kind(old) == kind(new)
-        && old.name == new.name
-        && old.columns == new.columns
-        && (old.is_building || !new.is_building)
+    kind(old) == kind(new) && old.columns == new.columns && (old.is_building || !new.is_building)
 }

@@ -1,6 +1,7 @@
 //! Combines two changes of one table, which its locks let run side by side.
 //!
-//! *Labels* are the names and hints of indexes, and the comments on indexes and constraints. They
+//! *Labels* are privileges, the names and hints of indexes, and the comments on indexes,
+//! constraints, triggers and policies: all that changes without a lock against other changes. They
 //! commute with every change that keeps what they label. New indexes commute with other changes of
 //! the secondary indexes, if their ids differ.
 
@@ -8,10 +9,11 @@ use std::collections::BTreeSet;
 
 use meridian_sql_types::Oid;
 
+use crate::acl::Acl;
 use crate::catalog::{Index, PartComment, Table};
 
 impl Table {
-    /// Whether `new` differs at most in the names and hints of indexes, and in `part_comments`.
+    /// Whether `new` differs at most in its labels.
     pub fn is_relabelled_as(&self, new: &Self) -> bool {
         self.indexes.len() == new.indexes.len() && self.is_extended_by(new)
     }
@@ -31,22 +33,27 @@ impl Table {
             .filter(move |index| index_in(self, index.oid).is_none())
     }
 
-    /// The indexes and constraints that have another comment in `new`, and its own indexes that
-    /// were altered or dropped there.
+    /// Its parts that have another comment in `new`, and its indexes that were altered or dropped.
     pub fn changed_parts(&self, new: &Self) -> BTreeSet<Oid> {
         let indexes = self.indexes.iter().filter(|index| !new.indexes.contains(index));
         let comments = comments_only_in(self, new).chain(comments_only_in(new, self));
+        // A new part has another OID in each run of its statement, and nobody else knows it.
+        let commented = comments
+            .map(|comment| comment.oid)
+            .filter(|oid| has_part(self, *oid));
+        let inline = inline_comments(self).filter(|old| inline_comments(new).all(|kept| kept != *old));
         indexes
             .map(|index| index.oid)
-            .chain(comments.map(|comment| comment.oid))
+            .chain(commented)
+            .chain(inline.map(|(oid, _)| oid))
             .collect()
     }
 }
 
 /// The table with both changes, if they commute.
 pub(super) fn combine(base: &Table, ours: &Table, theirs: &Table) -> Option<Table> {
-    // The names of indexes were found free in one schema.
-    if ours.schema != theirs.schema {
+    // The names of indexes were found free in one schema, and privileges were granted by one owner.
+    if ours.schema != theirs.schema || ours.owner != theirs.owner {
         return None;
     }
     if base.is_relabelled_as(theirs) {
@@ -63,6 +70,18 @@ pub(super) fn combine(base: &Table, ours: &Table, theirs: &Table) -> Option<Tabl
 /// `onto` with the labels and indexes that `from` has got since `base`.
 fn apply(base: &Table, from: &Table, onto: &Table) -> Option<Table> {
     let mut table = onto.clone();
+    set(&mut table.acl, &base.acl, &from.acl)?;
+    for (old, new) in base.columns.iter().zip(&from.columns) {
+        // A dropped column takes its privileges along.
+        if let Some(column) = table.columns.iter_mut().find(|column| column.id == old.id) {
+            set(&mut column.acl, &old.acl, &new.acl)?;
+        }
+    }
+    for ((oid, old), (_, new)) in inline_comments(base).zip(inline_comments(from)) {
+        if let Some((_, comment)) = inline_comments_mut(&mut table).find(|(known, _)| *known == oid) {
+            set(comment, old, new)?;
+        }
+    }
     for (old, new) in base.indexes.iter().zip(&from.indexes) {
         if old == new {
             continue;
@@ -83,8 +102,6 @@ fn apply(base: &Table, from: &Table, onto: &Table) -> Option<Table> {
     let comments = &mut table.part_comments;
     comments.retain(|comment| comments_only_in(base, from).all(|removed| removed != comment));
     comments.extend(comments_only_in(from, base).cloned());
-    let exists =
-        |oid: Oid| index_in(&table, oid).is_some() || table.constraints().any(|(_, known)| known == oid);
     let is_valid = are_distinct(table.indexes.iter().map(|index| index.id))
         && are_distinct(table.constraints().map(|(name, _)| name))
         && are_distinct(
@@ -93,7 +110,7 @@ fn apply(base: &Table, from: &Table, onto: &Table) -> Option<Table> {
                 .iter()
                 .map(|comment| (comment.oid, comment.is_constraint)),
         )
-        && comments_only_in(from, base).all(|comment| exists(comment.oid));
+        && comments_only_in(from, base).all(|comment| has_part(&table, comment.oid));
     is_valid.then_some(table)
 }
 
@@ -114,6 +131,23 @@ fn index_in(table: &Table, oid: Oid) -> Option<&Index> {
     table.indexes.iter().find(|index| index.oid == oid)
 }
 
+fn has_part(table: &Table, oid: Oid) -> bool {
+    index_in(table, oid).is_some() || table.constraints().any(|(_, known)| known == oid)
+}
+
+/// The comments that triggers and policies hold themselves.
+fn inline_comments(table: &Table) -> impl Iterator<Item = (Oid, &Option<String>)> {
+    let triggers = table.triggers.iter().map(|it| (it.oid, &it.comment));
+    let policies = table.row_security.policies.iter();
+    triggers.chain(policies.map(|it| (it.oid, &it.comment)))
+}
+
+fn inline_comments_mut(table: &mut Table) -> impl Iterator<Item = (Oid, &mut Option<String>)> {
+    let triggers = table.triggers.iter_mut().map(|it| (it.oid, &mut it.comment));
+    let policies = table.row_security.policies.iter_mut();
+    triggers.chain(policies.map(|it| (it.oid, &mut it.comment)))
+}
+
 fn comments_only_in<'a>(table: &'a Table, other: &'a Table) -> impl Iterator<Item = &'a PartComment> {
     table
         .part_comments
@@ -131,13 +165,20 @@ fn unlabelled(index: &Index) -> Index {
     index
 }
 
+/// The table without its indexes and labels.
 fn without_parts(table: &Table) -> Table {
-    Table {
+    let mut table = Table {
         indexes: Vec::new(),
         next_index: 0,
         part_comments: Vec::new(),
+        acl: Acl::default(),
         ..table.clone()
+    };
+    for column in &mut table.columns {
+        column.acl = Acl::default();
     }
+    inline_comments_mut(&mut table).for_each(|(_, comment)| *comment = None);
+    table
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 use super::*;
 use crate::acl::{Acl, DefaultGrant, Granted, Privilege};
 use crate::catalog::{
-    Action, Column, EnumType, Extension, ForeignKey, Index, IndexColumn, PUBLIC, Publication, Schema, Table,
-    View,
+    Action, Column, EnumType, Extension, ForeignKey, Index, IndexColumn, NewPrivileges, PUBLIC, Publication,
+    Schema, Table, View,
 };
 
 const SCHEMA: Oid = Oid(20_000);
@@ -263,6 +263,28 @@ fn changes_that_do_not_commute_are_refused_in_both_orders() {
         assert!(merged(one, other).is_none(), "pair {number}");
         assert!(merged(other, one).is_none(), "pair {number}, reversed");
     }
+}
+
+#[test]
+fn only_a_change_from_before_an_overlay_is_combined() {
+    let mentioned: Mentioned<'_> = &|_, _| Vec::new();
+    let cover = |base: &Catalog, ours: &Catalog, newest: &Arc<Catalog>| {
+        let privileges = NewPrivileges::between(base, newest, mentioned).expect("differ");
+        (privileges.over(base), Arc::new(privileges.over(ours)))
+    };
+    let base = base();
+    let granted = changed(&base, |catalog| {
+        let entry = Granted::new("bob", "ann", [Privilege::Select].into_iter().collect());
+        alter_parent(catalog, |table| table.acl = Acl(vec![entry]));
+    });
+    let (covered, ours) = cover(&base, &changed(&base, add_column), &granted);
+    let merged = merge(&covered, &ours, &granted, mentioned, true).expect("commutes");
+    assert_eq!(merged.table(PARENT), changed(&granted, add_column).table(PARENT));
+
+    // This change has copied the privilege, and would bring it back.
+    let revoked = reloaded(&base);
+    let (covered, ours) = cover(&covered, &changed(&ours, comment), &revoked);
+    assert!(merge(&covered, &ours, &revoked, mentioned, true).is_none());
 }
 
 #[test]

@@ -16,7 +16,11 @@ impl TransactionState {
     /// The transactions that only add indexes to a table share its turn.
     pub(super) fn turn_mode(&self, table: Oid) -> LockMode {
         match self.before.table(table).zip(self.catalog.table(table)) {
-            Some((old, new)) if old.indexes.len() < new.indexes.len() && old.is_extended_by(new) => {
+            Some((old, new))
+                if old.indexes.len() < new.indexes.len()
+                    && old.is_extended_by(new)
+                    && self.before.has_same_types(&self.catalog, old) =>
+            {
                 LockMode::ForKeyShare
             }
             _ => LockMode::ForUpdate,
@@ -30,12 +34,7 @@ impl TransactionState {
         };
         let mut turns = Vec::new();
         for part in old.changed_parts(new) {
-            // A new part has another OID in each run of its statement, and nobody else knows it.
-            if old.indexes.iter().any(|index| index.oid == part)
-                || old.constraints().any(|(_, oid)| oid == part)
-            {
-                turns.push(lock_on(keys::part_turn(old.storage, part), LockMode::ForUpdate));
-            }
+            turns.push(lock_on(keys::part_turn(old.storage, part), LockMode::ForUpdate));
         }
         for index in &new.indexes {
             if old.indexes.iter().all(|known| known.name != index.name) {

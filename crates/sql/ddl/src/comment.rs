@@ -107,6 +107,7 @@ impl Ddl<'_> {
         is_constraint: bool,
         text: Option<String>,
     ) {
+        self.lock_part(table.oid, oid);
         table
             .part_comments
             .retain(|known| known.oid != oid || known.is_constraint != is_constraint);

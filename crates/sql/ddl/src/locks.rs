@@ -84,6 +84,13 @@ impl Ddl<'_> {
         }
     }
 
+    /// Orders the statements that set the comment or the hints of one part of a relation. One that
+    /// finds its value set already must wait too, or an earlier, open change would win.
+    pub(super) fn lock_part(&self, relation: Oid, part: Oid) {
+        let locks = &self.run.transaction.locks;
+        locks.add_schema_locks([SchemaLock::Part(relation, part)]);
+    }
+
     fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {
         let locks = &self.run.transaction.locks;
         for (relation, mode) in order.iter().filter_map(|relation| modes.get_key_value(relation)) {

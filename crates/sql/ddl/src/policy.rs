@@ -64,6 +64,7 @@ impl Ddl<'_> {
                 Some(Policy { name, ..old })
             }
             (PolicyAction::Comment(text), Some(old)) => {
+                self.lock_part(table.oid, old.oid);
                 let comment = text.clone().filter(|text| !text.is_empty());
                 Some(Policy { comment, ..old })
             }

@@ -220,8 +220,9 @@ impl Ddl<'_> {
         trigger: &TriggerName,
         text: Option<String>,
     ) -> SqlResult<()> {
-        let found = self.owned_trigger(trigger)?;
-        self.change_trigger(found, |trigger| trigger.comment = text);
+        let (relation, oid) = self.owned_trigger(trigger)?;
+        self.lock_part(relation, oid);
+        self.change_trigger((relation, oid), |trigger| trigger.comment = text);
         Ok(())
     }
 

@@ -48,6 +48,7 @@ impl Ddl<'_> {
         if let Some(slot) = table.indexes.iter_mut().find(|known| known.oid == oid) {
             *slot = index;
         }
+        self.lock_part(table.oid, oid);
         self.put_table(table);
         Ok(())
     }

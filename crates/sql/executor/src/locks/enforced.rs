@@ -96,6 +96,8 @@ pub enum SchemaLock {
     /// On the descriptor of a table or view, as on a row of `pg_class`. Changes of a table that a
     /// merge joins take FOR KEY SHARE, or FOR NO KEY UPDATE if a GRANT must wait for them.
     Descriptor(Oid, LockMode),
+    /// On an index, constraint, trigger or policy: the OID of its relation, and its own.
+    Part(Oid, Oid),
     /// On a sequence with a new generation. Only READ COMMITTED takes it.
     Sequence(Oid),
 }

@@ -210,7 +210,7 @@ impl Object {
     }
 
     /// The OIDs that it and its parts have taken from the counter.
-    pub(super) fn numbers(&self) -> Vec<u32> {
+    pub fn numbers(&self) -> Vec<u32> {
         let mut all = vec![self.oid().0];
         all.extend(self.triggers().iter().map(|trigger| trigger.oid.0));
         match self {

@@ -98,11 +98,14 @@ impl TransactionState {
     fn schema_locks(&self, noted: Vec<SchemaLock>) -> Vec<Lock> {
         let described = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Descriptor(oid, _) => Some(*oid),
-            SchemaLock::Relation(..) | SchemaLock::Sequence(_) => None,
+            SchemaLock::Relation(..) | SchemaLock::Part(..) | SchemaLock::Sequence(_) => None,
         });
         let changed: BTreeSet<_> = described.collect();
         let mut locks = Vec::new();
         for lock in noted {
+            if let SchemaLock::Part(relation, part) = lock {
+                locks.extend(self.part_turn(relation, part));
+            }
             let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock else {
                 continue;
             };
@@ -122,7 +125,7 @@ impl TransactionState {
                 mode = LockMode::ForKeyShare;
             }
             if mode == LockMode::ForKeyShare {
-                locks.extend(self.part_turns(oid));
+                locks.extend(self.index_turns(oid));
             }
             locks.push(match lock {
                 SchemaLock::Descriptor(..) => lock_on(keys::descriptor(oid), mode),
@@ -229,7 +232,7 @@ impl TransactionState {
     fn shared_sequences(&self, noted: &[SchemaLock]) -> Vec<Oid> {
         let committed = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Sequence(oid) => self.before.sequence(*oid),
-            SchemaLock::Relation(..) | SchemaLock::Descriptor(..) => None,
+            SchemaLock::Relation(..) | SchemaLock::Part(..) | SchemaLock::Descriptor(..) => None,
         });
         let shared = committed.filter(|sequence| !self.before.is_temporary_schema(sequence.schema));
         shared.map(|sequence| sequence.oid).collect()

@@ -276,6 +276,35 @@ async fn comments_on_policies_and_idle_statements_pass_other_changes() {
     read_committed(script).await;
 }
 
+#[tokio::test]
+async fn a_statement_that_changes_nothing_undoes_an_open_change_of_its_part() {
+    let mut script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'
+        a: CREATE TRIGGER g BEFORE INSERT ON t EXECUTE FUNCTION f(); CREATE POLICY p ON t
+        a: BEGIN; ALTER INDEX t_pkey SET (fillfactor = 50)
+        b: ALTER INDEX t_pkey RESET (fillfactor) => waits
+        a: COMMIT
+        b resumes
+        b: SELECT count(reloptions) FROM pg_class WHERE relname = 't_pkey' => 0"
+        .to_owned();
+    for part in [
+        "INDEX t_pkey",
+        "CONSTRAINT t_pkey ON t",
+        "TRIGGER g ON t",
+        "POLICY p ON t",
+    ] {
+        script += &format!(
+            "
+            a: BEGIN; COMMENT ON {part} IS 'earlier'
+            b: COMMENT ON {part} IS NULL => waits
+            a: COMMIT
+            b resumes
+            b: SELECT count(*) FROM pg_description WHERE description = 'earlier' => 0"
+        );
+    }
+    read_committed(&script).await;
+}
+
 /// PostgreSQL waits too, but then fails.
 #[tokio::test]
 async fn a_revoke_waits_for_an_open_grant() {

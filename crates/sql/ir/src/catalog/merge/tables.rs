@@ -32,22 +32,6 @@ impl Table {
             .iter()
             .filter(move |index| index_in(self, index.oid).is_none())
     }
-
-    /// Its parts that have another comment in `new`, and its indexes that were altered or dropped.
-    pub fn changed_parts(&self, new: &Self) -> BTreeSet<Oid> {
-        let indexes = self.indexes.iter().filter(|index| !new.indexes.contains(index));
-        let comments = comments_only_in(self, new).chain(comments_only_in(new, self));
-        // A new part has another OID in each run of its statement, and nobody else knows it.
-        let commented = comments
-            .map(|comment| comment.oid)
-            .filter(|oid| has_part(self, *oid));
-        let inline = inline_comments(self).filter(|old| inline_comments(new).all(|kept| kept != *old));
-        indexes
-            .map(|index| index.oid)
-            .chain(commented)
-            .chain(inline.map(|(oid, _)| oid))
-            .collect()
-    }
 }
 
 /// The table with both changes, if they commute.

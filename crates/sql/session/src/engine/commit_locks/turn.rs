@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
+use crate::engine::lock_table::lock_target;
 use crate::engine::transaction::TransactionState;
 
 impl TransactionState {
@@ -27,14 +28,22 @@ impl TransactionState {
         }
     }
 
-    /// The turns for the parts of a table that it has changed, and for the new names of indexes.
-    pub(super) fn part_turns(&self, table: Oid) -> Vec<Lock> {
+    /// The turn for a part of a relation. A new part needs none: it has another OID in each run of
+    /// its statement, and nobody else knows it.
+    pub(super) fn part_turn(&self, relation: Oid, part: Oid) -> Option<Lock> {
+        let (storage, _) = lock_target(&self.before, relation)?;
+        let is_committed = self.before.object(relation)?.numbers().contains(&part.0);
+        is_committed.then(|| lock_on(keys::part_turn(storage, part), LockMode::ForUpdate))
+    }
+
+    /// The turns for the indexes of a table that it has altered or dropped, and for new names.
+    pub(super) fn index_turns(&self, table: Oid) -> Vec<Lock> {
         let Some((old, new)) = self.before.table(table).zip(self.catalog.table(table)) else {
             return Vec::new();
         };
         let mut turns = Vec::new();
-        for part in old.changed_parts(new) {
-            turns.push(lock_on(keys::part_turn(old.storage, part), LockMode::ForUpdate));
+        for index in old.indexes.iter().filter(|index| !new.indexes.contains(index)) {
+            turns.extend(self.part_turn(table, index.oid));
         }
         for index in &new.indexes {
             if old.indexes.iter().all(|known| known.name != index.name) {

@@ -112,16 +112,13 @@ impl Ddl<'_> {
                 | ast::Ddl::DropOwned { .. }
                 | ast::Ddl::ReassignOwned { .. }
         );
-        for view in self
-            .before
-            .differing(&self.catalog)
-            .filter_map(|old| old.as_view())
-        {
-            let mode = match sets_privileges {
-                true => LockMode::ForUpdate,
-                false => LockMode::ForKeyShare,
+        let changed = self.before.differing(&self.catalog);
+        for view in changed.filter(|old| old.as_view().is_some()) {
+            let mode = match self.catalog.object(view.oid()) {
+                Some(new) if !sets_privileges && !is_replaced(view, new) => LockMode::ForKeyShare,
+                _ => LockMode::ForNoKeyUpdate,
             };
-            locks.add_schema_locks([SchemaLock::Descriptor(view.oid, mode)]);
+            locks.add_schema_locks([SchemaLock::Descriptor(view.oid(), mode)]);
         }
         for table in self.before.differing_tables(&self.catalog) {
             let is_ordered = modes

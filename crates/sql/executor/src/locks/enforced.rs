@@ -93,8 +93,8 @@ pub struct TableUse {
 pub enum SchemaLock {
     /// On a table or view.
     Relation(Oid, LockMode),
-    /// On the descriptor of a table or view, as on a row of `pg_class`. Changes of a table that a
-    /// merge joins take FOR KEY SHARE, or FOR NO KEY UPDATE if a GRANT must wait for them.
+    /// On the descriptor of a table or view, as on a row of `pg_class`. Changes that a merge joins
+    /// take FOR KEY SHARE, or FOR NO KEY UPDATE if a GRANT must wait for them.
     Descriptor(Oid, LockMode),
     /// On an index, constraint, trigger or policy: the OID of its relation, and its own.
     Part(Oid, Oid),

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! They commute unless
-//! - both change one object, or the record of the database, except as `tables` allows;
+//! - both change one object, or the record of the database, except as `combine` allows;
 //! - both take one name or OID;
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
@@ -113,17 +113,37 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
 
 /// Whether two versions of an object differ at most in privileges, or in the labels of a table.
 fn is_defined_alike(old: &Object, new: &Object) -> bool {
-    if let Some((old, new)) = old.as_table().zip(new.as_table()) {
-        return old.is_relabelled_as(new);
+    match old.as_table().zip(new.as_table()) {
+        Some((old, new)) => old.is_relabelled_as(new),
+        None => with_grants_of(old, new) == *new,
     }
-    let mut regranted = old.clone();
-    regranted.acl_mut().clone_from(new.acl());
-    for column in new.columns() {
-        if let Some(own) = regranted.column_mut(column.id) {
+}
+
+/// An object with the privileges of another version of it.
+fn with_grants_of(object: &Object, granted: &Object) -> Object {
+    let mut object = object.clone();
+    object.acl_mut().clone_from(granted.acl());
+    for column in granted.columns() {
+        if let Some(own) = object.column_mut(column.id) {
             own.acl.clone_from(&column.acl);
         }
     }
-    regranted == *new
+    object
+}
+
+/// The table or view with both changes, if they commute. Those of a view do if one changes only
+/// its privileges, and the other neither these nor its owner.
+fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<Object> {
+    if base.as_view().is_none() {
+        return tables::combine(base.as_table()?, ours.as_table()?, theirs.as_table()?).map(Object::Table);
+    }
+    let regrant = |altered: &Object, granted: &Object| {
+        let commutes = is_defined_alike(base, granted)
+            && altered.owner() == base.owner()
+            && with_grants_of(altered, base) == *altered;
+        commutes.then(|| with_grants_of(altered, granted))
+    };
+    regrant(ours, theirs).or_else(|| regrant(theirs, ours))
 }
 
 /// The changes that lead from `base` to `catalog`.
@@ -218,7 +238,7 @@ impl<'a> Side<'a> {
 
 /// `theirs` with the changes from `base` to `ours`, if they commute. Its version is the next one,
 /// and the objects that `ours` has not touched are shared with `theirs`.
-/// `combines_tables`: both may have changed a table, whose descriptor the caller stores again.
+/// `combines_tables`: both may have changed a table or view, which the caller stores again.
 pub fn merge(
     base: &Catalog,
     ours: &Arc<Catalog>,
@@ -259,8 +279,11 @@ pub fn merge(
     for oid in &own.changed {
         match ours.object(*oid) {
             _ if other.changed.contains(oid) => {
-                let table = tables::combine(base.table(*oid)?, ours.table(*oid)?, theirs.table(*oid)?)?;
-                merged.insert(Object::Table(table));
+                merged.insert(combine(
+                    base.object(*oid)?,
+                    ours.object(*oid)?,
+                    theirs.object(*oid)?,
+                )?);
             }
             // A schema is told the owner of the database, which may have changed.
             Some(object) => merged.insert((**object).clone()),

@@ -29,9 +29,9 @@ impl TransactionState {
             false => catalog::merge(&before, own, latest, &mentioned, combines_tables).map(Arc::new),
         });
         if let Some(now) = self.workspace.snapshot().filter(|_| fits && combines_tables) {
-            for table in self.before.differing_tables(&self.catalog) {
-                self.workspace.set_floor(keys::descriptor(table.oid), now);
-                self.merged_tables.insert(table.oid);
+            for oid in self.changed_relations() {
+                self.workspace.set_floor(keys::descriptor(oid), now);
+                self.merged_relations.insert(oid);
             }
         }
         fits
@@ -41,15 +41,22 @@ impl TransactionState {
     pub(super) fn may_merge_descriptor(&self, key: &Bytes) -> bool {
         self.is_read_committed()
             && self
-                .before
-                .differing_tables(&self.catalog)
-                .any(|table| *key == keys::descriptor(table.oid))
+                .changed_relations()
+                .into_iter()
+                .any(|oid| *key == keys::descriptor(oid))
+    }
+
+    /// The committed tables and views that it has altered or dropped.
+    fn changed_relations(&self) -> Vec<Oid> {
+        let changed = self.before.differing(&self.catalog);
+        let relations = changed.filter(|old| old.lock_id().is_some());
+        relations.map(|old| old.oid()).collect()
     }
 
     /// Replaces the descriptors that its statements have written before a merge.
-    async fn store_merged_tables(&self) -> SqlResult<()> {
+    async fn store_merged_relations(&self) -> SqlResult<()> {
         let mut changed = self.catalog.differences(&self.before);
-        changed.retain(|oid| self.merged_tables.contains(oid));
+        changed.retain(|oid| self.merged_relations.contains(oid));
         for oid in changed {
             let Some(object) = self.catalog.object(oid) else {
                 continue;
@@ -86,7 +93,7 @@ impl TransactionState {
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
-        self.store_merged_tables().await?;
+        self.store_merged_relations().await?;
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.

@@ -305,6 +305,22 @@ async fn a_statement_that_changes_nothing_undoes_an_open_change_of_its_part() {
     read_committed(&script).await;
 }
 
+#[tokio::test]
+async fn privileges_and_comments_of_a_view_pass_each_other() {
+    let script = "
+        a: CREATE VIEW v AS TABLE t; GRANT SELECT, UPDATE (u) ON v TO PUBLIC
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON VIEW v IS 'x'
+        b: REVOKE ALL ON v FROM PUBLIC
+        a: COMMIT
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; GRANT INSERT (u) ON v TO PUBLIC
+        a: COMMENT ON COLUMN v.u IS 'y'
+        b: COMMIT
+        c: SELECT 1 WHERE has_any_column_privilege('public', 'v', 'SELECT, UPDATE')
+        c: SELECT 1 WHERE has_column_privilege('public', 'v', 'u', 'INSERT') => 1
+        c: SELECT count(*) FROM pg_description WHERE objoid = 'v'::regclass => 2";
+    read_committed(script).await;
+}
+
 /// PostgreSQL waits too, but then fails.
 #[tokio::test]
 async fn a_revoke_waits_for_an_open_grant() {

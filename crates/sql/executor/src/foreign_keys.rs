@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Row};
@@ -181,6 +182,35 @@ impl ExecutionContext {
             }
         }
         Ok(())
+    }
+
+    /// Checks a foreign key of stored rows.
+    pub async fn check_references(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        stored: Vec<Bytes>,
+        env: &Arc<Env>,
+    ) -> SqlResult<()> {
+        let ids = child
+            .primary()
+            .map(|index| index.column_ids())
+            .unwrap_or_default();
+        let (primary, referring) = (positions(child, &ids), positions(child, &key.columns));
+        let is_needed = |position| referring.contains(&position) || primary.contains(&position);
+        let mut checks = Vec::new();
+        for bytes in stored {
+            crate::pace(1).await;
+            let row = self.read_row(&*self.txn, child, bytes, &is_needed, env).await?;
+            checks.push(PendingCheck {
+                kind: CheckKind::Parent,
+                id: (child.oid, key.oid),
+                values: values(&row, &referring),
+                row: values(&row, &primary),
+            });
+        }
+        checks.retain(|check| !key.is_exempt(&check.values));
+        Box::pin(self.check(checks, env)).await
     }
 
     /// Leaves checks for the commit to repeat, if this statement's ranges are not validated.

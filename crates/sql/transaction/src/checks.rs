@@ -119,6 +119,13 @@ impl Checks {
         }
     }
 
+    /// Ends the checks that lie wholly within a range.
+    pub(crate) fn remove_within(&mut self, (from, to): &Span) {
+        self.all
+            .retain(|(start, end), _| start < from || end.as_ref().map_or(start >= to, |end| end > to));
+        self.bytes = self.all.keys().map(size).sum();
+    }
+
     /// Whether there is a check of just this key.
     pub(crate) fn has_key(&self, key: &Bytes) -> bool {
         self.all.contains_key(&(key.clone(), None))

@@ -404,6 +404,11 @@ impl Workspace {
         self.state().check((start, Some(end)), since);
     }
 
+    /// Ends the checks that lie wholly within a range. The caller repeats the reads behind them.
+    pub fn remove_checks(&self, span: &Span) {
+        self.state().checks.remove_within(span);
+    }
+
     /// The keys that its commit checks one by one.
     pub fn checked_keys(&self) -> Vec<Bytes> {
         let state = self.state();

@@ -42,6 +42,8 @@ const GENERATORS: [&str; 6] = [
 pub struct Premises {
     /// The keys whose locks were not awaited.
     pub keys: BTreeSet<Bytes>,
+    /// It has run ON CONFLICT or a block with handlers, so a duplicate need not have failed it.
+    pub handles_duplicates: bool,
     references: Vec<Reference>,
 }
 

@@ -21,4 +21,5 @@ mod schema_locks;
 pub mod script;
 mod tables;
 mod triggers;
+mod unlocked;
 mod views;

@@ -5,20 +5,22 @@
 
 mod backfill;
 mod refit;
+mod unlocked;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, share_gate};
+use meridian_sql_executor::{LockedRow, SequenceState, share_gate};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::copy_columns;
 use meridian_sql_types::error::Refusal;
+use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
+use parking_lot::Mutex;
 
 use super::Engine;
 use super::locks::{CHUNK, conflicting_markers};
@@ -37,6 +39,10 @@ pub(super) enum CoarseCheck {
     Gate,
     /// An entry of a unique index, which may have been dropped or backfilled.
     Entry,
+    /// READ COMMITTED: a row, of which only the absence matters if it is new.
+    Row,
+    /// READ COMMITTED: the guard of a row, of which only the referenced keys must exist.
+    Guard,
 }
 
 impl TransactionState {
@@ -61,6 +67,12 @@ impl TransactionState {
             .flat_map(|table| table.indexes.iter().skip(1));
         if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key)) {
             return self.workspace.has_weak_locks().then_some(CoarseCheck::Entry);
+        }
+        if self.is_read_committed() && self.is_unique_key(key) {
+            return Some(CoarseCheck::Row);
+        }
+        if self.is_read_committed() && keys::is_guard(key) {
+            return Some(CoarseCheck::Guard);
         }
         let all = keys::all_share_markers(storage);
         let is_coarse = key.starts_with(&all.0)
@@ -165,6 +177,8 @@ impl Engine {
         open: &mut TransactionState,
         check: CoarseCheck,
         refusal: &Refusal,
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<bool> {
         let Some(key) = refusal.key() else {
             return Ok(false);
@@ -179,7 +193,21 @@ impl Engine {
             CoarseCheck::Entry if open.is_derived_key(key) => true,
             CoarseCheck::Entry => {
                 let passed = Box::pin(self.pass_backfill(open, key)).await;
-                logged(passed, "compare the entries of a unique index") == Some(true)
+                let is_passed = logged(passed, "compare the entries of a unique index") == Some(true);
+                if is_passed || !open.is_read_committed() {
+                    return Ok(is_passed);
+                }
+                Box::pin(self.recheck_new_key(open, key, context)).await?;
+                open.workspace.usage(key).await?.since >= Some(written_at)
+            }
+            CoarseCheck::Row => {
+                Box::pin(self.recheck_new_key(open, key, context)).await?;
+                open.workspace.usage(key).await?.since >= Some(written_at)
+            }
+            CoarseCheck::Guard => {
+                Box::pin(self.recheck_references(open, key, context, sequences)).await?;
+                let since = open.workspace.usage(key).await?.since;
+                since.is_none_or(|since| written_at <= since)
             }
             CoarseCheck::KeyShare => {
                 // Its statements may also have written the row, or read it under SERIALIZABLE.

@@ -64,24 +64,22 @@ impl EngineSession {
             self.note_lost_row(key).await;
         }
         loop {
+            let has_changed = facts
+                .needs_key_since
+                .is_some_and(|since| Some(since) < refusal.written_at());
             let refined = coarse.filter(|check| match check {
                 CoarseCheck::Gate => true,
                 _ if rerun == Rerun::Restart => false,
                 // A replay is better for a writer without locks: its rows get the new defaults.
                 CoarseCheck::Version => is_read_committed || no_replay.is_some(),
-                CoarseCheck::Entry => {
-                    let has_changed = facts
-                        .needs_key_since
-                        .is_some_and(|since| Some(since) < refusal.written_at());
+                CoarseCheck::Entry | CoarseCheck::Row => {
                     no_replay.is_some() && usage.is_written && has_changed
                 }
+                CoarseCheck::Guard => no_replay.is_some() && !usage.is_written && has_changed,
                 CoarseCheck::KeyShare | CoarseCheck::Markers => true,
             });
             facts.can_refine = refined.is_some();
-            let needs_no_lock = matches!(
-                refined,
-                Some(CoarseCheck::Gate | CoarseCheck::KeyShare | CoarseCheck::Entry)
-            );
+            let needs_no_lock = !matches!(refined, None | Some(CoarseCheck::Version | CoarseCheck::Markers));
             facts.refusals = contender.refusals;
             facts.rerun = no_replay.is_none().then_some(rerun);
             let next = decide(refusal, &facts);
@@ -129,7 +127,10 @@ impl EngineSession {
                     let began = self.contention.retries();
                     facts.can_redo = self.engine.redo(open, rerun, refined).await?;
                     if let Some(check) = refined.filter(|_| facts.can_redo) {
-                        facts.can_redo = self.engine.refine(open, check, refusal).await?;
+                        facts.can_redo = self
+                            .engine
+                            .refine(open, check, refusal, &self.context, &self.sequences)
+                            .await?;
                     }
                     self.contention.end_step(Phase::Redo, began);
                     if facts.can_redo {
@@ -159,7 +160,9 @@ impl EngineSession {
                     }
                 }
                 Next::Fail => {
-                    if facts.can_redo && facts.waited.is_none() || refined == Some(CoarseCheck::Entry) {
+                    if facts.can_redo && facts.waited.is_none()
+                        || matches!(refined, Some(CoarseCheck::Entry | CoarseCheck::Row))
+                    {
                         contender.note(refusal, usage);
                     }
                     let is_block = self.block.is_explicit();

@@ -222,7 +222,7 @@ impl Engine {
     }
 }
 
-fn duplicate(table: &Table, index: &str, key: &[u8], env: &Env) -> SqlError {
+pub(super) fn duplicate(table: &Table, index: &str, key: &[u8], env: &Env) -> SqlError {
     let what = format!("duplicate key value violates unique constraint \"{index}\"");
     let mut error = SqlError::new(state::UNIQUE_VIOLATION, what).names(constraint_names(table, index, env));
     error.detail = super::conflict::row(table, key, env).map(|row| format!("Key {row} already exists."));

@@ -78,7 +78,7 @@ async fn copy_waits_for_a_deletion() {
 }
 
 /// Lets `b` copy rows into a table, and commits `a` when `b` waits. Returns the count or SQLSTATE.
-async fn copy_until_commit(sessions: &Sessions, table: &str, data: String) -> String {
+pub async fn copy_until_commit(sessions: &Sessions, table: &str, data: String) -> String {
     let [a, b, c] = ["a", "b", "c"].map(|name| sessions.client(name));
     let pid = answer(b, "SELECT pg_backend_pid()").await;
     let is_blocked = format!("SELECT cardinality(pg_blocking_pids({pid}))");

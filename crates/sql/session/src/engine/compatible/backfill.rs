@@ -192,12 +192,12 @@ impl TransactionState {
 }
 
 /// What the transaction has written to a key.
-async fn own_value(open: &TransactionState, key: &Bytes) -> SqlResult<Option<Bytes>> {
+pub(super) async fn own_value(open: &TransactionState, key: &Bytes) -> SqlResult<Option<Bytes>> {
     Ok(open.txn.get(vec![key.clone()], false).await?.pop().flatten())
 }
 
 /// The key of the row that an entry's value names.
-fn row_key(table: &Table, index: &Index, value: &[u8]) -> Bytes {
+pub(super) fn row_key(table: &Table, index: &Index, value: &[u8]) -> Bytes {
     [&rows_of(table).0[..], index.split_entry(value).0]
         .concat()
         .into()

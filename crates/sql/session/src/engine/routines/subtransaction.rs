@@ -27,6 +27,7 @@ impl Spi {
         let scope = &level.run.transaction;
         // The newest savepoint with a name is the one that counts, and these end innermost first.
         let mark = Mark::new("block".to_owned(), &*level.run.txn, scope, &level.host).await?;
+        scope.premises.lock().handles_duplicates = true;
         self.subtransactions.fetch_add(1, Ordering::Relaxed);
         Ok(Subtransaction {
             mark,

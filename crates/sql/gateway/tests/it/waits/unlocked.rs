@@ -1,0 +1,95 @@
+//! Rows that can be neither restarted nor replayed get a violation or commit, but no conflict.
+
+use super::removers::copy_until_commit;
+use super::script::Sessions;
+
+/// So many rows with ids from 10 on, each followed by `rest`.
+fn rows(count: usize, rest: &str) -> String {
+    let lines: Vec<String> = (10..10 + count).map(|id| format!("{id}\t{rest}\n")).collect();
+    lines.concat()
+}
+
+#[tokio::test]
+async fn an_autocommit_copy_checks_its_keys_and_references_again() {
+    let mut sessions = Sessions::read_committed().await;
+    for (change, table, rest, result) in [
+        ("INSERT INTO child VALUES (10)", "child", "1", "23505"),
+        ("INSERT INTO t VALUES (5, 0, 5)", "t (id, u)", "5", "23505"),
+        ("INSERT INTO t VALUES (10, 0, 6)", "t (id, u)", "6", "23505"),
+        ("DELETE FROM t WHERE id = 1", "child", "1", "23503"),
+        ("UPDATE t SET u = 9 WHERE id = 2", "child", "2", "1"),
+        (
+            "LOCK child; ALTER TABLE child ALTER parent SET DEFAULT 3",
+            "child",
+            "2",
+            "1",
+        ),
+    ] {
+        sessions
+            .run(&format!("a: DELETE FROM child\na: BEGIN; {change}"))
+            .await;
+        assert_eq!(
+            copy_until_commit(&sessions, table, rows(1, rest)).await,
+            result,
+            "{change}"
+        );
+    }
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn the_commit_of_a_long_copy_reports_what_it_has_waited_for() {
+    let mut sessions = Sessions::with_far_owner().await;
+    for (change, first, parent, result) in [
+        ("INSERT INTO child VALUES (10)", "", "1", "error 23505"),
+        ("INSERT INTO child VALUES (10); DELETE FROM child", "", "1", ""),
+        ("DELETE FROM t WHERE id = 1", "", "1", "error 23503"),
+        ("UPDATE t SET u = 8 WHERE id = 2", "", "2", ""),
+        ("UPDATE t SET u = 9 WHERE id = 2", "TRUNCATE child", "2", ""),
+    ] {
+        sessions
+            .run(&format!(
+                "a: DELETE FROM child\na: BEGIN; {change}\nb: BEGIN; {first}"
+            ))
+            .await;
+        assert_eq!(
+            copy_until_commit(&sessions, "child", rows(1_200, parent)).await,
+            "1200",
+            "{change}"
+        );
+        sessions.run(&format!("b: COMMIT => {result}")).await;
+    }
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn an_unlocked_update_or_upsert_has_no_duplicate() {
+    let mut sessions = Sessions::with_far_owner().await;
+    for (change, statement, result) in [
+        ("INSERT INTO t VALUES (5)", "INSERT INTO t VALUES (5)", "23505"),
+        (
+            "INSERT INTO t VALUES (6)",
+            "INSERT INTO t VALUES (6) ON CONFLICT DO NOTHING",
+            "40001",
+        ),
+        (
+            "UPDATE t SET u = 9 WHERE id = 1",
+            "UPDATE t SET u = 9 WHERE id = 1",
+            "40001",
+        ),
+        (
+            "DELETE FROM t WHERE id = 2",
+            "UPDATE t SET n = 0 WHERE id = 2",
+            "40001",
+        ),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; {change}
+            b: DO 'BEGIN COMMIT; {statement}; END' => waits
+            a: COMMIT
+            b resumes => error {result}"
+        );
+        sessions.run(&script).await;
+    }
+}

@@ -1,0 +1,139 @@
+//! READ COMMITTED: checks keys and references again that no lock has protected, as after COPY.
+//!
+//! This stands in for a replay. The rows count as written in the snapshot of the redo, so they
+//! either fit there, or fail with the violation that their statement would have met.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Effects, SequenceState};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::{Begin, Scan, Transaction};
+use meridian_sql_transaction::logged;
+use meridian_sql_types::{Context, SqlResult};
+use parking_lot::Mutex;
+
+use super::backfill::{own_value, row_key};
+use crate::engine::Engine;
+use crate::engine::locks::rows_of;
+use crate::engine::transaction::TransactionState;
+use crate::engine::unawaited::duplicate;
+
+/// How many written rows are checked in one batch.
+const CHUNK: usize = 256;
+
+impl Engine {
+    /// For a unique key that it has added and another transaction has written: fails if the key is
+    /// taken, and has it checked from the present snapshot if it is free again.
+    pub(super) async fn recheck_new_key(
+        &self,
+        open: &TransactionState,
+        key: &Bytes,
+        context: &Arc<Context>,
+    ) -> SqlResult<()> {
+        let found = keys::storage(key).and_then(|storage| {
+            let table = open.catalog.table_stored_at(storage)?;
+            let id = keys::index_of(key)?;
+            Some((table, table.indexes.iter().find(|index| index.id == id)?))
+        });
+        // A floor would also weaken the other checks of the key.
+        let is_checked = open.scope.locks.has_row(key)
+            || open
+                .workspace
+                .checks_within(&(key.clone(), keys::prefix_end(key)));
+        let since = open.workspace.usage(key).await?.since.filter(|_| !is_checked);
+        let (Some((table, index)), Some(since), Some(own)) = (found, since, own_value(open, key).await?)
+        else {
+            return Ok(());
+        };
+        let committed = open.workspace.committed();
+        let taken = committed.get(vec![key.clone()], false).await?.pop().flatten();
+        let mut added = vec![key.clone()];
+        // Two updates that give one row the same key make no duplicate.
+        if let Some(other) = &taken
+            && !key.starts_with(&rows_of(table).0)
+            && row_key(table, index, other) == row_key(table, index, &own)
+        {
+            added.push(row_key(table, index, &own));
+        }
+        let were_free = self.were_free(added, since).await;
+        if logged(were_free, "look for a key in an earlier snapshot") != Some(true) {
+            return Ok(());
+        }
+        if taken.is_none() {
+            open.workspace
+                .set_floor(key.clone(), open.workspace.snapshot().unwrap_or_default());
+        } else if !open.scope.premises.lock().handles_duplicates {
+            let env = Env::new(context.clone(), open.catalog.clone());
+            return Err(duplicate(table, &index.name, key, &env));
+        }
+        Ok(())
+    }
+
+    async fn were_free(&self, wanted: Vec<Bytes>, snapshot: u64) -> SqlResult<bool> {
+        let begin = Begin {
+            at: Some(snapshot),
+            ..Begin::only_reading()
+        };
+        let earlier = self
+            .transactions
+            .begin_within(self.budget.clone(), begin, Vec::new())
+            .await?;
+        let found = earlier.get(wanted, false).await?;
+        earlier.rollback().await;
+        Ok(found.iter().all(Option::is_none))
+    }
+
+    /// Checks all its references to the table of a guard key in the present snapshot. One guard
+    /// would not do, because the checks of many are merged into ranges.
+    pub(super) async fn recheck_references(
+        &self,
+        open: &TransactionState,
+        guard: &Bytes,
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<()> {
+        let Some(parent) = keys::storage(guard).and_then(|storage| open.catalog.table_stored_at(storage))
+        else {
+            return Ok(());
+        };
+        let guards = keys::guard(&rows_of(parent).0);
+        open.workspace
+            .remove_checks(&(guards.clone(), keys::prefix_end(&guards)));
+        let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
+        let mut run = self.new_run(open, sequences, Effects::default());
+        // The commit follows, and validates the guards.
+        run.locking.locks_writes = false;
+        let references: Vec<_> = open.catalog.references_to(parent.oid).collect();
+        for (child, key) in references {
+            let mut rest = rows_of(child);
+            if open.shared_table(child.storage).is_some() {
+                while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
+                    let rows: Vec<Bytes> = written.into_iter().filter_map(|(_, row)| row).collect();
+                    run.check_references(child, key, rows, &env).await?;
+                }
+                continue;
+            }
+            // All rows are its own, and those of a bulk load are not among its writes.
+            let (start, end) = rest;
+            let mut pages = open
+                .txn
+                .scan(Scan {
+                    start,
+                    end,
+                    ..Scan::default()
+                })
+                .await?;
+            loop {
+                let page = pages.next().await?;
+                if page.is_empty() {
+                    break;
+                }
+                let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
+                run.check_references(child, key, rows, &env).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -27,7 +27,7 @@ mod writes;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::backends::WaitEvent;
@@ -236,6 +236,23 @@ impl ExecutionContext {
                 observer.found_outdated(&key);
             }
         }
+    }
+
+    /// Locks a table for writing, and those that its foreign keys refer to.
+    pub async fn lock_with_parents(&self, table: &Table, env: &Env) -> SqlResult<()> {
+        let others = table.foreign_keys.iter().filter(|key| key.to != table.oid);
+        let parents: BTreeSet<u32> = others
+            .filter_map(|key| env.catalog.table(key.to))
+            .map(|parent| parent.storage)
+            .collect();
+        let mut locks = vec![table_lock(table.storage, LockMode::RowExclusive)];
+        locks.extend(
+            parents
+                .into_iter()
+                .map(|storage| table_lock(storage, LockMode::RowShare)),
+        );
+        self.wait_as(locks, Vec::new(), Waiting::of(&env.context), env)
+            .await
     }
 
     /// Locks tables in one mode. `tables`: their storage ids and names.

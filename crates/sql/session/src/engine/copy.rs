@@ -34,7 +34,7 @@ use super::plans::{Destination, Plannable};
 use super::removers::MAX_REPETITIONS;
 use super::replay::NoReplay;
 use super::statement::Command;
-use super::transaction::TransactionState;
+use super::transaction::{Concurrency, TransactionState};
 use crate::syntax::quoted;
 
 /// Rows are written when their data has so many bytes, however few they are.
@@ -197,8 +197,8 @@ impl EngineSession {
         }
     }
 
-    /// READ COMMITTED: locks the table first, because the data is sent only once. Returns whether
-    /// the transaction has moved to a snapshot with its new definition.
+    /// READ COMMITTED: locks the tables first, because the data is sent only once. Returns whether
+    /// the frame is outdated.
     async fn locks_outdated_table(&mut self, frame: &Frame, name: &ast::QualifiedName) -> SqlResult<bool> {
         if !self.open.as_ref().is_some_and(|open| open.is_read_committed()) {
             return Ok(false);
@@ -206,14 +206,17 @@ impl EngineSession {
         let table = frame.binder("").copied_table(name)?;
         frame.binder("").require_copy_into(&table, &[])?;
         let start = self.statement_start().await?;
-        let tables = [(table.storage, table.name.as_str())];
-        let mode = meridian_sql_ir::LockMode::RowExclusive;
-        let waiting = meridian_sql_executor::Waiting::of(&frame.env.context);
-        frame
-            .run
-            .lock_tables(&tables, mode, false, waiting, &frame.env)
-            .await?;
-        self.restarts(start).await
+        frame.run.lock_with_parents(&table, &frame.env).await?;
+        let is_outdated = self.restarts(start).await?;
+        // Triggers may change any row, and unlike an INSERT it cannot restart at its commit.
+        if let Some(open) = &mut self.open
+            && !open.locks_writes()
+            && !table.triggers.is_empty()
+        {
+            open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
+            return Ok(true);
+        }
+        Ok(is_outdated)
     }
 
     /// `known`: all columns of the table, which is 0 for a query.

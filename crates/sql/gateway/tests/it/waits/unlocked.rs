@@ -93,3 +93,18 @@ async fn an_unlocked_update_or_upsert_has_no_duplicate() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn an_autocommit_copy_waits_for_its_parent_and_the_rows_of_its_trigger() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run("a: BEGIN; LOCK t; INSERT INTO t VALUES (5)").await;
+    assert_eq!(copy_until_commit(&sessions, "child", rows(1, "1")).await, "1");
+    let script = "
+        a: DELETE FROM child
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET n = n + 1 WHERE n < 20; RETURN NEW; END'
+        a: CREATE TRIGGER counts AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 1";
+    sessions.run(script).await;
+    assert_eq!(copy_until_commit(&sessions, "child", rows(2, "2")).await, "2");
+    sessions.run("a: SELECT n FROM t WHERE id = 1 => 2").await;
+}

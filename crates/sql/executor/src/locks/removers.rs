@@ -10,7 +10,7 @@ use futures::future::try_join;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
 use super::writes::MAX_WATCHED;
@@ -20,10 +20,11 @@ use crate::scan::under;
 
 /// Updates of an obstacle's other columns could restart a statement for ever.
 const OBSTACLE_ATTEMPTS: usize = 8;
-/// ON CONFLICT DO NOTHING waits for the removers of so many duplicates.
+/// A statement waits for the removers of so many obstacles that have not failed it.
 const MAX_SKIPPED: usize = 1_024;
 
 /// A key whose existence violates a constraint.
+#[derive(Clone)]
 pub(crate) struct Obstacle {
     key: Bytes,
     /// Conflicts with a lock of the transaction that is removing the key.
@@ -78,6 +79,20 @@ impl ExecutionContext {
         let skipped = &mut self.statement.write_locks.lock().skipped;
         if skipped.len() < MAX_SKIPPED && has_firm_locks(&env.context) {
             skipped.push(Obstacle::row(row));
+        }
+    }
+
+    /// A routine has caught an error: the causes of the last violation count as skipped too. They
+    /// remain obstacles, because the handler may raise it again.
+    pub fn note_caught(&self, context: &Context) {
+        let noted = &mut *self.statement.write_locks.lock();
+        for obstacle in &noted.obstacles {
+            if noted.skipped.len() < MAX_SKIPPED
+                && has_firm_locks(context)
+                && noted.skipped.iter().all(|known| known.key != obstacle.key)
+            {
+                noted.skipped.push(obstacle.clone());
+            }
         }
     }
 

@@ -85,7 +85,9 @@ pub async fn copy_until_commit(sessions: &Sessions, table: &str, data: String) -
     let statement = format!("COPY {table} FROM STDIN");
     let copy = async {
         let mut sink = Box::pin(b.copy_in(statement.as_str()).await.unwrap());
-        sink.send(Bytes::from(data)).await.unwrap();
+        for piece in data.as_bytes().chunks(1_024) {
+            sink.send(Bytes::copy_from_slice(piece)).await?;
+        }
         sink.as_mut().finish().await
     };
     let commit = async {
@@ -130,8 +132,32 @@ async fn a_short_copy_restarts_with_its_triggers_and_checks() {
 async fn a_long_copy_repeats_the_batch_of_a_deleted_duplicate() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run("a: BEGIN; DELETE FROM t WHERE id = 4").await;
-    let ids: Vec<String> = (4..1_204).map(|id| format!("{id}\n")).collect();
-    assert_eq!(copy_until_commit(&sessions, "t (id)", ids.concat()).await, "1200");
+    // The duplicate comes last, when earlier batches are written and it cannot restart as a whole.
+    let ids: Vec<String> = (4..3_004).rev().map(|id| format!("{id}\n")).collect();
+    assert_eq!(copy_until_commit(&sessions, "t (id)", ids.concat()).await, "3000");
+    sessions
+        .run("a: SELECT count(*), count(n) FROM t => 3003|3")
+        .await;
+}
+
+#[tokio::test]
+async fn a_caught_violation_waits_for_a_deletion() {
+    let mut sessions = Sessions::read_committed().await;
+    let function = "a: CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (1); \
+        RETURN ''added''; EXCEPTION WHEN unique_violation THEN RETURN ''caught''; END'";
+    sessions.run(function).await;
+    for statements in ["SELECT f()", "BEGIN; SELECT f(); COMMIT"] {
+        for (end, result) in [("ROLLBACK", "caught"), ("COMMIT", "added")] {
+            let script = format!(
+                "
+                a: BEGIN; DELETE FROM t WHERE id = 1
+                b: {statements} => waits
+                a: {end}
+                b resumes => {result}"
+            );
+            sessions.run(&script).await;
+        }
+    }
 }
 
 #[tokio::test]

@@ -62,6 +62,7 @@ impl Spi {
         *level.host.pending.lock() = pending;
         *self.base.requests.lock() = requests;
         *scope.constraints.lock() = constraints;
+        level.run.note_caught(&self.base);
         // A statement that runs again needs its locks, or it could be outdated for ever.
         match scope.held.take_outdated() {
             Some(newest) => scope.held.note_outdated(newest),

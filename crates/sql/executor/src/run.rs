@@ -145,6 +145,14 @@ impl Effects {
         }
     }
 
+    /// Whether a run that does not know them would at most leave gaps in sequences.
+    pub fn are_harmless(&self) -> bool {
+        self.advisory.is_empty()
+            && self.consumed.is_empty()
+            && self.commands.is_empty()
+            && !self.sequences.iter().any(SequenceCall::sets_shared)
+    }
+
     /// Adds later ones.
     pub fn append(&mut self, mut later: Self) {
         self.sequences.append(&mut later.sequences);

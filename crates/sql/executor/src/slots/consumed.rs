@@ -26,6 +26,10 @@ pub(crate) struct Consumed {
 }
 
 impl Consumed {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
     /// The calls, for the next run.
     pub(crate) fn take(&mut self) -> Self {
         Self {

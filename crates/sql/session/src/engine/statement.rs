@@ -8,7 +8,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{Execution, Prepared, Statement};
+use meridian_sql_types::session::{Execution, Prepared, Statement, misdescribed};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use super::block::BlockState;
@@ -229,7 +229,20 @@ impl EngineSession {
                 {
                     continue;
                 }
-                Err(error) if self.was_just_described(prepared) => return Err(changed_meanwhile(error)),
+                Err(error) if self.was_just_described(prepared) => {
+                    let error = changed_meanwhile(error);
+                    let may_describe_again =
+                        error.is_refusal() && self.is_read_committed() && earlier.are_harmless();
+                    if !may_describe_again || !self.plans.unconfirm(prepared) {
+                        return Err(error);
+                    }
+                    // It keeps its locks, so that the columns cannot change once more.
+                    if let Some((held, _)) = &held {
+                        held.restart_statement(held.mark());
+                    }
+                    self.end_group().await;
+                    return Err(misdescribed());
+                }
                 plan => plan?,
             };
             // The schema may have changed since the rehearsal.

@@ -135,7 +135,7 @@ async fn a_timeout_ends_the_build_of_an_index() {
 }
 
 #[tokio::test]
-async fn a_query_whose_columns_change_while_it_waits_has_a_conflict() {
+async fn a_query_whose_columns_change_while_it_waits_is_described_again() {
     let mut sessions = Sessions::by_default().await;
     let script = "
         a: SET meridian.read_committed = on
@@ -143,7 +143,11 @@ async fn a_query_whose_columns_change_while_it_waits_has_a_conflict() {
         a: BEGIN; ALTER TABLE t ALTER n TYPE bigint
         b: SELECT n FROM t WHERE id = 1 FOR UPDATE => waits
         a: COMMIT
-        b resumes => error 40001
+        b resumes => 10
+        a: BEGIN; ALTER TABLE t ADD more int DEFAULT 7
+        b: BEGIN; UPDATE t SET n = n + 1 WHERE id = 1 RETURNING *; COMMIT => waits
+        a: COMMIT
+        b resumes => 1|11|1|7
         b: PREPARE p AS SELECT n FROM t WHERE id = 1
         a: ALTER TABLE t ALTER n TYPE int
         b: EXECUTE p => error 0A000";

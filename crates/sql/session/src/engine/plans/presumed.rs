@@ -103,6 +103,16 @@ impl PlanCache {
         Some(presumed.began)
     }
 
+    /// Lets a presumed statement be taken back again, once its attempts are undone. Returns `false`
+    /// for any other, whose description the client may have seen.
+    pub(in crate::engine) fn unconfirm(&mut self, prepared: &Arc<Prepared>) -> bool {
+        let Some(presumed) = self.presumed.as_mut().filter(|presumed| presumed.is_of(prepared)) else {
+            return false;
+        };
+        presumed.is_confirmed = false;
+        true
+    }
+
     /// A further execution of the same statement is that of any prepared one.
     pub(in crate::engine) fn end_execution(&mut self) {
         self.presumed = None;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -108,11 +109,16 @@ pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&T
     Some((child, key, catalog.table(key.to)?))
 }
 
+/// Whether a foreign key applies to the session's changes of a table.
+pub(super) fn is_enforced(table: &Table, key: &ForeignKey, env: &Env) -> bool {
+    !table.disabled_keys.contains(&key.oid)
+        && env.context.settings.text("session_replication_role") != "replica"
+}
+
 impl Writer<'_> {
     /// Whether a foreign key applies to the changes of this table.
     pub(super) fn enforces(&self, key: &ForeignKey) -> bool {
-        !self.table.disabled_keys.contains(&key.oid)
-            && self.env.context.settings.text("session_replication_role") != "replica"
+        is_enforced(&self.table, key, &self.env)
     }
 
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
@@ -184,12 +190,13 @@ impl ExecutionContext {
         Ok(())
     }
 
-    /// Checks a foreign key of stored rows.
+    /// Checks a foreign key of written rows. An orphan in `committed` may stay one.
     pub async fn check_references(
         &self,
         child: &Table,
         key: &ForeignKey,
         stored: Vec<Bytes>,
+        committed: &dyn Transaction,
         env: &Arc<Env>,
     ) -> SqlResult<()> {
         let ids = child
@@ -210,7 +217,18 @@ impl ExecutionContext {
             });
         }
         checks.retain(|check| !key.is_exempt(&check.values));
-        Box::pin(self.check(checks, env)).await
+        for orphan in self.without_present_parents(checks, env).await? {
+            let found = committed.get(vec![row_key(child, &orphan.row)], false).await?;
+            if let Some(bytes) = found.into_iter().next().flatten() {
+                let old = self.read_row(committed, child, bytes, &is_needed, env).await?;
+                if is_same(&values(&old, &referring), &orphan.values) {
+                    continue;
+                }
+            }
+            self.check_parent(orphan.id, &orphan.values, &orphan.row, env)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Leaves checks for the commit to repeat, if this statement's ranges are not validated.

@@ -43,6 +43,7 @@ pub(crate) use self::removers::Obstacle;
 pub use self::unawaited::{Premises, Reference};
 pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;
+use crate::foreign_keys::is_enforced;
 
 /// How a statement locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -238,9 +239,12 @@ impl ExecutionContext {
         }
     }
 
-    /// Locks a table for writing, and those that its foreign keys refer to.
+    /// Locks a table for writing, and those that its foreign keys read at the statement's end.
     pub async fn lock_with_parents(&self, table: &Table, env: &Env) -> SqlResult<()> {
-        let others = table.foreign_keys.iter().filter(|key| key.to != table.oid);
+        let others = table
+            .foreign_keys
+            .iter()
+            .filter(|key| key.to != table.oid && !key.is_deferred && is_enforced(table, key, env));
         let parents: BTreeSet<u32> = others
             .filter_map(|key| env.catalog.table(key.to))
             .map(|parent| parent.storage)

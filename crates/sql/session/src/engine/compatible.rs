@@ -39,7 +39,7 @@ pub(super) enum CoarseCheck {
     Gate,
     /// An entry of a unique index, which may have been dropped or backfilled.
     Entry,
-    /// READ COMMITTED: a row, of which only the absence matters if it is new.
+    /// READ COMMITTED: any other unique key, of which only the absence matters if it is new.
     Row,
     /// READ COMMITTED: the guard of a row, of which only the referenced keys must exist.
     Guard,
@@ -65,8 +65,10 @@ impl TransactionState {
             .shared_table(storage)
             .into_iter()
             .flat_map(|table| table.indexes.iter().skip(1));
-        if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key)) {
-            return self.workspace.has_weak_locks().then_some(CoarseCheck::Entry);
+        if secondary.any(|index| index.is_unique && Some(index.id) == keys::index_of(key))
+            && self.workspace.has_weak_locks()
+        {
+            return Some(CoarseCheck::Entry);
         }
         if self.is_read_committed() && self.is_unique_key(key) {
             return Some(CoarseCheck::Row);

@@ -95,6 +95,38 @@ async fn an_unlocked_update_or_upsert_has_no_duplicate() {
 }
 
 #[tokio::test]
+async fn an_updated_orphan_is_no_new_violation() {
+    let script = "
+        a: CREATE TABLE part (id int PRIMARY KEY, whole int, n int); INSERT INTO part VALUES (1, 99, 0)
+        a: ALTER TABLE part ADD FOREIGN KEY (whole) REFERENCES t NOT VALID
+        a: BEGIN; UPDATE t SET u = 9 WHERE id = 2
+        b: DO 'BEGIN COMMIT; UPDATE part SET n = 1; INSERT INTO part VALUES (2, 2, 1); END' => waits
+        a: COMMIT
+        b resumes
+        a: SELECT sum(n) FROM part => 2";
+    Sessions::read_committed().await.run(script).await;
+}
+
+#[tokio::test]
+async fn copy_locks_no_parent_that_it_does_not_check() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE TABLE part (id int PRIMARY KEY, whole int REFERENCES t DEFERRABLE INITIALLY DEFERRED)
+        c: BEGIN; LOCK t IN EXCLUSIVE MODE";
+    sessions.run(script).await;
+    for (table, role) in [("part", "origin"), ("child", "replica")] {
+        let script = format!(
+            "
+            a: BEGIN; LOCK {table}
+            b: BEGIN; SET LOCAL lock_timeout = '1min'; SET LOCAL session_replication_role = {role}"
+        );
+        sessions.run(&script).await;
+        assert_eq!(copy_until_commit(&sessions, table, rows(1, "1")).await, "1");
+        sessions.run("b: ROLLBACK").await;
+    }
+}
+
+#[tokio::test]
 async fn an_autocommit_copy_waits_for_its_parent_and_the_rows_of_its_trigger() {
     let mut sessions = Sessions::read_committed().await;
     sessions.run("a: BEGIN; LOCK t; INSERT INTO t VALUES (5)").await;

@@ -12,6 +12,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Context, SqlResult};
+use meridian_types::mutation::PATHS;
 use parking_lot::Mutex;
 
 use super::backfill::{own_value, row_key};
@@ -43,24 +44,26 @@ impl Engine {
                 .workspace
                 .checks_within(&(key.clone(), keys::prefix_end(key)));
         let since = open.workspace.usage(key).await?.since.filter(|_| !is_checked);
-        let (Some((table, index)), Some(since), Some(own)) = (found, since, own_value(open, key).await?)
-        else {
+        let (Some((table, index)), Some(since), Some(_)) = (found, since, own_value(open, key).await?) else {
             return Ok(());
         };
         let committed = open.workspace.committed();
         let taken = committed.get(vec![key.clone()], false).await?.pop().flatten();
         let mut added = vec![key.clone()];
-        // Two updates that give one row the same key make no duplicate.
+        // The holder is no duplicate if this transaction updates or deletes that very row.
         if let Some(other) = &taken
             && !key.starts_with(&rows_of(table).0)
-            && row_key(table, index, other) == row_key(table, index, &own)
         {
-            added.push(row_key(table, index, &own));
+            let holder = row_key(table, index, other);
+            if open.workspace.usage(&holder).await?.is_written {
+                added.push(holder);
+            }
         }
         let were_free = self.were_free(added, since).await;
         if logged(were_free, "look for a key in an earlier snapshot") != Some(true) {
             return Ok(());
         }
+        tracing::trace!(target: PATHS, path = "unlocked-rechecked");
         if taken.is_none() {
             open.workspace
                 .set_floor(key.clone(), open.workspace.snapshot().unwrap_or_default());
@@ -98,6 +101,15 @@ impl Engine {
         else {
             return Ok(());
         };
+        let references: Vec<_> = open.catalog.references_to(parent.oid).collect();
+        // Nothing records which rows were written while their foreign key was disabled.
+        if references
+            .iter()
+            .any(|(child, key)| child.disabled_keys.contains(&key.oid) && open.has_written(child.storage))
+        {
+            return Ok(());
+        }
+        tracing::trace!(target: PATHS, path = "unlocked-rechecked");
         let guards = keys::guard(&rows_of(parent).0);
         open.workspace
             .remove_checks(&(guards.clone(), keys::prefix_end(&guards)));
@@ -105,13 +117,13 @@ impl Engine {
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit follows, and validates the guards.
         run.locking.locks_writes = false;
-        let references: Vec<_> = open.catalog.references_to(parent.oid).collect();
+        let committed = open.workspace.committed();
         for (child, key) in references {
             let mut rest = rows_of(child);
             if open.shared_table(child.storage).is_some() {
                 while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
                     let rows: Vec<Bytes> = written.into_iter().filter_map(|(_, row)| row).collect();
-                    run.check_references(child, key, rows, &env).await?;
+                    run.check_references(child, key, rows, &committed, &env).await?;
                 }
                 continue;
             }
@@ -131,7 +143,7 @@ impl Engine {
                     break;
                 }
                 let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
-                run.check_references(child, key, rows, &env).await?;
+                run.check_references(child, key, rows, &committed, &env).await?;
             }
         }
         Ok(())

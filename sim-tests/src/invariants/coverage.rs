@@ -91,6 +91,7 @@ const PATHS: &[(&str, u64)] = &[
     ("keys-compared", 300),
     ("late-grant", 300),
     ("refit", 300),
+    ("unlocked-rechecked", 300),
 ];
 
 /// The paths that so many seeds should have taken, and have not.

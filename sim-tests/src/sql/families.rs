@@ -9,7 +9,7 @@ use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::session::{Session, integer};
+use super::session::{Level, Session, integer};
 
 /// How many parents there can be.
 const PARENTS: u32 = 5;
@@ -32,6 +32,14 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
     let text = match rng.random_range(0..13) {
         0 | 1 => format!("INSERT INTO parent VALUES ({parent}) ON CONFLICT DO NOTHING"),
         2 => format!("DELETE FROM parent WHERE id = {parent}"),
+        // COPY outside a block locks no row and has no replay, so its commit must check again.
+        4 if session.level == Level::ReadCommitted => {
+            let data = format!("{id}\t{parent}\n");
+            return session
+                .load("COPY child (id, parent) FROM STDIN", &data)
+                .await
+                .map(drop);
+        }
         3 | 4 => format!("INSERT INTO child VALUES ({id}, {parent})"),
         5 => new_pet,
         6 => format!("DELETE FROM child WHERE parent = {parent}"),

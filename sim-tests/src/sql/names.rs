@@ -9,7 +9,7 @@ use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::session::{Session, integer};
+use super::session::{Level, Session, integer};
 
 /// How many names there are.
 const NAMES: u32 = 8;
@@ -33,6 +33,14 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
     let other = format!("name-{}", rng.random_range(0..NAMES));
     let id = rng.random::<u32>();
     let text = match rng.random_range(0..6) {
+        // COPY outside a block locks no row and has no replay, so its commit must check again.
+        1 if session.level == Level::ReadCommitted => {
+            let data = format!("{id}\t{name}\n");
+            return session
+                .load("COPY person (id, name) FROM STDIN", &data)
+                .await
+                .map(drop);
+        }
         0 | 1 => format!("INSERT INTO person VALUES ({id}, '{name}')"),
         2 => format!("INSERT INTO person VALUES ({id}, '{name}') ON CONFLICT (name) DO NOTHING"),
         3 => format!("UPDATE person SET name = '{other}' WHERE name = '{name}'"),

@@ -9,9 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{Action, Catalog, ForeignKey, Table};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
@@ -107,11 +109,16 @@ pub(super) fn resolve(catalog: &Catalog, (table, key): (Oid, Oid)) -> Option<(&T
     Some((child, key, catalog.table(key.to)?))
 }
 
+/// Whether a foreign key applies to the session's changes of a table.
+pub(super) fn is_enforced(table: &Table, key: &ForeignKey, env: &Env) -> bool {
+    !table.disabled_keys.contains(&key.oid)
+        && env.context.settings.text("session_replication_role") != "replica"
+}
+
 impl Writer<'_> {
     /// Whether a foreign key applies to the changes of this table.
     pub(super) fn enforces(&self, key: &ForeignKey) -> bool {
-        !self.table.disabled_keys.contains(&key.oid)
-            && self.env.context.settings.text("session_replication_role") != "replica"
+        is_enforced(&self.table, key, &self.env)
     }
 
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.
@@ -179,6 +186,47 @@ impl ExecutionContext {
                 CheckKind::Unique => self.check_unique(key, values, &mut escalated, env).await?,
                 CheckKind::Exclusion => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Checks a foreign key of written rows. An orphan in `committed` may stay one.
+    pub async fn check_references(
+        &self,
+        child: &Table,
+        key: &ForeignKey,
+        stored: Vec<Bytes>,
+        committed: &dyn Transaction,
+        env: &Arc<Env>,
+    ) -> SqlResult<()> {
+        let ids = child
+            .primary()
+            .map(|index| index.column_ids())
+            .unwrap_or_default();
+        let (primary, referring) = (positions(child, &ids), positions(child, &key.columns));
+        let is_needed = |position| referring.contains(&position) || primary.contains(&position);
+        let mut checks = Vec::new();
+        for bytes in stored {
+            crate::pace(1).await;
+            let row = self.read_row(&*self.txn, child, bytes, &is_needed, env).await?;
+            checks.push(PendingCheck {
+                kind: CheckKind::Parent,
+                id: (child.oid, key.oid),
+                values: values(&row, &referring),
+                row: values(&row, &primary),
+            });
+        }
+        checks.retain(|check| !key.is_exempt(&check.values));
+        for orphan in self.without_present_parents(checks, env).await? {
+            let found = committed.get(vec![row_key(child, &orphan.row)], false).await?;
+            if let Some(bytes) = found.into_iter().next().flatten() {
+                let old = self.read_row(committed, child, bytes, &is_needed, env).await?;
+                if is_same(&values(&old, &referring), &orphan.values) {
+                    continue;
+                }
+            }
+            self.check_parent(orphan.id, &orphan.values, &orphan.row, env)
+                .await?;
         }
         Ok(())
     }

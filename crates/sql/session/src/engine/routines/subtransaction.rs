@@ -27,6 +27,7 @@ impl Spi {
         let scope = &level.run.transaction;
         // The newest savepoint with a name is the one that counts, and these end innermost first.
         let mark = Mark::new("block".to_owned(), &*level.run.txn, scope, &level.host).await?;
+        scope.premises.lock().handles_duplicates = true;
         self.subtransactions.fetch_add(1, Ordering::Relaxed);
         Ok(Subtransaction {
             mark,
@@ -61,6 +62,7 @@ impl Spi {
         *level.host.pending.lock() = pending;
         *self.base.requests.lock() = requests;
         *scope.constraints.lock() = constraints;
+        level.run.note_caught(&self.base);
         // A statement that runs again needs its locks, or it could be outdated for ever.
         match scope.held.take_outdated() {
             Some(newest) => scope.held.note_outdated(newest),

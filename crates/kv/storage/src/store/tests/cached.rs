@@ -108,13 +108,19 @@ fn read_ahead_caches_the_newest_versions_unless_a_write_overtakes_it() {
 
 #[test]
 fn read_ahead_answers_with_the_visible_version_of_its_own_key() {
-    for (key, at, expected) in [(b"j", 25, None), (b"k", 15, Some(10)), (b"k", 25, Some(20))] {
+    // Only a missing key or an older version needs a second read of the engine.
+    for (key, at, expected, reads) in [
+        (b"j", 25, None, 2),
+        (b"k", 15, Some(10), 2),
+        (b"k", 25, Some(20), 1),
+    ] {
         let (cached, engine) = Engine::cached(SMALL);
         cached.apply(&write(10)).unwrap();
         cached.apply(&write(20)).unwrap();
         engine.next(Meanwhile::AppliedWhileRead(write(30)));
         let version = visited(&*cached, key, Timestamp(at));
         assert_eq!(version.map(|version| version.timestamp.0), expected);
+        assert_eq!(engine.reads.load(Ordering::Relaxed), reads, "{key:?} at {at}");
     }
 }
 

@@ -26,6 +26,8 @@ pub enum Meanwhile {
 /// Runs the given code in the middle of the next matching call.
 pub struct Engine {
     pub inner: MemoryStore,
+    /// The calls of `newest` and `walk`.
+    pub reads: AtomicU64,
     meanwhile: Mutex<Option<Meanwhile>>,
     cached: Weak<CachedStore>,
 }
@@ -36,6 +38,7 @@ impl Engine {
         let cached = Arc::new_cyclic(|cached| {
             let made = Arc::new(Self {
                 inner: MemoryStore::new(),
+                reads: AtomicU64::new(0),
                 meanwhile: Mutex::default(),
                 cached: cached.clone(),
             });
@@ -54,6 +57,7 @@ impl Engine {
     }
 
     fn after_read(&self) -> Result<(), StoreError> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
         if let Some(Meanwhile::AppliedWhileRead(batch)) =
             self.take(|it| matches!(it, Meanwhile::AppliedWhileRead(_)))
         {

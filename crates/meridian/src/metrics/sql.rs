@@ -2,6 +2,7 @@
 
 use meridian_metrics::{Family, Kind, names};
 use meridian_rpc::v1::ServiceStatus;
+use meridian_sql_gateway::figure::{self, labelled};
 use metrics_exporter_prometheus::formatting::{sanitize_description, sanitize_label_value};
 
 use super::Labels;
@@ -9,27 +10,27 @@ use super::Labels;
 /// The figures and their metrics. In the status, the value of a label follows the name and a dot.
 /// Times are in microseconds.
 static FIGURES: &[(&str, &Family)] = &[
-    ("statements", &names::SQL_STATEMENTS),
-    ("errors", &names::SQL_ERRORS),
-    ("transactions", &names::SQL_TRANSACTIONS),
-    ("oldest_transaction_us", &names::SQL_OLDEST),
-    ("conflicts", &names::SQL_CONFLICTS),
-    ("replays", &names::SQL_REPLAYS),
-    ("lock_waits", &names::SQL_LOCK_WAITS),
-    ("lock_wait_us", &names::SQL_LOCK_WAIT_TIME),
-    ("deadlocks", &names::SQL_DEADLOCKS),
-    ("sessions", &names::SQL_SESSIONS),
-    ("refused", &names::SQL_REFUSED),
-    ("failed_logins", &names::SQL_FAILED_LOGINS),
-    ("memory_bytes", &names::SQL_MEMORY),
-    ("memory_limit_bytes", &names::SQL_MEMORY_LIMIT),
-    ("out_of_memory", &names::SQL_OUT_OF_MEMORY),
-    ("temp_bytes", &names::SQL_TEMP),
-    ("temp_limit_bytes", &names::SQL_TEMP_LIMIT),
-    ("spilled_bytes", &names::SQL_SPILLED),
-    ("subscription_workers", &names::SQL_WORKERS),
-    ("subscription_errors", &names::SQL_WORKER_ERRORS),
-    ("subscription_lag_us", &names::SQL_WORKER_LAG),
+    (figure::STATEMENTS, &names::SQL_STATEMENTS),
+    (figure::ERRORS, &names::SQL_ERRORS),
+    (figure::TRANSACTIONS, &names::SQL_TRANSACTIONS),
+    (figure::OLDEST_TRANSACTION_US, &names::SQL_OLDEST),
+    (figure::CONFLICTS, &names::SQL_CONFLICTS),
+    (figure::REPLAYS, &names::SQL_REPLAYS),
+    (figure::LOCK_WAITS, &names::SQL_LOCK_WAITS),
+    (figure::LOCK_WAIT_US, &names::SQL_LOCK_WAIT_TIME),
+    (figure::DEADLOCKS, &names::SQL_DEADLOCKS),
+    (figure::SESSIONS, &names::SQL_SESSIONS),
+    (figure::REFUSED, &names::SQL_REFUSED),
+    (figure::FAILED_LOGINS, &names::SQL_FAILED_LOGINS),
+    (figure::MEMORY_BYTES, &names::SQL_MEMORY),
+    (figure::MEMORY_LIMIT_BYTES, &names::SQL_MEMORY_LIMIT),
+    (figure::OUT_OF_MEMORY, &names::SQL_OUT_OF_MEMORY),
+    (figure::TEMP_BYTES, &names::SQL_TEMP),
+    (figure::TEMP_LIMIT_BYTES, &names::SQL_TEMP_LIMIT),
+    (figure::SPILLED_BYTES, &names::SQL_SPILLED),
+    (figure::SUBSCRIPTION_WORKERS, &names::SQL_WORKERS),
+    (figure::SUBSCRIPTION_ERRORS, &names::SQL_WORKER_ERRORS),
+    (figure::SUBSCRIPTION_LAG_US, &names::SQL_WORKER_LAG),
 ];
 
 /// The figures in the text format of Prometheus. A recorder takes neither the counts of buckets nor
@@ -70,17 +71,17 @@ fn durations(common: &str, service: &ServiceStatus) -> String {
     let Kind::Histogram(bounds) = family.kind else {
         return String::new();
     };
-    let figure = |name: &str| service.figures.get(name).copied().unwrap_or_default();
+    let value = |name: &str| service.figures.get(name).copied().unwrap_or_default();
     let (name, mut text, mut count) = (family.name, head(family), 0);
     for bound in bounds {
-        count += figure(&format!("latency_us.{:.0}", bound * 1e6));
+        count += value(&labelled(figure::LATENCY_US, &format!("{:.0}", bound * 1e6)));
         text += &format!("{name}_bucket{{{common},le=\"{bound}\"}} {count}\n");
     }
-    count += figure("latency_us.more");
+    count += value(&labelled(figure::LATENCY_US, figure::LAST_BUCKET));
     text += &format!("{name}_bucket{{{common},le=\"+Inf\"}} {count}\n");
     text += &format!(
         "{name}_sum{{{common}}} {}\n",
-        figure("statement_time_us") as f64 / 1e6
+        value(figure::STATEMENT_TIME_US) as f64 / 1e6
     );
     text + &format!("{name}_count{{{common}}} {count}\n")
 }

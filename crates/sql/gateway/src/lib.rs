@@ -65,6 +65,7 @@ use gate::ClusterGate;
 pub use key_names::KeyNames;
 pub use meridian_postgres::scheduler::{Scheduler, runtime};
 pub use meridian_sql::engine::check_default;
+pub use meridian_sql::figure;
 pub use meridian_sql::peers::{Peer, Peers};
 pub use meridian_sql::pushdown::start as start_program;
 pub use responder::Responder;

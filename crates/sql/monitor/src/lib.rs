@@ -13,7 +13,7 @@
 //! | `announcements` | tells all nodes that privileges have changed |
 //! | `counts`, `sizes` | `pg_stat_database`, `pg_stat_all_tables`, `pg_relation_size`, … |
 //! | `database` | what the monitor needs of the engine of a database |
-//! | `metrics` | the counters of the node |
+//! | `metrics`, `figure` | the counters of the node, and their names in its status |
 //! | `contention_stats`, `contention` | the contended rows and statements; `meridian.last_commit` |
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `jobs` | `meridian.jobs` |
@@ -34,6 +34,7 @@ mod contention;
 pub mod contention_stats;
 mod counts;
 pub mod database;
+pub mod figure;
 mod gather;
 mod jobs;
 mod metrics;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Monitor;
+use super::figure::{self, labelled};
 
 /// The upper bounds of the buckets of the statement latency histogram.
 const BOUNDS_MICROS: [u64; 19] = [
@@ -195,38 +196,41 @@ impl Metrics {
         let workers = Vec::from_iter(self.workers.lock().iter().filter_map(Weak::upgrade));
         let applied = workers.iter().map(|worker| worker.load(Relaxed));
         let mut figures = named([
-            ("transactions.committed", totals.commits),
-            ("transactions.rolled_back", totals.rollbacks),
-            ("statement_time_us", self.sum(|stripe| &stripe.micros)),
-            ("conflicts", totals.conflicts),
-            ("replays", totals.replays),
-            ("lock_waits", self.lock_waits.get()),
-            ("lock_wait_us", self.lock_wait_micros.get()),
-            ("deadlocks", self.deadlocks.get()),
-            ("failed_logins", self.failed_logins.get()),
-            ("out_of_memory", self.out_of_memory.get()),
-            ("subscription_workers", workers.len() as u64),
-            ("subscription_errors", self.subscription_errors.get()),
+            (figure::STATEMENT_TIME_US, self.sum(|stripe| &stripe.micros)),
+            (figure::CONFLICTS, totals.conflicts),
+            (figure::REPLAYS, totals.replays),
+            (figure::LOCK_WAITS, self.lock_waits.get()),
+            (figure::LOCK_WAIT_US, self.lock_wait_micros.get()),
+            (figure::DEADLOCKS, self.deadlocks.get()),
+            (figure::FAILED_LOGINS, self.failed_logins.get()),
+            (figure::OUT_OF_MEMORY, self.out_of_memory.get()),
+            (figure::SUBSCRIPTION_WORKERS, workers.len() as u64),
+            (figure::SUBSCRIPTION_ERRORS, self.subscription_errors.get()),
             (
-                "subscription_lag_us",
+                figure::SUBSCRIPTION_LAG_US,
                 oldest(applied.filter(|time| *time != 0), now),
             ),
         ]);
+        figures.push((labelled(figure::TRANSACTIONS, "committed"), totals.commits));
+        figures.push((labelled(figure::TRANSACTIONS, "rolled_back"), totals.rollbacks));
         for (at, kind) in KINDS.iter().enumerate() {
-            figures.push((format!("statements.{kind}"), self.sum(|stripe| &stripe.kinds[at])));
+            figures.push((
+                labelled(figure::STATEMENTS, kind),
+                self.sum(|stripe| &stripe.kinds[at]),
+            ));
         }
         for (class, count) in CLASSES.iter().zip(&self.errors) {
-            figures.push((format!("errors.{class}"), count.get()));
+            figures.push((labelled(figure::ERRORS, class), count.get()));
         }
         for (why, count) in Refusal::ALL.iter().zip(&self.refusals) {
-            figures.push((format!("refused.{}", why.name()), count.get()));
+            figures.push((labelled(figure::REFUSED, why.name()), count.get()));
         }
         let bounds = BOUNDS_MICROS
             .iter()
             .map(u64::to_string)
-            .chain(["more".to_owned()]);
+            .chain([figure::LAST_BUCKET.to_owned()]);
         for (bound, count) in bounds.zip(totals.latency_counts) {
-            figures.push((format!("latency_us.{bound}"), count));
+            figures.push((labelled(figure::LATENCY_US, &bound), count));
         }
         figures
     }
@@ -254,20 +258,21 @@ impl Monitor {
         let with = |status| sessions.iter().filter(|state| state.waits == status).count() as u64;
         let began = sessions.iter().filter_map(|state| state.transaction_began);
         let mut figures = named([
-            ("sessions.active", with(None)),
-            ("sessions.idle", with(Some(TransactionStatus::Idle))),
-            (
-                "sessions.idle_in_transaction",
-                with(Some(TransactionStatus::Open)),
-            ),
-            ("sessions.aborted", with(Some(TransactionStatus::Failed))),
-            ("oldest_transaction_us", oldest(began, now)),
-            ("memory_bytes", budget.used() as u64),
-            ("memory_limit_bytes", budget.limit() as u64),
-            ("temp_bytes", files.map_or(0, TempSpace::used_bytes)),
-            ("temp_limit_bytes", files.map_or(0, TempSpace::quota_bytes)),
-            ("spilled_bytes", files.map_or(0, TempSpace::written_bytes)),
+            (figure::OLDEST_TRANSACTION_US, oldest(began, now)),
+            (figure::MEMORY_BYTES, budget.used() as u64),
+            (figure::MEMORY_LIMIT_BYTES, budget.limit() as u64),
+            (figure::TEMP_BYTES, files.map_or(0, TempSpace::used_bytes)),
+            (figure::TEMP_LIMIT_BYTES, files.map_or(0, TempSpace::quota_bytes)),
+            (figure::SPILLED_BYTES, files.map_or(0, TempSpace::written_bytes)),
         ]);
+        for (label, status) in [
+            ("active", None),
+            ("idle", Some(TransactionStatus::Idle)),
+            ("idle_in_transaction", Some(TransactionStatus::Open)),
+            ("aborted", Some(TransactionStatus::Failed)),
+        ] {
+            figures.push((labelled(figure::SESSIONS, label), with(status)));
+        }
         figures.extend(self.metrics.figures(now));
         figures
     }

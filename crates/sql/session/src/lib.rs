@@ -33,6 +33,7 @@ pub use meridian_sql_ir::{
     catalog, events, expr, function, liveness, logical, plan, privileges, pushdown, store,
 };
 pub use meridian_sql_jobs as jobs;
+pub use meridian_sql_monitor::figure;
 pub use meridian_sql_optimizer as planner;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{

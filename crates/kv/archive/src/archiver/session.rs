@@ -208,7 +208,16 @@ pub(super) async fn run(archiver: Arc<Archiver>, settings: Settings) {
         }
         _ = join(jobs, session.audit()) => {}
     }
-    let _ = timeout(FLUSH_TIMEOUT, async { while copier.step().await == Ok(true) {} }).await;
+    let flush = async {
+        while copier.step().await? {}
+        Ok::<(), Error>(())
+    };
+    let error = match timeout(FLUSH_TIMEOUT, flush).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("not done after {FLUSH_TIMEOUT:?}"),
+    };
+    tracing::warn!(node = %session.archiver.env.node, %error, "stopping before the archive has caught up");
 }
 
 impl Session {

@@ -30,6 +30,11 @@ use crate::store::{AppliedBatch, Progress, VersionRef};
 const BYTES_PER_CHUNK_VERSION: usize = 8 << 10;
 /// The changes are forgotten when they would fill this many increments.
 const MAX_INCREMENTS: usize = 8;
+/// The size of a chunk of versions, unless one version needs more. One growing buffer would be
+/// copied into fresh pages again and again.
+const CHUNK_BYTES: usize = 32 << 10;
+/// The memory that sorting takes for each version, at least.
+const SORT_BYTES: usize = size_of::<usize>();
 
 /// The last entry of each stream.
 pub(super) type Positions = BTreeMap<StreamId, Progress>;
@@ -45,10 +50,8 @@ pub(super) struct Increment {
     pub progress: Positions,
     pub deletions: Vec<RangeDeletion>,
     /// In the order in which they were applied.
-    versions: Versions,
-    /// Where each of them begins.
-    starts: Vec<usize>,
-    deletion_bytes: usize,
+    chunks: Vec<Versions>,
+    bytes: usize,
 }
 
 impl Increment {
@@ -57,22 +60,20 @@ impl Increment {
         Self {
             progress,
             deletions: Vec::new(),
-            versions: Versions::with_capacity(0),
-            starts: Vec::new(),
-            deletion_bytes: 0,
+            chunks: Vec::new(),
+            bytes: 0,
         }
     }
 
     /// Copies the batch: its keys and values would keep whole messages alive.
     pub fn add(&mut self, batch: &AppliedBatch) {
         for write in &batch.versions {
-            self.starts.push(self.versions.bytes());
-            self.versions.push(write.borrowed());
+            self.push(write.borrowed());
         }
         for RangeDeletion { timestamp, keys } in &batch.deletions {
             let copy = |key: &Key| Key::from(&key.0[..]);
             let (start, end) = (copy(&keys.start), keys.end.as_ref().map(copy));
-            self.deletion_bytes +=
+            self.bytes +=
                 size_of::<RangeDeletion>() + start.0.len() + end.as_ref().map_or(0, |end| end.0.len());
             self.deletions.push(RangeDeletion {
                 timestamp: *timestamp,
@@ -83,21 +84,41 @@ impl Increment {
             .extend(batch.progress.iter().map(|(stream, at)| (*stream, *at)));
     }
 
+    fn push(&mut self, version: VersionRef<'_>) {
+        let bytes = format::version_bytes(version) as usize;
+        match self.chunks.last_mut() {
+            Some(chunk) if chunk.room() >= bytes => chunk.push(version),
+            _ => {
+                // A large version gets a chunk of its own size, so that little room stays unused.
+                let is_large = bytes > CHUNK_BYTES / 8;
+                let mut chunk = Versions::with_capacity(if is_large { bytes + 1 } else { CHUNK_BYTES });
+                chunk.push(version);
+                if let Some(last) = self.chunks.last_mut().filter(|_| is_large) {
+                    last.shrink();
+                }
+                self.chunks.push(chunk);
+            }
+        }
+        self.bytes += bytes + SORT_BYTES;
+    }
+
     /// Whether it has no writes. Its positions may have moved all the same.
     pub fn is_empty(&self) -> bool {
-        self.starts.is_empty() && self.deletions.is_empty()
+        self.chunks.is_empty() && self.deletions.is_empty()
     }
 
     /// Its approximate size in memory.
     pub fn bytes(&self) -> usize {
-        self.versions.bytes() + size_of_val(self.starts.as_slice()) + self.deletion_bytes
+        self.bytes
     }
 
     /// Its versions in the order of a file. Of two writes of one version the later one wins, as
     /// in the store.
     pub fn sorted(&self) -> Vec<VersionRef<'_>> {
-        let latest_first = self.starts.iter().rev();
-        let mut sorted: Vec<_> = latest_first.filter_map(|at| self.versions.get(*at)).collect();
+        let mut sorted: Vec<VersionRef<'_>> =
+            Vec::with_capacity(self.chunks.iter().map(|chunk| chunk.count as usize).sum());
+        sorted.extend(self.chunks.iter().flat_map(Versions::iter));
+        sorted.reverse();
         sorted.sort_by_key(|version| (version.key, Reverse(version.timestamp)));
         sorted.dedup_by_key(|version| (version.key, version.timestamp));
         sorted
@@ -232,4 +253,32 @@ pub(super) fn resume(shared: &Shared) -> Result<(), StoreError> {
         *recording = Recording::begin(shared)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn chunks_waste_little_room_and_the_later_write_wins() {
+        let value = vec![7; 2 * CHUNK_BYTES];
+        let version = |key: &'static [u8], length: usize| VersionRef {
+            key,
+            timestamp: Timestamp(1),
+            value: Some(&value[..length]),
+        };
+        let mut increment = Increment::after(Positions::new());
+        for round in 0..20 {
+            increment.push(version(b"b", round));
+            increment.push(version(b"a", CHUNK_BYTES + round));
+        }
+        (0..1_000).for_each(|length| increment.push(version(b"c", length)));
+        let unused: usize = increment.chunks.iter().map(Versions::room).sum();
+        assert!(unused < increment.bytes() / 8, "{unused}");
+        let sorted = increment.sorted();
+        let lengths: Vec<_> = sorted.iter().map(|found| found.value.unwrap().len()).collect();
+        assert_eq!(lengths, [CHUNK_BYTES + 19, 19, 999]);
+    }
 }

@@ -269,9 +269,20 @@ impl Versions {
         self.body.len()
     }
 
-    /// The version that was added when [`Self::bytes`] was `at`.
-    pub fn get(&self, at: usize) -> Option<VersionRef<'_>> {
-        Rest(self.body.get(at..)?).version()
+    /// The bytes that can be added without an allocation.
+    pub fn room(&self) -> usize {
+        self.body.capacity() - self.body.len()
+    }
+
+    /// Frees the room.
+    pub fn shrink(&mut self) {
+        self.body.shrink_to_fit();
+    }
+
+    /// The versions, in the order in which they were added.
+    pub fn iter(&self) -> impl Iterator<Item = VersionRef<'_>> {
+        let mut rest = Rest(self.body.get(1..).unwrap_or_default());
+        std::iter::from_fn(move || rest.version())
     }
 
     pub fn into_body(self) -> Vec<u8> {

@@ -366,9 +366,15 @@ impl Tree for FjallTree {
     }
 
     fn batch(&self) -> FjallBatch {
+        self.batch_for(0)
+    }
+
+    fn batch_for(&self, changes: usize) -> FjallBatch {
+        let batch = OwnedWriteBatch::with_capacity(self.database.clone(), changes);
         FjallBatch {
-            changes: self.database.batch(),
-            keys: Vec::new(),
+            // The durability that `Database::batch` sets.
+            changes: batch.durability(Some(PersistMode::Buffer)),
+            keys: Vec::with_capacity(changes),
             inserted_bytes: 0,
         }
     }

@@ -30,7 +30,7 @@ use super::tree::{Fault, MergeHorizon, Tree};
 use super::{Direction, Reclaim};
 use crate::config::Config;
 use overlay::overlay;
-use table::{Change, Table};
+use table::{Change, Table, TableKey};
 
 /// When the changes go to the engine.
 #[derive(Clone, Copy, Debug)]
@@ -215,7 +215,7 @@ impl<T: Tree> Shared<T> {
     }
 
     fn commit(&self, table: &Table<T::Slice>) -> Result<(), T::Error> {
-        let mut batch = self.engine.batch();
+        let mut batch = self.engine.batch_for(table.count());
         table.for_each(|key, value| match value {
             Some(value) => self.engine.insert(&mut batch, key, value.clone()),
             None => self.engine.remove(&mut batch, key),
@@ -280,12 +280,16 @@ impl<T: Tree> Tree for Buffered<T> {
         Vec::new()
     }
 
+    fn batch_for(&self, changes: usize) -> Self::Batch {
+        Vec::with_capacity(changes)
+    }
+
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
-        batch.push((key.into(), Some(value)));
+        batch.push((TableKey::from_slice(key), Some(value)));
     }
 
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
-        batch.push((key.into(), None));
+        batch.push((TableKey::from_slice(key), None));
     }
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {

@@ -65,6 +65,11 @@ impl<S> Default for Table<S> {
 }
 
 impl<S> Table<S> {
+    /// The number of changed keys.
+    pub fn count(&self) -> usize {
+        self.changes.read().len()
+    }
+
     /// The memory of all changes so far, including replaced ones.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)

@@ -110,6 +110,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// An empty batch.
     fn batch(&self) -> Self::Batch;
 
+    /// An empty batch with room for so many changes.
+    fn batch_for(&self, _changes: usize) -> Self::Batch {
+        self.batch()
+    }
+
     /// Adds an insertion to the batch.
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
@@ -298,7 +303,9 @@ impl<T: Tree> TreeStore<T> {
 impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         self.allow_runs_if_wanted()?;
-        let mut batch = self.tree.batch();
+        let mut batch = self
+            .tree
+            .batch_for(applied.versions.len() + applied.progress.len());
         let (mut key, mut value) = (Vec::new(), Vec::new());
         for write in &applied.versions {
             encoding::set_version(write.key.as_ref(), write.timestamp, &mut key);

@@ -33,11 +33,11 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The stream `Adjudicator.Decide`.
 struct Decide;
 
-/// The messages sent over it.
+/// The messages sent over it. Boxed, because each future of a call would have room for a copy.
 pub(crate) enum DecideMessage {
-    Decide(DecideRequest),
-    Prepare(PrepareRequest),
-    Lock(RangeLockRequest),
+    Decide(Box<DecideRequest>),
+    Prepare(Box<PrepareRequest>),
+    Lock(Box<RangeLockRequest>),
 }
 
 impl Protocol for Decide {
@@ -78,11 +78,15 @@ impl Protocol for Decide {
     ) -> BoxFuture<'static, Result<Opened<Self>, Status>> {
         let batches = requests.map(|messages| {
             let mut batch = DecideBatch::default();
+            let commits = messages
+                .iter()
+                .filter(|message| matches!(message, DecideMessage::Decide(_)));
+            batch.requests.reserve_exact(commits.count());
             for message in messages {
                 match message {
-                    DecideMessage::Decide(request) => batch.requests.push(request),
-                    DecideMessage::Prepare(request) => batch.prepares.push(request),
-                    DecideMessage::Lock(request) => batch.locks.push(request),
+                    DecideMessage::Decide(request) => batch.requests.push(*request),
+                    DecideMessage::Prepare(request) => batch.prepares.push(*request),
+                    DecideMessage::Lock(request) => batch.locks.push(*request),
                 }
             }
             batch
@@ -161,7 +165,7 @@ impl Adjudicators {
     pub(crate) async fn decide(
         &self,
         node: &NodeName,
-        request: DecideRequest,
+        request: Box<DecideRequest>,
         deadline: Instant,
         early: oneshot::Sender<Option<decision::Result>>,
     ) -> Result<Option<decision::Result>, CallError> {
@@ -179,7 +183,7 @@ impl Adjudicators {
         deadline: Instant,
     ) -> Result<Option<decision::Result>, CallError> {
         self.stream(node)
-            .call(DecideMessage::Prepare(request), deadline)
+            .call(DecideMessage::Prepare(Box::new(request)), deadline)
             .await
     }
 
@@ -190,7 +194,7 @@ impl Adjudicators {
         request: RangeLockRequest,
         deadline: Instant,
     ) -> Result<Option<decision::Result>, CallError> {
-        let (stream, message) = (self.stream(node), DecideMessage::Lock(request));
+        let (stream, message) = (self.stream(node), DecideMessage::Lock(Box::new(request)));
         if let Some(answer) = stream.shortcut_in_order().and_then(|lock_now| lock_now(&message)) {
             return Ok(answer);
         }
@@ -205,7 +209,7 @@ impl Adjudicators {
         deadline: Instant,
     ) -> Result<Option<decision::Result>, CallError> {
         self.stream(node)
-            .call_with(DecideMessage::Lock(request), deadline, None, false)
+            .call_with(DecideMessage::Lock(Box::new(request)), deadline, None, false)
             .await
     }
 

@@ -341,14 +341,14 @@ impl Processor {
     pub(crate) async fn launch(self: &Arc<Self>, mut prepared: Box<Prepared>, deadline: Instant) {
         prepared.guard.sent = true;
         let processor = self.clone();
-        let commit = async move {
+        let commit = Box::pin(async move {
             let began = Instant::now();
-            let ending = processor.drive(&mut prepared, deadline).await;
+            let ending = processor.drive(&mut prepared, began, deadline).await;
             processor.figures.count(&ending, began.elapsed());
             // Record the span before the transaction ends, so that its trace is complete.
             drop(std::mem::take(&mut prepared.span));
             prepared.guard.txn.end(ending);
-        };
+        });
         // After the deadline the commit continues in its own task.
         let _ = tokio::time::timeout_at(deadline + GRACE, DetachOnDrop::new(commit)).await;
     }
@@ -374,16 +374,20 @@ impl Processor {
         self.commit_result(txn, deadline).await
     }
 
-    async fn drive(&self, prepared: &mut Prepared, deadline: Instant) -> Ending {
-        let sent = Instant::now();
-        let ended = self.attempts(prepared, deadline).await;
+    async fn drive(&self, prepared: &mut Prepared, sent: Instant, deadline: Instant) -> Ending {
+        let ended = self.attempts(prepared, sent, deadline).await;
         let token = prepared.token();
-        self.figures.attempts.record(sent.elapsed());
+        let known = Instant::now();
+        self.figures.attempts.record(known - sent);
         let commit = ended.map_err(|error| explain_old_nodes(error, prepared))?;
         if is_broken(Rule::CommitWait) {
             return Ok(Committed { commit, token });
         }
-        let known = Instant::now();
+        // Replication has usually taken longer than the clock's error, so no timer is needed.
+        if !prepared.span.is_on() && self.env.clock.now().earliest > commit {
+            self.figures.commit_wait.record(Duration::ZERO);
+            return Ok(Committed { commit, token });
+        }
         let wait = meridian_clock::wait_until_past(&*self.env.clock, commit);
         let waited = tokio::time::timeout_at(deadline + LONGEST_COMMIT_WAIT, wait).await;
         self.figures.commit_wait.record(known.elapsed());

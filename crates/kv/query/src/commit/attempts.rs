@@ -30,8 +30,8 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    fn until(deadline: Instant) -> Self {
-        let left = deadline.saturating_duration_since(Instant::now());
+    fn between(now: Instant, deadline: Instant) -> Self {
+        let left = deadline.saturating_duration_since(now);
         Self {
             client: deadline,
             last_attempt: deadline - (left / 4).min(ABORT_RESERVE),
@@ -64,14 +64,19 @@ impl AttemptState {
 impl Processor {
     /// Runs the transaction's attempts and returns the commit timestamp or the error for the
     /// client.
-    pub(super) async fn attempts(&self, prepared: &mut Prepared, deadline: Instant) -> KvResult<Timestamp> {
+    pub(super) async fn attempts(
+        &self,
+        prepared: &mut Prepared,
+        now: Instant,
+        deadline: Instant,
+    ) -> KvResult<Timestamp> {
         let mut state = AttemptState {
             current: None,
             may_be_decided: false,
             last_error: None,
         };
         let ended = self
-            .try_until(prepared, Deadlines::until(deadline), &mut state)
+            .try_until(prepared, Deadlines::between(now, deadline), &mut state)
             .await;
         match (ended, state.undecided()) {
             (Err(error), Some(attempt)) if error.is_definite() => {

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
@@ -12,8 +11,8 @@ use tokio::runtime::Handle;
 pub(super) struct DetachOnDrop(Option<BoxFuture<'static, ()>>);
 
 impl DetachOnDrop {
-    pub(super) fn new(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(Some(work.boxed()))
+    pub(super) fn new(work: BoxFuture<'static, ()>) -> Self {
+        Self(Some(work))
     }
 }
 
@@ -56,11 +55,11 @@ mod tests {
             let _ = done.send(());
         };
         let (done, ended) = oneshot::channel();
-        DetachOnDrop::new(work(done)).await;
+        DetachOnDrop::new(Box::pin(work(done))).await;
         assert_eq!(ended.await, Ok(()));
 
         let (done, ended) = oneshot::channel();
-        let left = timeout(Duration::from_millis(1), DetachOnDrop::new(work(done))).await;
+        let left = timeout(Duration::from_millis(1), DetachOnDrop::new(Box::pin(work(done)))).await;
         assert!(left.is_err());
         assert_eq!(ended.await, Ok(()));
     }

@@ -67,7 +67,7 @@ impl Processor {
             sent: Instant::now(),
         };
         let (early, receiver) = oneshot::channel();
-        let request = decide_request(prepared, attempt, &voters, deadlines.client);
+        let request = Box::new(decide_request(prepared, attempt, &voters, deadlines.client));
         let mut answer = pin!(self.adjudicators.decide(node, request, deadlines.client, early));
         let mut decision_notice = pin!(early_decision(receiver));
         let mut votes = match is_single_range {
@@ -82,7 +82,10 @@ impl Processor {
             tokio::select! {
                 biased;
                 // Check the decision first: it says more than an error of the stream after it.
-                decided = &mut decision_notice => break self.wait_until_durable(call, &decided, answer).await,
+                decided = &mut decision_notice => {
+                    // Boxed because a home in this region sends none.
+                    break Box::pin(self.wait_until_durable(call, &decided, answer)).await;
+                }
                 answer = &mut answer => {
                     call.note(None, home_trace(&answer));
                     break self.interpret_answer(prepared, attempt, is_single_range, answer, &mut refusal);
@@ -94,7 +97,7 @@ impl Processor {
                 }
                 // No decision arrived in time, so the caller resolves the attempt. In one range,
                 // the call's own deadline ends the wait.
-                () = async move { tokio::time::sleep_until(until).await }, if !is_single_range => break Verdict::Unknown,
+                () = async move { Box::pin(tokio::time::sleep_until(until)).await }, if !is_single_range => break Verdict::Unknown,
             }
         };
         Sent { verdict, refusal }

@@ -101,7 +101,7 @@ pub(crate) struct Registry {
 }
 
 struct Inner {
-    streams: BTreeMap<StreamId, StreamHandle>,
+    streams: BTreeMap<StreamId, Arc<StreamHandle>>,
     connections: Vec<Option<Connection>>,
     next_id: u64,
     /// A majority of the journal nodes has reported how far the logs reach.
@@ -120,7 +120,7 @@ impl Registry {
         }
     }
 
-    pub(crate) fn stream(&self, stream: StreamId) -> Option<StreamHandle> {
+    pub(crate) fn stream(&self, stream: StreamId) -> Option<Arc<StreamHandle>> {
         self.inner.lock().streams.get(&stream).cloned()
     }
 
@@ -140,7 +140,7 @@ impl Registry {
         lock_now(call)
     }
 
-    pub(crate) fn streams(&self) -> Vec<(StreamId, StreamHandle)> {
+    pub(crate) fn streams(&self) -> Vec<(StreamId, Arc<StreamHandle>)> {
         let inner = self.inner.lock();
         inner
             .streams
@@ -155,7 +155,7 @@ impl Registry {
         if inner.streams.contains_key(&stream) {
             return None;
         }
-        inner.streams.insert(stream, handle);
+        inner.streams.insert(stream, Arc::new(handle));
         Some(inner.connections.clone())
     }
 
@@ -187,7 +187,11 @@ impl Registry {
     }
 
     /// Notes that a connection opened or closed. Returns the streams to notify.
-    pub(crate) fn set_connection(&self, replica: usize, connection: Option<Connection>) -> Vec<StreamHandle> {
+    pub(crate) fn set_connection(
+        &self,
+        replica: usize,
+        connection: Option<Connection>,
+    ) -> Vec<Arc<StreamHandle>> {
         let mut inner = self.inner.lock();
         if inner.connections.len() <= replica {
             inner.connections.resize(replica + 1, None);

@@ -58,7 +58,7 @@ pub(crate) struct AdjudicatorService {
 }
 
 impl AdjudicatorService {
-    pub(crate) fn stream(&self, stream: u64) -> Result<StreamHandle, Status> {
+    pub(crate) fn stream(&self, stream: u64) -> Result<Arc<StreamHandle>, Status> {
         self.registry
             .stream(StreamId(stream))
             .ok_or_else(|| KvError::invalid(format!("stream {stream} is not in the range map")).into())
@@ -355,7 +355,7 @@ impl Service for AdjudicatorService {
             status.stream != StreamId::META.0 || (status.role == OWNER && is_stored)
         };
         let map = self.ctx.map.borrow().clone();
-        let status_of = |(_, handle): &(StreamId, StreamHandle)| {
+        let status_of = |(_, handle): &(StreamId, Arc<StreamHandle>)| {
             let status = handle.status.lock().clone();
             OwnedRangeStatus {
                 load: handle.meter.by_region(),

@@ -175,10 +175,10 @@ impl Wal {
             let Encoded { payload, crc, len } =
                 format::encode(record, group.last_crc, start, &mut gathered).ok_or_else(too_large)?;
             if payload.len() < GATHER_BYTES {
-                gathered.extend_from_slice(&payload);
+                gathered.extend_from_slice(payload);
             } else {
                 group.parts.push(gathered.split().freeze());
-                group.parts.push(payload);
+                group.parts.push(payload.clone());
             }
             group.locations.push(Location {
                 segment: u32::try_from(self.end.segment).map_err(|_| too_large())?,

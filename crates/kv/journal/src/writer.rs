@@ -144,7 +144,11 @@ impl LogWriter {
     fn write(&mut self, group: Vec<Vec<Body>>) -> Written {
         let began = Instant::now();
         let messages = group.len();
-        let records: Vec<Body> = group.into_iter().flatten().collect();
+        let count: usize = group.iter().map(Vec::len).sum();
+        let mut group = group.into_iter();
+        let mut records = group.next().unwrap_or_default();
+        records.reserve_exact(count - records.len());
+        group.for_each(|more| records.extend(more));
         // The trimmer may have found that the disk fails.
         let result = match self.journal.failure() {
             Some(what) => Err(WriteError::Failed(what)),

@@ -508,6 +508,7 @@ impl BatchDecision {
             );
             stream.cut_after(lsn, &mut decision.undo);
         }
+        self.records.reserve(entries.size_hint().0);
         for entry in entries {
             assert!(
                 entry.lsn <= stream.log.last().lsn.0,

@@ -159,11 +159,11 @@ impl Journal {
 
     /// Reads entries from the files, to be copied. An error describes what is wrong with the disk.
     pub fn read_back(&self, stream: StreamId, entries: &[(Position, Location)]) -> Result<Vec<Body>, String> {
-        let wanted: Vec<Wanted> = entries
+        let mut wanted: Vec<Wanted> = entries
             .iter()
             .map(|(position, location)| Wanted::Written(*position, *location))
             .collect();
-        let read = self.get(stream, &wanted);
+        let read = self.get(stream, &mut wanted);
         let read = read.map_err(|what| lost(stream, &what))?;
         Ok(read.into_iter().map(|entry| Body::Entry(stream, entry)).collect())
     }
@@ -177,11 +177,11 @@ impl Journal {
     ) -> Result<Fetched, KvError> {
         loop {
             let found = find(&self.lock())?;
-            let wanted = match found {
+            let mut wanted = match found {
                 Ok(wanted) => wanted,
                 Err(base) => return Ok(Fetched::Trimmed(base)),
             };
-            match self.get(stream, &wanted) {
+            match self.get(stream, &mut wanted) {
                 Ok(entries) => return Ok(Fetched::Entries(entries)),
                 Err(_) if self.has_moved(stream, &wanted) => {}
                 Err(what) => {
@@ -208,8 +208,8 @@ impl Journal {
         })
     }
 
-    /// Reads the entries. Fails if a durable record is missing or replaced.
-    fn get(&self, stream: StreamId, wanted: &[Wanted]) -> Result<Vec<Entry>, String> {
+    /// Takes the held entries and reads the others. Fails if a durable record is missing or replaced.
+    fn get(&self, stream: StreamId, wanted: &mut [Wanted]) -> Result<Vec<Entry>, String> {
         let locations: Vec<Location> = wanted
             .iter()
             .filter_map(|wanted| match wanted {
@@ -225,7 +225,7 @@ impl Journal {
         let mut entries = Vec::with_capacity(wanted.len());
         for wanted in wanted {
             match wanted {
-                Wanted::Held(entry) => entries.push(entry.clone()),
+                Wanted::Held(entry) => entries.push(std::mem::take(entry)),
                 Wanted::Written(position, _) => match read.next().map(|record| record.body) {
                     Some(Body::Entry(of, entry))
                         if of == stream && Position::new(entry.epoch, entry.lsn) == *position =>
@@ -273,9 +273,10 @@ fn not_held(stream: StreamId, to: Position) -> KvError {
 }
 
 fn plan(stream: &Stream, from: Lsn, to: Lsn, detail: Detail, budget: usize) -> Vec<Wanted> {
-    let mut wanted = Vec::new();
+    let lsns = (from.0.max(1)..=to.0).take(MAX_ENTRIES);
+    let mut wanted = Vec::with_capacity(lsns.size_hint().0.min(budget / OVERHEAD_BYTES));
     let mut bytes = 0;
-    for lsn in (from.0.max(1)..=to.0).take(MAX_ENTRIES) {
+    for lsn in lsns {
         let lsn = Lsn(lsn);
         if bytes >= budget {
             break;

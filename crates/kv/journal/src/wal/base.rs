@@ -74,7 +74,7 @@ impl NewBase {
         // Each record is a group of its own.
         let encoded = format::encode(body, self.crc, offset, &mut self.gathered);
         let Encoded { payload, crc, len } = encoded.ok_or_else(too_large)?;
-        self.gathered.extend_from_slice(&payload);
+        self.gathered.extend_from_slice(payload);
         self.crc = crc;
         self.records += 1;
         if self.gathered.len() >= GATHER_BYTES {

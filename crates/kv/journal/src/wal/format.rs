@@ -258,18 +258,19 @@ impl Body {
         }
     }
 
-    fn payload(&self) -> Bytes {
+    fn payload(&self) -> &Bytes {
+        static NONE: Bytes = Bytes::new();
         match self {
-            Self::Entry(_, entry) => entry.payload.clone(),
-            Self::Promise(..) | Self::Rejoined(_) | Self::Base(..) | Self::End(_) => Bytes::new(),
+            Self::Entry(_, entry) => &entry.payload,
+            Self::Promise(..) | Self::Rejoined(_) | Self::Base(..) | Self::End(_) => &NONE,
         }
     }
 }
 
 /// An encoded record. Its frame and fields are in `out`; the payload follows them in the file.
-pub struct Encoded {
+pub struct Encoded<'a> {
     /// The bytes to write directly after `out`.
-    pub payload: Bytes,
+    pub payload: &'a Bytes,
     /// The record's crc, which the next record repeats.
     pub crc: u32,
     /// The length of the whole record.
@@ -278,7 +279,7 @@ pub struct Encoded {
 
 /// Appends a record's frame and fields to `out`. Returns `None` if the record is too large for its
 /// length field.
-pub fn encode(body: &Body, previous_crc: u32, group: u32, out: &mut BytesMut) -> Option<Encoded> {
+pub fn encode<'a>(body: &'a Body, previous_crc: u32, group: u32, out: &mut BytesMut) -> Option<Encoded<'a>> {
     let start = out.len();
     out.put_u64_le(0);
     out.put_u32_le(previous_crc);
@@ -290,7 +291,7 @@ pub fn encode(body: &Body, previous_crc: u32, group: u32, out: &mut BytesMut) ->
     let len = u32::try_from(length + FRAME_BYTES).ok()?;
     let length = u32::try_from(length).ok()?.to_le_bytes();
     let crc = crc32c::crc32c_append(crc32c::crc32c(&length), out.get(start + FRAME_BYTES..)?);
-    let crc = crc32c::crc32c_append(crc, &payload);
+    let crc = crc32c::crc32c_append(crc, payload);
     out.get_mut(start..start + 4)?.copy_from_slice(&length);
     out.get_mut(start + 4..start + FRAME_BYTES)?
         .copy_from_slice(&crc.to_le_bytes());

@@ -106,24 +106,37 @@ impl Shard {
     pub fn applied(&mut self, write: &VersionWrite) {
         self.changes += 1;
         let key = write.key.as_ref();
-        match self.newest.peek(key) {
-            // Streams progress independently: a newer version may have arrived first.
-            Some(Some(known)) if known.timestamp > write.timestamp => {}
-            Some(_) if self.fits(key, write.value.as_ref()) => {
-                let version = Version {
-                    timestamp: write.timestamp,
-                    value: write.value.as_ref().map(copy),
-                };
-                // A write does not count as a use of the entry.
-                let replaced = self
-                    .newest
-                    .replace(CachedKey::from_slice(key), Some(version), true);
-                debug_assert!(replaced.is_ok(), "it was there");
-            }
-            Some(_) => {
-                self.newest.remove(key);
-            }
-            None => {}
+        let fits = self.fits(key, write.value.as_ref());
+        let Some(mut entry) = self.newest.peek_mut(key) else {
+            return;
+        };
+        let known: &mut Newest = &mut entry;
+        // Streams progress independently: a newer version may have arrived first.
+        if known
+            .as_ref()
+            .is_some_and(|known| known.timestamp > write.timestamp)
+        {
+            return;
+        }
+        let version = || Version {
+            timestamp: write.timestamp,
+            value: write.value.as_ref().map(copy),
+        };
+        // A change in place saves a second search, but evicts nothing.
+        let before = known.as_ref().and_then(|known| known.value.as_ref());
+        if fits && bytes(key, write.value.as_ref()) <= bytes(key, before) {
+            *known = Some(version());
+            return;
+        }
+        drop(entry);
+        if fits {
+            // A write does not count as a use of the entry.
+            let replaced = self
+                .newest
+                .replace(CachedKey::from_slice(key), Some(version()), true);
+            debug_assert!(replaced.is_ok(), "it was there");
+        } else {
+            self.newest.remove(key);
         }
     }
 

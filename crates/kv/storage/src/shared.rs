@@ -1,6 +1,6 @@
 //! The state that the tasks of one replica share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -269,7 +269,7 @@ impl Shared {
     }
 
     /// R16: records reads of these ranges at `at`, whether or not they have to wait.
-    pub fn note_read(&self, ranges: &BTreeSet<RangeId>, at: Timestamp) {
+    pub fn note_read<'a>(&self, ranges: impl IntoIterator<Item = &'a RangeId>, at: Timestamp) {
         if self.clock.now().latest.saturating_sub(STRONG_READ) <= at {
             self.wanted.note_read(ranges, at);
         }

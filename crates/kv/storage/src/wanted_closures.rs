@@ -1,6 +1,6 @@
 //! The closed timestamps that waiting reads need, and the ranges that are read here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_protocol::closing::ClosedMap;
@@ -67,11 +67,11 @@ impl WantedClosedTimestamps {
     }
 
     /// Records reads of these ranges.
-    pub fn note_read(&self, ranges: &BTreeSet<RangeId>, at: Timestamp) {
+    pub fn note_read<'a>(&self, ranges: impl IntoIterator<Item = &'a RangeId>, at: Timestamp) {
         let now = Instant::now();
         let mut notified = self.notified.lock();
         let is_due = |range: &&RangeId| notified.get(range).is_none_or(|last| now - *last >= READ_NOTICE);
-        let due: Vec<RangeId> = ranges.iter().filter(is_due).copied().collect();
+        let due: Vec<RangeId> = ranges.into_iter().filter(is_due).copied().collect();
         if due.is_empty() {
             return;
         }

@@ -146,16 +146,21 @@ impl Job {
         at: Timestamp,
         steps: usize,
     ) -> Result<Step, StoreError> {
-        let at = if is_broken(Rule::SnapshotVersion) {
-            Timestamp::MAX
-        } else {
-            at
-        };
+        let at = visible_through(at);
         match self {
             Self::Get(get) => get.step(store, at, steps),
             Self::Scan(scan) => scan.step(store, at, steps),
             Self::Changes(changes) => changes.step(store, at, steps),
         }
+    }
+}
+
+/// The timestamp of the newest versions that a read at `at` sees.
+fn visible_through(at: Timestamp) -> Timestamp {
+    if is_broken(Rule::SnapshotVersion) {
+        Timestamp::MAX
+    } else {
+        at
     }
 }
 
@@ -187,7 +192,7 @@ fn uncovered(key: &Key) -> KvError {
     KvError::unavailable(format!("the range map has no range for key {key}"))
 }
 
-fn check_keys(get: &GetKeys) -> KvResult<()> {
+pub(super) fn check_keys(get: &GetKeys) -> KvResult<()> {
     check_limit("keys of one batch read", get.keys.len(), limits::MAX_BATCH_KEYS)?;
     let longest = get.keys.iter().map(Bytes::len).max().unwrap_or_default();
     check_limit("key length in bytes", longest, limits::MAX_KEY_BYTES)
@@ -204,18 +209,14 @@ pub(super) fn note_lookup(key: &[u8], at: Timestamp, found: Option<Timestamp>, c
 /// A read of single keys.
 pub(super) struct Get {
     keys: VecDeque<Bytes>,
-    values: Vec<GetResponse>,
-    bytes: usize,
-    consulted: Consulted,
+    found: Found,
 }
 
 impl Get {
     fn new(get: GetKeys) -> Self {
         Self {
-            values: Vec::with_capacity(get.keys.len()),
+            found: Found::new(get.keys.len()),
             keys: get.keys.into(),
-            bytes: 0,
-            consulted: Consulted::new(),
         }
     }
 
@@ -225,11 +226,46 @@ impl Get {
     }
 
     fn step(&mut self, store: &dyn VersionStore, at: Timestamp, steps: usize) -> Result<Step, StoreError> {
-        for _ in 0..steps.max(1) {
-            let Some(key) = self.keys.pop_front() else { break };
-            let version = store.newest(&key, at)?;
+        let count = steps.max(1).min(self.keys.len());
+        self.found.look_up(self.keys.drain(..count), store, at)
+    }
+}
+
+/// Reads keys in one step.
+pub(super) fn get_all(keys: &[Bytes], store: &dyn VersionStore, at: Timestamp) -> Result<Step, StoreError> {
+    Found::new(keys.len()).look_up(keys.iter(), store, visible_through(at))
+}
+
+/// The answer to a read of single keys, so far.
+struct Found {
+    /// The number of all its keys.
+    wanted: usize,
+    values: Vec<GetResponse>,
+    bytes: usize,
+    consulted: Consulted,
+}
+
+impl Found {
+    fn new(wanted: usize) -> Self {
+        Self {
+            wanted,
+            values: Vec::with_capacity(wanted),
+            bytes: 0,
+            consulted: Consulted::new(),
+        }
+    }
+
+    /// Adds the values of the next keys.
+    fn look_up<K: AsRef<[u8]>>(
+        &mut self,
+        keys: impl Iterator<Item = K>,
+        store: &dyn VersionStore,
+        at: Timestamp,
+    ) -> Result<Step, StoreError> {
+        for key in keys {
+            let version = store.newest(key.as_ref(), at)?;
             let found = version.as_ref().map(|version| version.timestamp);
-            note_lookup(&key, at, found, &mut self.consulted);
+            note_lookup(key.as_ref(), at, found, &mut self.consulted);
             let (timestamp, value) = match version {
                 Some(Version {
                     timestamp,
@@ -247,7 +283,7 @@ impl Get {
                 return Ok(Step::Refused(error));
             }
         }
-        if !self.keys.is_empty() {
+        if self.values.len() < self.wanted {
             return Ok(Step::More);
         }
         let values = std::mem::take(&mut self.values);

@@ -502,7 +502,7 @@ impl OpenReads {
     }
 }
 
-fn log_shown(at: Timestamp, consulted: Consulted) {
+pub(super) fn log_shown(at: Timestamp, consulted: Consulted) {
     let newest = consulted.answer_not_before();
     tracing::trace!(target: events::TARGET, event = "shown", at = at.0, newest = newest.0);
 }

@@ -1,22 +1,29 @@
 //! Fast path: answers small reads in the task of a query processor of this process, if nothing has
 //! to wait.
 //!
-//! The read passes the same [`OpenReads`] as on a stream, so the same rules hold. If it is not
-//! answered in the first slice, it is dropped, and the query processor sends it on its stream.
+//! Keys of one closed range are looked up directly. Any other read passes the same [`OpenReads`] as
+//! on a stream. If it is not answered in the first slice, it is dropped, and the query processor
+//! sends it on its stream.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use meridian_protocol::clock_rules::is_too_far_ahead;
 use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
-use meridian_rpc::internal::{StorageRead, StorageReadReply};
+use meridian_rpc::internal::{GetKeys, StorageRead, StorageReadReply};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use meridian_types::{Key, Timestamp};
+use tokio::time::Instant;
 
 use super::dispatch;
-use super::open::OpenReads;
+use super::job::{Step, check_keys, get_all};
+use super::open::{OpenReads, log_shown};
+use super::prefetch::SLOW_KEY;
 use crate::local_owners::close_now;
 use crate::node::Node;
+use crate::shared::Shared;
 
 /// The most keys or rows. Larger reads would delay the other operations of the caller's session.
 const MAX_KEYS: u64 = 128;
@@ -56,6 +63,66 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
         let range = shared.owners.map().lookup(&first)?.id;
         close_now(&shared, range, at)?;
     }
+    let reply = if let Some(Read::Get(get)) = &asked.read
+        && !asked.trace
+        && let Some(answer) = look_up(&shared, get, at)
+    {
+        StorageReadReply {
+            id: asked.id,
+            result: Some(answer),
+            trace: None,
+        }
+    } else {
+        run_first_slice(&shared, asked)?
+    };
+    tracing::trace!(target: PATHS, path = "shortcut");
+    dispatch::count(&shared, asked);
+    Some(reply)
+}
+
+/// Reads keys of one range without the queues and the permit of an open read, which cost more than
+/// the lookups. `None` leaves every wait and every refusal to [`OpenReads`].
+fn look_up(shared: &Shared, get: &GetKeys, at: Timestamp) -> Option<Answer> {
+    check_keys(get).ok()?;
+    let map = shared.owners.map();
+    let range = map.lookup(&Key(get.keys.last()?.clone()))?;
+    let is_held = |key: &Bytes| range.keys.contains(key) && shared.config.keys.contains(key);
+    // R5
+    let is_closed = {
+        let closed = shared.closed.borrow();
+        get.keys.iter().all(|key| closed.covers_key(range.id, at, key))
+    };
+    if !is_closed || !get.keys.iter().all(is_held) || shared.common.pace.is_slow() {
+        return None;
+    }
+    shared.admit(at).ok()?;
+    let _replica = shared.read_span.enter();
+    let began = Instant::now();
+    let stepped = get_all(&get.keys, &*shared.store, at);
+    let took = began.elapsed();
+    if shared.config.prefetch_threads > 0 {
+        let slow = SLOW_KEY * u32::try_from(get.keys.len()).ok()?;
+        shared.common.pace.note_step(took > slow);
+    }
+    let (answer, consulted) = match stepped {
+        Ok(Step::Done(answer, consulted)) => (answer, consulted),
+        Ok(Step::More | Step::Refused(_)) => return None,
+        Err(error) => return Some(Answer::Error(shared.store_failed(&error).to_proto())),
+    };
+    // R6: retention may have removed versions meanwhile.
+    shared.admit(at).ok()?;
+    // R4
+    let now = shared.clock.now();
+    if !consulted.may_answer(now) || is_too_far_ahead(at, now, shared.clock.max_error()) {
+        return None;
+    }
+    log_shown(at, consulted);
+    shared.note_read([&range.id], at);
+    shared.figures.times.read.record(took);
+    Some(answer)
+}
+
+fn run_first_slice(shared: &Arc<Shared>, asked: &StorageRead) -> Option<StorageReadReply> {
     // Most scans without a limit are short too. A long one is noticed after a few rows.
     let (mut read, mut is_cut) = (asked.clone(), false);
     if let Some(Read::Scan(scan)) = &mut read.read
@@ -78,7 +145,5 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
         }
         page.more = false;
     }
-    tracing::trace!(target: PATHS, path = "shortcut");
-    dispatch::count(&shared, asked);
     Some(reply)
 }

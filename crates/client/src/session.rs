@@ -15,7 +15,7 @@ mod cork;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
@@ -84,14 +84,26 @@ pub(crate) fn is_unknown_operation(error: &KvError) -> bool {
 /// Receives the replies to one operation.
 pub(crate) type Answers = mpsc::Sender<Result<Reply, Failure>>;
 
+/// The last reply to one operation.
+pub(crate) type FinalReply = oneshot::Receiver<Result<Reply, Failure>>;
+
 /// The writes and checks that a commit hands to a query processor of this process. The protocol has
 /// no message for them.
 pub(crate) type Carried = (Vec<Write>, Vec<CheckRequest>);
+
+/// A transaction whose commit was sent.
+pub(crate) trait Committer: Send + Sync {
+    /// Records a reply that precedes the result.
+    fn note_progress(&self, notice: &Reply);
+}
 
 /// Where replies to an operation go.
 enum ReplyTo {
     /// The only reply.
     Once(oneshot::Sender<Result<Reply, Failure>>),
+    /// The result of a commit. The token and the turn that precede it go to the transaction, and
+    /// wake no task.
+    Commit(oneshot::Sender<Result<Reply, Failure>>, Weak<dyn Committer>),
     /// All replies until the operation is forgotten. The channel has room for as many as the client
     /// has asked for; if the server sends more, the operation is forgotten.
     Many(Answers),
@@ -311,7 +323,7 @@ impl Session {
         txn: u64,
         deadline: Instant,
         op: Op,
-    ) -> impl Future<Output = Result<oneshot::Receiver<Result<Reply, Failure>>, Failure>> {
+    ) -> impl Future<Output = Result<FinalReply, Failure>> {
         let (sender, receiver) = oneshot::channel();
         self.send(txn, deadline, op, Some(ReplyTo::Once(sender)))
             .map_ok(|_| receiver)
@@ -328,22 +340,25 @@ impl Session {
         self.send(txn, deadline, op, Some(ReplyTo::Many(answers)))
     }
 
-    /// Like [`Self::stream`], for a commit. Only in a local session can it carry anything.
+    /// Sends a commit, and returns its number. Only in a local session can it carry anything.
     pub(crate) async fn commit(
         &self,
         txn: u64,
         deadline: Instant,
         request: CommitRequest,
         carried: Option<Carried>,
-        answers: Answers,
-    ) -> Result<u64, Failure> {
+        committer: Weak<dyn Committer>,
+    ) -> Result<(u64, FinalReply), Failure> {
         assert!(
             self.is_local() || carried.is_none(),
             "a remote commit would lose the writes that it carries"
         );
-        let (op, reply_to) = (Op::Commit(request), Some(ReplyTo::Many(answers)));
+        let op = Op::Commit(request);
         let admitted = self.admit(Need::of(&op, true), deadline).await?;
-        self.submit(admitted, txn, Some(deadline), op, carried, reply_to)
+        let (sender, result) = oneshot::channel();
+        let reply_to = Some(ReplyTo::Commit(sender, committer));
+        let id = self.submit(admitted, txn, Some(deadline), op, carried, reply_to)?;
+        Ok((id, result))
     }
 
     /// Sends an operation that has no reply. Waits only while the queue is full.
@@ -461,13 +476,21 @@ impl Shared {
         let Entry::Occupied(pending) = state.pending.entry(reply.id) else {
             return;
         };
-        // A commit stays pending until its caller forgets it, because its first reply is only the
-        // token.
+        if let ReplyTo::Commit(_, txn) = &pending.get().reply_to
+            && let Ok(notice @ (Reply::Committing(_) | Reply::Turn(_))) = &answer
+        {
+            let txn = txn.upgrade();
+            drop(state);
+            if let Some(txn) = txn {
+                txn.note_progress(notice);
+            }
+            return;
+        }
         if let ReplyTo::Many(sender) = &pending.get().reply_to {
             if sender.try_send(answer).is_err() {
                 pending.remove();
             }
-        } else if let ReplyTo::Once(sender) = pending.remove().reply_to {
+        } else if let ReplyTo::Once(sender) | ReplyTo::Commit(sender, _) = pending.remove().reply_to {
             let _ = sender.send(answer);
         }
     }
@@ -484,7 +507,7 @@ impl Shared {
         for op in pending.into_values() {
             let failure = Err(Failure::Lost(why.clone()));
             match op.reply_to {
-                ReplyTo::Once(sender) => drop(sender.send(failure)),
+                ReplyTo::Once(sender) | ReplyTo::Commit(sender, _) => drop(sender.send(failure)),
                 ReplyTo::Many(sender) => drop(sender.try_send(failure)),
             }
         }
@@ -500,7 +523,7 @@ impl Shared {
 pub(crate) struct PendingReply<'a> {
     shared: &'a Shared,
     id: u64,
-    answer: oneshot::Receiver<Result<Reply, Failure>>,
+    answer: FinalReply,
 }
 
 impl PendingReply<'_> {

@@ -4,11 +4,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use meridian_rpc::KvError;
-use meridian_rpc::v1::RollbackRequest;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
+use meridian_rpc::v1::{CommitResponse, RollbackRequest};
 use meridian_types::{CommitToken, Key, KeyRange, Timestamp};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::Inner;
@@ -112,14 +111,13 @@ impl Transaction {
         let began = Instant::now();
         let (request, locker) = self.txn.open.lock().commit_request();
         let renewals = locker.as_ref().and_then(|locker| locker.holder().mark());
-        // The server sends the token, perhaps a turn, and then the result.
-        let (answers, mut replies) = mpsc::channel(4);
         let session = &self.txn.open.session;
-        let id = match session
-            .commit(self.txn.open.number, deadline, request, carried, answers)
+        let committer = Arc::downgrade(&self.txn.open);
+        let (id, result) = match session
+            .commit(self.txn.open.number, deadline, request, carried, committer)
             .await
         {
-            Ok(id) => id,
+            Ok(sent) => sent,
             Err(Failure::NotSent) => {
                 let why = "the deadline passed before the commit was sent".to_owned();
                 return Err(KvError::Aborted { why }.into());
@@ -127,8 +125,15 @@ impl Transaction {
             Err(failure) => return Err(self.txn.open.failed(failure, "sending the commit")),
         };
         self.txn.open.lock().ended = true;
-        let answer = self.await_commit(&mut replies, deadline, began).await;
-        session.forget(id);
+        let answer = match timeout_at(deadline, result).await {
+            Ok(Ok(Ok(Reply::Committed(committed)))) => Ok(self.note_committed(committed, began)),
+            Ok(Ok(Err(failure))) => Err(failure),
+            Ok(_) => Err(Failure::Kv(unexpected("a commit"))),
+            Err(_) => {
+                session.forget(id);
+                Err(Failure::Timeout)
+            }
+        };
         match answer {
             Ok((timestamp, unlocked)) => {
                 if let (Some(locker), Some(keys), Some(renewals)) = (locker, unlocked, renewals) {
@@ -146,37 +151,15 @@ impl Transaction {
     }
 
     /// Returns the commit timestamp, and the keys whose locks have ended.
-    async fn await_commit(
-        &self,
-        replies: &mut mpsc::Receiver<Result<Reply, Failure>>,
-        deadline: Instant,
-        began: Instant,
-    ) -> Result<(Timestamp, Option<KeyRange>), Failure> {
-        loop {
-            match timeout_at(deadline, replies.recv()).await {
-                Ok(Some(Ok(Reply::Committing(token)))) => self.txn.open.lock().learn(Some(&token)),
-                Ok(Some(Ok(Reply::Turn(_)))) => {
-                    if let Some(run) = &mut self.txn.open.lock().run {
-                        run.has_turn = true;
-                    }
-                }
-                Ok(Some(Ok(Reply::Committed(committed)))) => {
-                    let mut state = self.txn.open.lock();
-                    state.learn(committed.token.as_ref());
-                    if let Some(calls) = &mut state.calls {
-                        calls.note_commit(began, committed.trace);
-                    }
-                    state.repeated_keys = committed.repeated_keys.into_iter().map(Key).collect();
-                    let unlocked = committed.unlocked.map(KeyRange::from);
-                    return Ok((Timestamp(committed.commit_timestamp), unlocked));
-                }
-                Ok(Some(Err(failure))) => return Err(failure),
-                Ok(Some(Ok(_)) | None) => {
-                    return Err(Failure::Kv(unexpected("a commit")));
-                }
-                Err(_) => return Err(Failure::Timeout),
-            }
+    fn note_committed(&self, committed: CommitResponse, began: Instant) -> (Timestamp, Option<KeyRange>) {
+        let mut state = self.txn.open.lock();
+        state.learn(committed.token.as_ref());
+        if let Some(calls) = &mut state.calls {
+            calls.note_commit(began, committed.trace);
         }
+        state.repeated_keys = committed.repeated_keys.into_iter().map(Key).collect();
+        let unlocked = committed.unlocked.map(KeyRange::from);
+        (Timestamp(committed.commit_timestamp), unlocked)
     }
 
     /// Asks for the outcome of a commit that was sent but not answered clearly.

@@ -17,7 +17,7 @@ use crate::client::Inner;
 use crate::error::Result;
 use crate::options::{Isolation, TxnOptions};
 use crate::retries::Run;
-use crate::session::{Failure, Session};
+use crate::session::{Committer, Failure, Session};
 use crate::trace::Calls;
 
 /// The snapshot of a transaction that reads the past ([`TxnOptions::at`],
@@ -235,6 +235,17 @@ impl OpenTxn {
             if state.snapshot.is_none_or(|known| known.timestamp <= timestamp) {
                 state.snapshot = Some(Snapshot { timestamp, age });
             }
+        }
+    }
+}
+
+impl Committer for OpenTxn {
+    fn note_progress(&self, notice: &Reply) {
+        let mut state = self.lock();
+        if let Reply::Committing(token) = notice {
+            state.learn(Some(token));
+        } else if let (Reply::Turn(_), Some(run)) = (notice, &mut state.run) {
+            run.has_turn = true;
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, is_current, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Transaction, Validation, last_key};
 use meridian_sql_types::SqlResult;
@@ -113,6 +113,14 @@ impl Snapshot {
 
     pub(crate) fn is_suspended(&self) -> bool {
         self.txn.validation().is_some_and(Validation::is_suspended)
+    }
+
+    pub(crate) fn has_catalog(&self, catalog: &Catalog) -> bool {
+        let cache = self.cache.lock();
+        is_current(
+            catalog,
+            cache.get(&keys::catalog_version()).and_then(Option::as_ref),
+        )
     }
 
     /// The keys that were read, if they are few.

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::Refusal;
@@ -209,6 +209,11 @@ impl Workspace {
     /// Whether the cluster version allows any amount of writes.
     pub fn is_unlimited(&self) -> bool {
         self.state().snapshot.has_layers
+    }
+
+    /// Whether the present snapshot has the version of this committed catalog.
+    pub fn has_catalog(&self, catalog: &Catalog) -> bool {
+        catalog.version > 0 && self.current().has_catalog(catalog)
     }
 
     /// Whether every change of a permanent object since the snapshot has deleted the catalog's

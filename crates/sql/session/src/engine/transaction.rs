@@ -202,7 +202,10 @@ impl Engine {
             .transactions
             .begin_within(budget.clone(), begin, expected)
             .await?;
-        let catalog = self.load_catalog(&workspace.committed(), &earlier).await?;
+        let catalog = match workspace.has_catalog(&earlier) {
+            true => earlier,
+            false => Box::pin(self.load_catalog(&workspace.committed(), &earlier)).await?,
+        };
         let statistics = Arc::new(TransactionStatistics::new(
             self.statistics.clone(),
             begin.serializable,

@@ -69,7 +69,7 @@ impl Client {
     }
 
     /// For the SQL engine of a node: begins a transaction that is only a timestamp until it is
-    /// attached or a read has to wait. `None`: it needs [`Self::begin_resumable`].
+    /// attached or a read needs the session. `None`: it needs [`Self::begin_resumable`].
     #[doc(hidden)]
     pub fn begin_deferred(&self, options: TxnOptions) -> Option<Resumable> {
         Shared::defer(&self.inner, options).map(|shared| Resumable { shared })
@@ -96,6 +96,21 @@ impl Resumable {
     pub fn get_now(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let (reads, at) = self.shared.lock().mere_snapshot()?;
         reads.get(keys, Some(at)).map(|(values, _)| values)
+    }
+
+    /// Like [`Self::get_now`], but the read that fixes the snapshot of a deferred transaction may
+    /// wait briefly, as it must wherever the owner of a written range is another node. The caller
+    /// must keep polling that read.
+    #[doc(hidden)]
+    pub async fn get_soon(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
+        let fixed = self.shared.lock().new_deferred_snapshot();
+        let Some((reads, at)) = fixed else {
+            return self.get_now(keys);
+        };
+        if let Some((values, _)) = reads.get(keys, Some(at)) {
+            return Some(values);
+        }
+        reads.get_soon(keys, at).await
     }
 
     /// As [`Txn::count`].
@@ -208,17 +223,27 @@ impl Resumable {
         checks: Vec<CheckRequest>,
         on_commit: &(dyn Fn() + Sync),
     ) -> Result<Committed> {
-        let attached = self.attach().await;
-        let options = self.shared.lock().commit_options.take();
-        let source = self.shared.end();
-        attached?;
-        let source = source.ok_or_else(suspended)?;
+        let (options, deferred) = {
+            let mut state = self.shared.lock();
+            (state.commit_options.take(), state.take_deferred())
+        };
+        let (begun, source);
+        let txn = if let Some(start) = deferred {
+            begun = self.shared.end_deferred(start).await?;
+            &begun
+        } else {
+            let attached = self.attach().await;
+            let main = self.shared.end();
+            attached?;
+            source = main.ok_or_else(suspended)?;
+            &source.txn
+        };
         if let Some(options) = options {
-            source.txn.set_commit_options(*options);
+            txn.set_commit_options(*options);
         }
-        let carried = source.txn.carry_or_send((writes, checks)).await?;
+        let carried = txn.carry_or_send((writes, checks)).await?;
         on_commit();
-        source.txn.commit_shared(carried).await
+        txn.commit_shared(carried).await
     }
 
     /// Rolls back, and waits until the query processor has. Nothing is applied, even after an

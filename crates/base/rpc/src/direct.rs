@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use meridian_types::Timestamp;
@@ -43,6 +44,8 @@ pub trait StatelessReads: Send + Sync {
     fn present(&self, is_first: bool) -> Option<Timestamp>;
     /// Reads keys in the present, or in the snapshot of an earlier answer.
     fn get(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt>;
+    /// Reads keys in a snapshot. Unlike the other calls, it waits for storage, for up to a second.
+    fn get_soon<'a>(&'a self, keys: &'a [Bytes], at: Timestamp) -> BoxFuture<'a, Option<Vec<Option<Bytes>>>>;
     /// The first page of a scan. Unless that is the last, its `resume` is the border of the rest.
     fn scan(&self, request: ScanRequest, at: Timestamp) -> Option<ScanPage>;
 }

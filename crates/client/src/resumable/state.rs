@@ -166,6 +166,21 @@ impl State {
         Some((reads, at))
     }
 
+    /// The same, only if this call fixes the snapshot.
+    pub fn new_deferred_snapshot(&mut self) -> Option<(ReadNow, Timestamp)> {
+        match self.view.at.get() {
+            Some(_) => None,
+            None => self.deferred_snapshot(),
+        }
+    }
+
+    /// For the commit of a deferred transaction: the session and the snapshot at which it begins.
+    pub fn take_deferred(&mut self) -> Option<(Arc<Session>, Timestamp)> {
+        let start = *self.view.at.get()?;
+        let deferred = self.deferred.take_if(|deferred| deferred.is_usable())?;
+        Some((deferred.session, start))
+    }
+
     /// Reads that are under way keep their transaction until they end.
     fn drop_unusable(&mut self) {
         self.deferred.take_if(|deferred| !deferred.is_usable());
@@ -301,6 +316,20 @@ impl Shared {
         state.commit_options = None;
         state.cluster_version = state.cluster_version();
         state.main.take()
+    }
+
+    /// Ends a deferred transaction, and begins the one that commits it. No read shares that, so it
+    /// needs no [`Source`].
+    pub async fn end_deferred(&self, start: (Arc<Session>, Timestamp)) -> Result<Transaction> {
+        self.end();
+        let limit = TimeLimit::Each(self.options.deadline.unwrap_or(self.client.deadline));
+        let options = TxnOptions {
+            isolation: Isolation::Snapshot,
+            ..self.options
+        };
+        let txn = Transaction::begin_after(self.client.clone(), options, limit, Some(start)).await?;
+        txn.open.check()?;
+        Ok(txn)
     }
 
     /// A transaction that reads the view. Without `sees_writes`, one to which none was sent.

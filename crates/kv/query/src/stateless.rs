@@ -2,6 +2,7 @@
 //! for any read. A client's single reads come here, and the small reads of a local SQL engine.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_access::Rights;
@@ -11,14 +12,18 @@ use meridian_rpc::direct::ValuesAt;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::ScanKeys;
 use meridian_rpc::v1::{BeginRequest, GetResponse, ScanPage, ScanRequest};
-use meridian_types::{CommitToken, Timestamp, TxnId};
-use tokio::time::Instant;
+use meridian_types::{CommitToken, Timestamp, TxnId, limits};
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::processor::Processor;
 use crate::scan::ScanSpec;
 use crate::trace::Span;
 use crate::txn::{Committed, check_keys, check_values, log_ended, log_first_start, present};
+
+/// How long a read waits outside its session, whose end it would not notice. Its client must not
+/// take the transaction for idle meanwhile.
+const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
 impl Processor {
     /// Reads the present. The result is that of a transaction without writes.
@@ -63,6 +68,25 @@ impl Processor {
         let mut found = Vec::with_capacity(values.len());
         found.extend(values.into_iter().map(|got| got.value));
         Some((found, start))
+    }
+
+    /// Like [`Self::read_now`], but waits briefly. A SQL session has one such read at a time, and
+    /// the streams to storage limit their number.
+    pub(crate) async fn read_soon(
+        &self,
+        keys: &[Bytes],
+        at: Timestamp,
+        rights: &Rights,
+    ) -> Option<Vec<Option<Bytes>>> {
+        check_keys(keys, rights).ok()?;
+        let (now, span) = (Instant::now(), Span::default());
+        let (storage, deadline) = (self.storage(), now + limits::DEFAULT_DEADLINE);
+        let read = timeout_at(now + BRIEF_WAIT, storage.get(at, keys.to_vec(), deadline, &span));
+        let values = read.await.ok()?.ok()?;
+        check_values(&values).ok()?;
+        let mut found = Vec::with_capacity(values.len());
+        found.extend(values.into_iter().map(|got| got.value));
+        Some(found)
     }
 
     /// Like [`Self::read_now`], for the first page of one range whose rows need no check or filter.

@@ -88,15 +88,20 @@ impl ClientTransaction {
         .boxed()
     }
 
-    /// Reads in large batches, and in smaller ones when an answer would be too large.
-    async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+    async fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         if keys.len() <= SAFE_BATCH
-            && let Some(found) = self.txn.get_now(keys)
+            && let Some(found) = self.txn.get_soon(keys).await
         {
             // A loop of such reads would never yield otherwise.
             tokio::task::coop::consume_budget().await;
             return Ok(found);
         }
+        // Boxed, so that most reads do not pay for the state of an operation of the session.
+        Box::pin(self.read_batches(keys)).await
+    }
+
+    /// Reads in large batches, and in smaller ones when an answer would be too large.
+    async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let mut found: Vec<Option<Bytes>> = Vec::new();
         let mut batch_size = BATCH;
         while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {
@@ -177,7 +182,7 @@ impl Transaction for ClientTransaction {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         match for_update {
             true => self.change(|txn| read_for_update(txn, keys)),
-            false => async move { self.read_batches(&keys).await.map_err(read_error) }.boxed(),
+            false => async move { self.read(&keys).await.map_err(read_error) }.boxed(),
         }
     }
 

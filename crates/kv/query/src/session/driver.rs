@@ -17,6 +17,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
 use meridian_access::Rights;
 use meridian_rpc::direct::{Inbox, Messages, ReadNow, StatelessReads, ValuesAt};
@@ -91,7 +92,7 @@ impl Driver {
         })
     }
 
-    /// Answers the stateless reads of a local client that need not wait, while its session lasts.
+    /// Answers the stateless reads of a local client, while its session lasts.
     pub(super) fn reader(self: &Arc<Self>) -> ReadNow {
         let driver = Arc::downgrade(self);
         let rights = self.0.lock().session.client.rights.clone();
@@ -248,6 +249,10 @@ impl StatelessReads for Reader {
 
     fn get(&self, keys: &[Bytes], at: Option<Timestamp>) -> Option<ValuesAt> {
         self.processor()?.read_now(keys, at, &self.rights)
+    }
+
+    fn get_soon<'a>(&'a self, keys: &'a [Bytes], at: Timestamp) -> BoxFuture<'a, Option<Vec<Option<Bytes>>>> {
+        Box::pin(async move { self.processor()?.read_soon(keys, at, &self.rights).await })
     }
 
     fn scan(&self, request: ScanRequest, at: Timestamp) -> Option<ScanPage> {

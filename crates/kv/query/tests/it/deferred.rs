@@ -61,6 +61,29 @@ async fn a_deferred_transaction_commits_from_the_last_snapshot_that_it_has_read(
 }
 
 #[tokio::test]
+async fn a_first_read_that_waits_begins_no_transaction_and_fixes_the_start() {
+    let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
+    cluster.world.core().has_shortcut = false;
+    let txn = client.begin_deferred(TxnOptions::default()).unwrap();
+    let keys = [Bytes::from("a")];
+    assert_eq!(txn.get_soon(&keys).await, Some(vec![None]));
+    assert_eq!(
+        txn.get_soon(&keys).await,
+        None,
+        "a later read may be that of a cursor"
+    );
+    assert_eq!(cluster.figure("transactions_open"), 0);
+    let start = txn.snapshot().unwrap();
+    cluster.world.until(|_| cluster.clock.now().latest > start).await;
+    client.put("a", "1").await.unwrap();
+    let refused = txn.commit_with(deletion(), Vec::new()).await.unwrap_err();
+    assert!(
+        matches!(refused.kv(), Some(KvError::Conflict { .. })),
+        "{refused}"
+    );
+}
+
+#[tokio::test]
 async fn a_deferred_transaction_reads_the_present_after_a_refresh() {
     for is_stateless in [false, true] {
         let (_cluster, txn) = overtaken().await;

@@ -30,6 +30,17 @@ fn keep_earliest<K: Ord>(map: &mut BTreeMap<K, Timestamp>, key: K, since: Timest
     map.len() > before
 }
 
+/// Copies the keys of a request out of its message, which they would keep in memory. The checks
+/// that a local commit carries have none.
+pub(crate) fn compacted(mut request: v1::CheckRequest) -> v1::CheckRequest {
+    let spans = request.spans.iter_mut();
+    let bounds = spans.flat_map(|span| [&mut span.start, &mut span.end]);
+    for key in request.keys.iter_mut().chain(bounds) {
+        *key = compact(std::mem::take(key));
+    }
+    request
+}
+
 impl EarlierChecks {
     /// Adds the checks of a request. After an error the transaction must not commit.
     pub(crate) fn add(&mut self, request: v1::CheckRequest) -> KvResult<()> {
@@ -37,7 +48,7 @@ impl EarlierChecks {
         for key in request.keys {
             check_key(&key)?;
             let bytes = key.len();
-            if keep_earliest(&mut self.keys, Key(compact(key)), since) {
+            if keep_earliest(&mut self.keys, Key(key), since) {
                 self.count(bytes)?;
             }
         }
@@ -45,7 +56,7 @@ impl EarlierChecks {
             check_bound(&start)?;
             check_bound(&end)?;
             let bytes = start.len() + end.len();
-            let range = convert::range_from_bytes(compact(start), compact(end));
+            let range = convert::range_from_bytes(start, end);
             if !range.is_empty() && keep_earliest(&mut self.ranges, range, since) {
                 self.count(bytes)?;
             }

@@ -22,6 +22,7 @@ use super::table::{CompletedOp, Place, ScanSlot};
 use super::{Carried, Received, Session};
 use crate::atomic::Atomic;
 use crate::commit::{CommitOptions, CommitStep};
+use crate::earlier::compacted;
 use crate::execute::is_plain_read;
 use crate::figures::Operation;
 use crate::retry::deadline_in_ms;
@@ -250,7 +251,7 @@ impl Session {
             Op::Savepoint(savepoint) => return pipelined(&txn, txn.savepoint(savepoint.name)),
             Op::RollbackTo(savepoint) => return pipelined(&txn, txn.rollback_to(&savepoint.name)),
             Op::Refresh(refresh) => return pipelined(&txn, txn.refresh(&self.processor, refresh)),
-            Op::Check(check) => return pipelined(&txn, txn.check_since(&self.processor, check)),
+            Op::Check(check) => return pipelined(&txn, txn.check_since(&self.processor, compacted(check))),
             Op::ClearRange(range) => {
                 let cleared = clear_range(&txn, range);
                 return self.answer(id, cleared.map(Reply::Cleared));

@@ -8,6 +8,7 @@ use meridian_sql_ir::logical::ColumnId;
 
 use super::tables::Tables;
 use super::{Estimator, Facts, ScanInfo};
+use crate::restriction::{self, Restriction};
 
 /// A plan suits estimates that differ by less than this factor.
 const TOLERANCE: f64 = 8.0;
@@ -27,7 +28,9 @@ pub struct Assumptions {
 /// The conditions of a scan, and how many rows were expected to pass.
 struct Filter {
     columns: Vec<ColumnId>,
-    conditions: Vec<Expr>,
+    restrictions: Vec<Restriction>,
+    /// The conditions that restrict no single key.
+    others: Vec<Expr>,
     rows: f64,
 }
 
@@ -58,9 +61,11 @@ impl Assumptions {
         let Some(tables) = &self.tables else { return true };
         let estimator = Estimator::over(tables.clone(), env, &(), true);
         self.filters.iter().all(|filter| {
-            let conditions: Vec<_> = filter.conditions.iter().collect();
+            let others: Vec<&Expr> = filter.others.iter().collect();
+            let restrictions: Vec<&Restriction> = filter.restrictions.iter().collect();
             estimator.scan(&filter.columns).is_some_and(|scan| {
-                let rows = estimator.filtered_rows(scan, &conditions).max(MIN_ROWS);
+                let rows = (estimator.filtered_rows(scan, &others) * estimator.restricted(&restrictions))
+                    .max(MIN_ROWS);
                 (1.0 / TOLERANCE..TOLERANCE).contains(&(rows / filter.rows.max(MIN_ROWS)))
             })
         })
@@ -83,9 +88,18 @@ impl Estimator<'_> {
             })
         };
         if conditions.iter().any(varies) && self.table_rows(scan) >= MIN_ROWS * TOLERANCE {
+            let restrictions = restriction::all(conditions, &|id| scan.columns.contains(&id));
+            let others = conditions
+                .iter()
+                .copied()
+                .enumerate()
+                .filter(|(position, _)| restrictions.iter().all(|found| found.condition != *position))
+                .map(|(_, condition)| condition.clone())
+                .collect();
             let filter = Filter {
                 columns: scan.columns.clone(),
-                conditions: conditions.iter().copied().cloned().collect(),
+                restrictions,
+                others,
                 rows: self.filtered_rows(scan, conditions),
             };
             let mut assumptions = self.assumptions.borrow_mut();

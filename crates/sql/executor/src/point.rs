@@ -3,13 +3,11 @@
 //! A plan is evaluated on the values of one snapshot. If it needs further keys, these are read in
 //! that snapshot, or all in a new one, and the evaluation starts over. So no result mixes two.
 
-use std::borrow::Cow;
 use std::ptr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{Catalog, FIRST_OID};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
 use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
 use meridian_sql_types::{Datum, SqlResult};
@@ -40,32 +38,16 @@ pub enum Evaluated {
 pub struct PointQuery {
     plan: Arc<Plan>,
     reads: usize,
-    /// By the address of their scan. A scan with a user-defined type has none, because the labels
-    /// and fields of its values come from the catalog of each execution.
-    decoders: Vec<(usize, RowDecoder)>,
 }
 
 impl PointQuery {
     /// `None`: the plan needs a transaction.
-    pub fn new(plan: &Arc<Plan>, catalog: &Catalog) -> Option<Self> {
-        let mut scans = Vec::new();
+    pub fn new(plan: &Arc<Plan>) -> Option<Self> {
         // Without a table it still reads the version of the catalog.
-        let reads = given_row(plan)
-            .map(|_| 1)
-            .or_else(|| table_reads(plan, &mut scans))?;
-        let decoders = scans
-            .into_iter()
-            .filter(|scan| {
-                scan.table
-                    .columns
-                    .iter()
-                    .all(|column| column.ty.oid.0 < FIRST_OID)
-            })
-            .map(|scan| (ptr::from_ref(scan).addr(), RowDecoder::new(scan, catalog)));
+        let reads = given_row(plan).map(|_| 1).or_else(|| table_reads(plan))?;
         Some(Self {
             plan: plan.clone(),
             reads,
-            decoders: decoders.collect(),
         })
     }
 
@@ -90,7 +72,6 @@ impl PointQuery {
         let (first_keys, keys) = keys.split_at_checked(first)?;
         let (first_values, values) = values.split_at_checked(first)?;
         let mut evaluation = Evaluation {
-            query: self,
             first: Some((first_keys, first_values)),
             keys,
             values,
@@ -107,14 +88,6 @@ impl PointQuery {
         }
         Some(Evaluated::Rows(rows))
     }
-
-    fn decoder(&self, scan: &TableScan, env: &Env) -> Cow<'_, RowDecoder> {
-        let address = ptr::from_ref(scan).addr();
-        match self.decoders.iter().find(|(known, _)| *known == address) {
-            Some((_, decoder)) => Cow::Borrowed(decoder),
-            None => Cow::Owned(RowDecoder::new(scan, &env.catalog)),
-        }
-    }
 }
 
 /// The result of a query such as `SELECT 1, $1`. One that computes needs the executor's limits.
@@ -128,23 +101,22 @@ fn given_row(plan: &Plan) -> Option<&[Expr]> {
     exprs.iter().all(is_given).then_some(exprs.as_slice())
 }
 
-/// Counts the sequential reads of a point query, and collects its scans.
-fn table_reads<'a>(plan: &'a Plan, scans: &mut Vec<&'a TableScan>) -> Option<usize> {
+/// Counts the sequential reads of a point query.
+fn table_reads(plan: &Plan) -> Option<usize> {
     let count = match plan {
         Plan::Scan(scan) => {
-            scans.push(scan);
             let is_simple = scan.offset.is_none() && scan.pushdown.is_none() && scan.union.is_empty();
             (is_simple && is_point(scan) && scan.filter.iter().all(is_plain))
                 .then(|| 1 + usize::from(scan.fetches_rows()))?
         }
         Plan::Filter(input, condition) | Plan::OneTimeFilter(input, condition) if is_plain(condition) => {
-            table_reads(input, scans)?
+            table_reads(input)?
         }
-        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table_reads(input, scans)?,
+        Plan::Project(input, exprs) if exprs.iter().all(is_plain) => table_reads(input)?,
         Plan::Join(join) => {
-            let right = table_reads(right_of(join)?, scans)?;
+            let right = table_reads(right_of(join)?)?;
             let keys = join.keys.iter().flat_map(|(left, right)| [left, right]);
-            keys.chain(&join.condition).all(is_plain).then_some(right)? + table_reads(&join.left, scans)?
+            keys.chain(&join.condition).all(is_plain).then_some(right)? + table_reads(&join.left)?
         }
         _ => return None,
     };
@@ -224,7 +196,6 @@ fn keys(scan: &TableScan, env: &Env) -> Option<Vec<Vec<u8>>> {
 }
 
 struct Evaluation<'a> {
-    query: &'a PointQuery,
     /// The first keys and their values, until the first scan takes them.
     first: Option<(&'a [Bytes], &'a [Option<Bytes>])>,
     keys: &'a [Bytes],
@@ -281,7 +252,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn scan(&mut self, scan: &'a TableScan, env: &Env) -> Option<Vec<Row>> {
-        let (query, mut rows, mut decoder) = (self.query, Vec::new(), None);
+        let (mut rows, mut decoder) = (Vec::new(), None);
         let first = self.first.take();
         let mut wanted = match first {
             Some(_) => Vec::new().into_iter(),
@@ -305,7 +276,7 @@ impl<'a> Evaluation<'a> {
                     None => return None,
                 }
             }
-            let decoder = decoder.get_or_insert_with(|| query.decoder(scan, env));
+            let decoder = decoder.get_or_insert_with(|| RowDecoder::cached(scan, &env.catalog));
             let mut row = Row::new();
             decoder.decode(key, value, &mut row).ok()?;
             rows.push(row);

@@ -68,7 +68,7 @@ impl ExecutionContext {
         for_update: bool,
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
-        let (decoder, mut row) = (RowDecoder::new(scan, &env.catalog), Row::new());
+        let (decoder, mut row) = (RowDecoder::cached(scan, &env.catalog), Row::new());
         self.mapped(self.stored(scan, env.clone(), for_update), move |(key, value)| {
             decoder.decode(&key, &value, &mut row)?;
             if !passes(scan.filter.as_ref(), &row, &env)? {

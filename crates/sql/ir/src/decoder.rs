@@ -1,5 +1,6 @@
 //! Decodes the entries of an index into rows of its table. The executor and storage share it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use meridian_sql_types::encoding::{key, row};
@@ -62,6 +63,23 @@ impl RowDecoder {
     pub fn new(scan: &TableScan, catalog: &Catalog) -> Self {
         let index = if scan.is_index_only { scan.index } else { 0 };
         Self::of_index(&scan.table, index, scan.projection.as_deref(), catalog)
+    }
+
+    /// The same, once for all executions of a plan. A table with a user-defined type needs a new
+    /// one each time, because the labels and fields of its values come from the catalog.
+    pub fn cached<'a>(scan: &'a TableScan, catalog: &Catalog) -> Cow<'a, Self> {
+        let kept = scan.decoder.get_or_init(|| {
+            let is_built_in = scan
+                .table
+                .columns
+                .iter()
+                .all(|column| column.ty.oid.0 < FIRST_OID);
+            is_built_in.then(|| Box::new(Self::new(scan, catalog)))
+        });
+        match kept.as_deref() {
+            Some(decoder) => Cow::Borrowed(decoder),
+            None => Cow::Owned(Self::new(scan, catalog)),
+        }
     }
 
     /// For the entries of the index at this position, which [covers](Self::covers) the columns.

@@ -10,7 +10,7 @@ mod subplan;
 mod system;
 mod walk;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub use bounds::{ItemSearch, KeyBound, KeyMatch, KeyRange};
 use meridian_sql_types::{Oid, Type};
@@ -19,6 +19,7 @@ pub use pushdown::{PartialAggregate, Pushdown, TopRows};
 pub use subplan::{CacheKey, HashLookup, SubPlan, SubPlanKind};
 pub use system::{KeyTest, SystemLookup, SystemScan};
 
+use crate::RowDecoder;
 use crate::catalog::Table;
 use crate::expr::Expr;
 pub use crate::function::WindowFunction;
@@ -167,6 +168,8 @@ pub struct TableScan {
     pub entries: f64,
     /// The estimate after the filter.
     pub estimate: Estimate,
+    /// Set by [`RowDecoder::cached`]. The table, the index and the projection are final by then.
+    pub decoder: OnceLock<Option<Box<RowDecoder>>>,
 }
 
 impl TableScan {
@@ -190,6 +193,7 @@ impl TableScan {
             pushdown: None,
             entries: 0.0,
             estimate: Estimate::default(),
+            decoder: OnceLock::new(),
         }
     }
 

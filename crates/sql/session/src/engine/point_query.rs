@@ -27,10 +27,8 @@ use super::plans::{StatementPlan, note_plan};
 use crate::session::{Execution, Prepared};
 
 impl StatementPlan {
-    fn as_point_query(&self, catalog: &Catalog) -> Option<&PointQuery> {
-        self.point
-            .get_or_init(|| PointQuery::new(&self.plan, catalog))
-            .as_ref()
+    fn as_point_query(&self) -> Option<&PointQuery> {
+        self.point.get_or_init(|| PointQuery::new(&self.plan)).as_ref()
     }
 }
 
@@ -88,15 +86,14 @@ impl EngineSession {
         params: &[Datum],
     ) -> Option<(Arc<StatementPlan>, Env)> {
         let catalog = Some(self.engine.known_catalog()).filter(|known| known.version > 0)?;
-        let is_point = |planned: &StatementPlan| planned.as_point_query(&catalog).is_some();
+        let is_point = |planned: &StatementPlan| planned.as_point_query().is_some();
         let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;
         let env = self.guessed_env(catalog, prepared, params)?;
         if !planned.parameters.hold(&env) {
-            let serves = |other: &StatementPlan| {
-                other.as_point_query(&env.catalog).is_some() && other.parameters.hold(&env)
-            };
+            let serves =
+                |other: &StatementPlan| other.as_point_query().is_some() && other.parameters.hold(&env);
             planned = self.cached_plan(prepared, &env.catalog, serves)?;
         }
         Some((planned, env))
@@ -112,7 +109,7 @@ impl EngineSession {
             return Ok(None);
         };
         note_plan(prepared, &planned);
-        let query = planned.as_point_query(&env.catalog);
+        let query = planned.as_point_query();
         let Some((query, mut needed)) = query.zip(point::first_keys(&planned.plan, &env)) else {
             return Ok(None);
         };

@@ -21,6 +21,7 @@ use crate::chunks::CHUNK_BYTES;
 use crate::large::entries_may_hide_large;
 use crate::merge::updated_columns;
 use crate::prefetch::correlated_plans;
+use crate::scan::reads_one_row;
 use crate::stream::Cursor;
 use crate::triggers::Triggers;
 use crate::write::Results;
@@ -300,6 +301,16 @@ impl Modifier<'_> {
             && let Some(steps) = steps_of_row(&modify.input)
         {
             return self.insert_row(steps, conflict.as_ref()).await;
+        }
+        if let Operation::Update(set) = &modify.operation
+            && !self.writer.is_row_by_row
+            && let Some(scan) = run.fusible(&modify.input)
+            && reads_one_row(scan, &self.writer.env)
+        {
+            run.transaction.locks.note_read(scan.table.storage);
+            let mut held = run.memory.hold().transient();
+            let row = run.only_row(scan, &self.writer.env, false, &mut held).await?;
+            return self.update(Vec::from_iter(row), set, true).await;
         }
         let env = Arc::clone(&self.writer.env);
         let mut chunks = self.writer.chunks(run.targets(modify, env));

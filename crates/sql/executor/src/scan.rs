@@ -2,6 +2,7 @@
 
 mod entries;
 mod inverted;
+mod row;
 mod spans;
 
 use std::sync::Arc;
@@ -9,10 +10,11 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 
 use self::entries::Reader;
+pub(crate) use self::row::reads_one_row;
 pub(crate) use self::spans::{Span, merged, single_keys, spans, under};
 use super::batches::Made;
 use super::eval::passes;
-use super::{ExecutionContext, Rows, produce};
+use super::{ExecutionContext, Output, Rows, produce};
 
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::expr::{Env, Expr, Row};
@@ -68,6 +70,18 @@ impl ExecutionContext {
         for_update: bool,
         mut map: impl FnMut(&mut Row, &Env) -> SqlResult<R> + Send + 'a,
     ) -> Rows<'a, R> {
+        if reads_one_row(scan, &env) {
+            return produce(move |mut out: Output<R>| async move {
+                let mut held = self.memory.hold().transient();
+                let found = self.only_row(scan, &env, for_update, &mut held).await?;
+                if let Some(mut row) = found {
+                    let made = map(&mut row, &env)?;
+                    held.set(made.retained_bytes(&mut row))?;
+                    out.send(vec![made]).await;
+                }
+                Ok(())
+            });
+        }
         let (decoder, mut row) = (RowDecoder::cached(scan, &env.catalog), Row::new());
         self.mapped(self.stored(scan, env.clone(), for_update), move |(key, value)| {
             decoder.decode(&key, &value, &mut row)?;

@@ -16,6 +16,7 @@ mod templates;
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use meridian_sql_binder::Binder;
 use meridian_sql_executor::point::PointQuery;
 use meridian_sql_executor::{Definitions, is_lock_function};
@@ -80,6 +81,8 @@ pub(super) struct StatementPlan {
     pub(super) parameters: optimizer::Assumptions,
     /// Set when it is first tried as a point query.
     pub(super) point: OnceLock<Option<PointQuery>>,
+    /// For an INSERT, the keys of the sequence epochs to prefetch.
+    pub(super) epochs: OnceLock<Vec<Bytes>>,
     /// `None`: it is not in a cache.
     validity: Option<Validity>,
 }
@@ -340,6 +343,7 @@ impl Frame {
         Ok(StatementPlan {
             plan: Arc::new(plan),
             point: OnceLock::new(),
+            epochs: OnceLock::new(),
             validity: None,
             parameters,
             columns,

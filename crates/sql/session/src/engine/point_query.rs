@@ -34,17 +34,34 @@ impl StatementPlan {
 
 impl EngineSession {
     /// What a statement needs first, if the catalog is still the one that this process knows.
-    pub(super) fn expected(&self, prepared: &Arc<Prepared>, params: &[Datum]) -> Option<Vec<Bytes>> {
+    /// With `inserted`, that includes the epochs of this table's sequences.
+    pub(super) fn expected(
+        &self,
+        prepared: &Arc<Prepared>,
+        params: &[Datum],
+        inserted: Option<&ast::QualifiedName>,
+    ) -> Vec<Bytes> {
         let catalog = self.engine.known_catalog();
-        let planned = self.cached_plan(prepared, &catalog, |plan| !plan.parameters.is_custom())?;
-        let env = self.guessed_env(catalog, prepared, params)?;
-        point::first_keys(&planned.plan, &env)
+        let Some(planned) = self.cached_plan(prepared, &catalog, |plan| !plan.parameters.is_custom()) else {
+            return inserted
+                .map(|table| self.expected_epochs(table))
+                .unwrap_or_default();
+        };
+        let env = self.guessed_env(catalog, prepared, params);
+        let mut expected = env
+            .and_then(|env| point::first_keys(&planned.plan, &env))
+            .unwrap_or_default();
+        if let Some(table) = inserted {
+            let epochs = planned.epochs.get_or_init(|| self.expected_epochs(table));
+            expected.extend_from_slice(epochs);
+        }
+        expected
     }
 
     /// READ COMMITTED: lets the snapshot of the next statement prefetch what that needs first.
     pub(super) fn expect_statement(&self, prepared: &Arc<Prepared>, params: &[Datum]) {
         if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
-            let expected = self.expected(prepared, params).unwrap_or_default();
+            let expected = self.expected(prepared, params, None);
             open.workspace.expect_after_refresh(expected);
         }
     }

@@ -207,10 +207,8 @@ impl EngineSession {
         let prefetches_epochs = self.open.is_none() && !self.modes.begin.serializable;
         let mut may_be_old = self.open.is_some();
         if self.open.is_none() {
-            let mut expected = self.expected(prepared, &params).unwrap_or_default();
-            if let Some(table) = body.inserted_table().filter(|_| prefetches_epochs) {
-                expected.extend(self.expected_epochs(table));
-            }
+            let inserted = body.inserted_table().filter(|_| prefetches_epochs);
+            let expected = self.expected(prepared, &params, inserted);
             Box::pin(self.begin_transaction(expected)).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (self.block.group.values(), 0, Contender::default());

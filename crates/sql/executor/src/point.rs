@@ -3,6 +3,8 @@
 //! A plan is evaluated on the values of one snapshot. If it needs further keys, these are read in
 //! that snapshot, or all in a new one, and the evaluation starts over. So no result mixes two.
 
+mod range;
+
 use std::ptr;
 use std::sync::Arc;
 
@@ -13,6 +15,7 @@ use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::limits::MAX_KEY_BYTES;
 
+pub use self::range::RangeQuery;
 use crate::BATCH;
 use crate::counts::Reads;
 use crate::eval::{is_plain, passes};

@@ -13,6 +13,7 @@ use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
+use meridian_types::RowLookup;
 
 use crate::Acting;
 use crate::eval::passes;
@@ -98,6 +99,15 @@ pub(super) fn row_keys_of(table: &Table, index: usize, values: &[Bytes]) -> Vec<
         .iter()
         .map(|rest| all.split_to(prefix.len() + rest.len()))
         .collect()
+}
+
+/// The program with which storage finds the rows of the entries of the index at this position.
+pub(crate) fn row_lookup(table: &Table, index: usize) -> Option<Bytes> {
+    let lookup = RowLookup {
+        index: table.indexes.first()?.id,
+        has_included: table.indexes.get(index)?.stores_included,
+    };
+    Some(lookup.to_program())
 }
 
 /// The error for an entry of an index without its row.

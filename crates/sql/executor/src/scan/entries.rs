@@ -9,13 +9,12 @@ use meridian_sql_ir::pushdown::found_rows;
 use meridian_sql_ir::store::{KeyValue, ProgramPages, ProgramScan, Scan};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Held, size};
-use meridian_types::RowLookup;
 
 use super::spans::{Span, merged, spans};
 use crate::batches::Fetch;
 use crate::counts::Reads;
 use crate::large::has_large_rows;
-use crate::rows::{index_key, missing_row, row_keys_of};
+use crate::rows::{index_key, missing_row, row_keys_of, row_lookup};
 use crate::{ExecutionContext, Output};
 
 /// How many ranges one request reads.
@@ -232,14 +231,9 @@ impl<'a> Reader<'a> {
         if !self.fetches_rows || self.skipped > 0 {
             return None;
         }
-        let indexes = &self.scan.table.indexes;
-        let lookup = RowLookup {
-            index: indexes.first()?.id,
-            has_included: indexes.get(self.scan.index)?.stores_included,
-        };
         Some(ProgramScan {
             ranges: ranges.to_vec(),
-            program: lookup.to_program(),
+            program: row_lookup(&self.scan.table, self.scan.index)?,
             limit: self.limit,
             reverse: self.is_reverse,
             first_page_rows: 0,

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use meridian_sql_binder::Binder;
-use meridian_sql_executor::point::PointQuery;
+use meridian_sql_executor::point::{PointQuery, RangeQuery};
 use meridian_sql_executor::{Definitions, is_lock_function};
 use meridian_sql_ir::catalog::{Catalog, Column, PUBLIC, Table, View};
 use meridian_sql_ir::expr::{Env, Expr, Kind};
@@ -81,6 +81,7 @@ pub(super) struct StatementPlan {
     pub(super) parameters: optimizer::Assumptions,
     /// Set when it is first tried as a point query.
     pub(super) point: OnceLock<Option<PointQuery>>,
+    pub(super) range: OnceLock<Option<RangeQuery>>,
     /// For an INSERT, the keys of the sequence epochs to prefetch.
     pub(super) epochs: OnceLock<Vec<Bytes>>,
     /// `None`: it is not in a cache.
@@ -343,6 +344,7 @@ impl Frame {
         Ok(StatementPlan {
             plan: Arc::new(plan),
             point: OnceLock::new(),
+            range: OnceLock::new(),
             epochs: OnceLock::new(),
             validity: None,
             parameters,

@@ -1,4 +1,4 @@
-//! Point queries: reads of single rows, without a transaction.
+//! Point queries: reads of single rows or of one short range, without a transaction.
 //!
 //! A query must use the catalog of its snapshot. Nearly always that is the one that this process
 //! knows. So a query that is alone and has a plan for it reads its rows together with the version
@@ -13,11 +13,12 @@ mod snapshot;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::point::{self, Evaluated, PointQuery};
+use meridian_sql_executor::point::{self, Evaluated, PointQuery, RangeQuery};
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::ast;
 use meridian_sql_pg_catalog::named_relations;
+use meridian_sql_transaction::covers_any;
 use meridian_sql_types::{Datum, SqlResult};
 
 use self::snapshot::Snapshot;
@@ -30,6 +31,15 @@ impl StatementPlan {
     fn as_point_query(&self) -> Option<&PointQuery> {
         self.point.get_or_init(|| PointQuery::new(&self.plan)).as_ref()
     }
+
+    fn as_range_query(&self) -> Option<&RangeQuery> {
+        let query = self.range.get_or_init(|| RangeQuery::new(&self.plan));
+        query.as_ref().filter(|query| query.is_worthwhile())
+    }
+}
+
+fn is_layered(layers: Option<&Bytes>, key: &Bytes) -> bool {
+    covers_any(layers, || vec![key.clone()])
 }
 
 impl EngineSession {
@@ -67,7 +77,7 @@ impl EngineSession {
     }
 
     /// The epochs of the sequences that an INSERT into this table will probably read.
-    pub(super) fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
+    fn expected_epochs(&self, table: &ast::QualifiedName) -> Vec<Bytes> {
         let catalog = self.engine.known_catalog();
         let path = self.search_path(&catalog);
         let binder = meridian_sql_pg_catalog::binder(&catalog, &self.context, &path, "", Vec::new());
@@ -96,6 +106,12 @@ impl EngineSession {
         })
     }
 
+    /// Whether a plan can run without a transaction. Only that of a range depends on statistics.
+    fn is_point(&self, planned: &StatementPlan) -> bool {
+        planned.as_point_query().is_some()
+            || planned.as_range_query().is_some() && planned.assumptions.hold_in(&self.engine.statistics)
+    }
+
     /// The cached plan for these values, if it is that of a point query.
     fn point_plan(
         &mut self,
@@ -103,14 +119,13 @@ impl EngineSession {
         params: &[Datum],
     ) -> Option<(Arc<StatementPlan>, Env)> {
         let catalog = Some(self.engine.known_catalog()).filter(|known| known.version > 0)?;
-        let is_point = |planned: &StatementPlan| planned.as_point_query().is_some();
+        let is_point = |planned: &StatementPlan| self.is_point(planned);
         let mut planned = self.cached_plan(prepared, &catalog, is_point)?;
         let context = Arc::make_mut(&mut self.context);
         context.transaction_time = context.statement_time;
         let env = self.guessed_env(catalog, prepared, params)?;
         if !planned.parameters.hold(&env) {
-            let serves =
-                |other: &StatementPlan| other.as_point_query().is_some() && other.parameters.hold(&env);
+            let serves = |other: &StatementPlan| self.is_point(other) && other.parameters.hold(&env);
             planned = self.cached_plan(prepared, &env.catalog, serves)?;
         }
         Some((planned, env))
@@ -126,6 +141,13 @@ impl EngineSession {
             return Ok(None);
         };
         note_plan(prepared, &planned);
+        if let Some(query) = planned.as_range_query() {
+            // The job `statistics` must follow its table.
+            self.engine.jobs.wake_for_transaction();
+            let mut held = self.engine.memory_in(&self.context.memory).hold();
+            let rows = Box::pin(query.run(&*self.engine.store, &env, &mut held, is_layered)).await?;
+            return Ok(rows.map(|rows| self.ready_rows(rows, Some(held))));
+        }
         let query = planned.as_point_query();
         let Some((query, mut needed)) = query.zip(point::first_keys(&planned.plan, &env)) else {
             return Ok(None);
@@ -142,7 +164,7 @@ impl EngineSession {
                 break;
             }
             match query.evaluate(&needed, first, &snapshot.values, &env) {
-                Some(Evaluated::Rows(rows)) => return Ok(Some(self.ready_rows(rows))),
+                Some(Evaluated::Rows(rows)) => return Ok(Some(self.ready_rows(rows, None))),
                 Some(Evaluated::Needs(further)) => needed.extend(further),
                 None => break,
             }

@@ -225,10 +225,10 @@ impl EngineSession {
     }
 
     /// The result of a point query, which is never replayed and so needs no checksum.
-    pub(super) fn ready_rows(&mut self, rows: Vec<Vec<Datum>>) -> Execution {
+    pub(super) fn ready_rows(&mut self, rows: Vec<Vec<Datum>>, held: Option<Held>) -> Execution {
         let mut portal = OpenPortal::new(stream::empty().boxed(), Command::Select);
         portal.checksum.rows = rows.len() as u64;
-        (portal.ready, portal.has_ended) = (rows.into(), true);
+        (portal.ready, portal.has_ended, portal.held) = (rows.into(), true, held);
         self.add_portal(portal)
     }
 

@@ -13,6 +13,7 @@ use meridian_sql_ir::statistics::TableStatistics;
 use meridian_sql_optimizer::Metadata;
 use meridian_sql_types::Oid;
 
+use super::Statistics;
 use super::policy::has_outgrown;
 use crate::engine::Frame;
 use crate::engine::plans::StoredDefinitions;
@@ -113,15 +114,29 @@ impl Assumptions {
 
     /// Whether no table has a new sample, or a very different size.
     pub(in crate::engine) fn hold(&self, frame: &Frame) -> bool {
-        self.0
-            .iter()
-            .all(|(table, then)| match (then, Assumed::now(table, frame)) {
-                (Some(then), Some(now)) => {
-                    then.sample.ptr_eq(&now.sample)
-                        && !has_outgrown(then.rows.min(now.rows), then.rows.max(now.rows))
-                }
-                (then, now) => then.is_none() && now.is_none(),
+        self.agree_with(|table| Assumed::now(table, frame))
+    }
+
+    /// The same outside of a transaction.
+    pub(in crate::engine) fn hold_in(&self, statistics: &Statistics) -> bool {
+        self.agree_with(|table| {
+            let mut cache = statistics.cache();
+            let (known, added) = cache.known(table.storage)?;
+            Some(Assumed {
+                sample: Arc::downgrade(&known.sample),
+                rows: known.rows(added),
             })
+        })
+    }
+
+    fn agree_with(&self, current: impl Fn(&Table) -> Option<Assumed>) -> bool {
+        self.0.iter().all(|(table, then)| match (then, current(table)) {
+            (Some(then), Some(now)) => {
+                then.sample.ptr_eq(&now.sample)
+                    && !has_outgrown(then.rows.min(now.rows), then.rows.max(now.rows))
+            }
+            (then, now) => then.is_none() && now.is_none(),
+        })
     }
 }
 

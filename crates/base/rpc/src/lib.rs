@@ -10,6 +10,7 @@ pub mod backoff;
 pub mod batch;
 pub mod carry;
 pub mod closure_streams;
+mod codec;
 pub mod commit_observer;
 pub mod committed;
 pub mod convert;

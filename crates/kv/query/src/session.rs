@@ -56,6 +56,8 @@ const OUTPUT_QUEUE: usize = 256;
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Most operations of a session that wait behind commits and range deletions.
 const MAX_WAITING: usize = 32;
+/// An empty backlog keeps its memory for so many operations.
+const KEPT_BACKLOG: usize = 128;
 /// The retry delay in the error when too many sessions are open.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -179,6 +181,9 @@ impl Session {
             && let Some(op) = self.backlog.pop_front()
         {
             self.dispatch(op);
+        }
+        if self.backlog.is_empty() {
+            self.backlog.shrink_to(KEPT_BACKLOG);
         }
         self.processor.figures.busy.record(began.elapsed());
     }

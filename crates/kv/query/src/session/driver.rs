@@ -197,7 +197,7 @@ impl Driver {
                 () = poll_fn(|cx| self.0.lock().poll_handover(cx)) => {}
                 message = input.try_next(), if reads_on => match message {
                     Ok(Some(request)) => {
-                        self.0.lock().session.backlog = request.ops.into_iter().map(Into::into).collect();
+                        self.0.lock().session.backlog.extend(request.ops.into_iter().map(Received::from));
                     }
                     Ok(None) => self.0.lock().session.input_ended = true,
                     Err(status) => {

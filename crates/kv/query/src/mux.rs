@@ -9,6 +9,9 @@
 //! answer, the error says whether it was sent. A request that was surely not sent may be retried
 //! freely; one that was lost after sending may have taken effect.
 //!
+//! The calls of a connection share one timer, because nearly all are answered long before their
+//! deadlines.
+//!
 //! Some protocols send an early reply before the final answer. A node of the same process may
 //! answer through a shortcut, without the stream.
 //!
@@ -30,7 +33,7 @@ use meridian_rpc::direct::Shortcut;
 use meridian_rpc::dormant::Dormant;
 use meridian_rpc::{KvError, Transport};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -143,6 +146,8 @@ struct Connection<P: Protocol> {
 /// The unanswered calls of one connection.
 struct Waiters<R> {
     inner: Mutex<WaitersInner<R>>,
+    /// Says that `next_check` has become earlier, or that the connection has ended.
+    changed: Notify,
 }
 
 struct WaitersInner<R> {
@@ -151,13 +156,36 @@ struct WaitersInner<R> {
     /// Whether the node has ever replied on this connection.
     answered: bool,
     calls: BTreeMap<u64, Waiter<R>>,
+    /// No call has an earlier deadline. `None` only without calls.
+    next_check: Option<Instant>,
 }
 
 struct Waiter<R> {
     sent: bool,
+    deadline: Instant,
     /// Receives the first early reply.
     early: Option<oneshot::Sender<R>>,
     answer: oneshot::Sender<Result<R, CallError>>,
+}
+
+impl<R> WaitersInner<R> {
+    /// Fails the calls that are overdue. Returns when to check again.
+    fn expire(&mut self, now: Instant, node: &str) -> Option<Instant> {
+        if self.next_check? > now {
+            return self.next_check;
+        }
+        let overdue = self.calls.iter().filter(|(_, waiter)| waiter.deadline <= now);
+        let overdue: Vec<u64> = overdue.map(|(id, _)| *id).collect();
+        for waiter in overdue.iter().filter_map(|id| self.calls.remove(id)) {
+            let error = match waiter.sent {
+                true => CallError::Lost(format!("{node}: no answer in time")),
+                false => CallError::NotSent(format!("{node}: not sent in time")),
+            };
+            let _ = waiter.answer.send(Err(error));
+        }
+        self.next_check = self.calls.values().map(|waiter| waiter.deadline).min();
+        self.next_check
+    }
 }
 
 impl<R> Waiters<R> {
@@ -167,7 +195,9 @@ impl<R> Waiters<R> {
                 broken: None,
                 answered: false,
                 calls: BTreeMap::new(),
+                next_check: None,
             }),
+            changed: Notify::new(),
         }
     }
 
@@ -175,15 +205,43 @@ impl<R> Waiters<R> {
         self.inner.lock()
     }
 
-    /// Marks a request as sent. Returns `false` if its caller is gone, so it need not be sent.
-    fn mark_sent(&self, id: u64) -> bool {
-        match self.lock().calls.get_mut(&id) {
+    /// Adds a call, unless the connection has ended.
+    fn add(&self, id: u64, waiter: Waiter<R>) -> Result<(), CallError> {
+        let mut inner = self.lock();
+        if let Some(why) = &inner.broken {
+            return Err(CallError::NotSent(why.clone()));
+        }
+        if inner.next_check.is_none_or(|check| waiter.deadline < check) {
+            inner.next_check = Some(waiter.deadline);
+            self.changed.notify_one();
+        }
+        inner.calls.insert(id, waiter);
+        Ok(())
+    }
+
+    /// Fails the calls to `node` at their deadlines, until the connection ends.
+    async fn enforce_deadlines(self: Arc<Self>, node: String) {
+        while self.lock().broken.is_none() {
+            let next_check = self.lock().expire(Instant::now(), &node);
+            match next_check {
+                Some(check) => {
+                    let _ = tokio::time::timeout_at(check, self.changed.notified()).await;
+                }
+                None => self.changed.notified().await,
+            }
+        }
+    }
+
+    /// Marks requests as sent. Removes those whose calls have ended: they must not be sent.
+    fn mark_sent<T>(&self, batch: &mut Vec<T>, id: impl Fn(&T) -> u64) {
+        let mut inner = self.lock();
+        batch.retain(|request| match inner.calls.get_mut(&id(request)) {
             Some(waiter) => {
                 waiter.sent = true;
                 true
             }
             None => false,
-        }
+        });
     }
 
     /// Delivers replies. Drops those whose caller is gone.
@@ -205,6 +263,7 @@ impl<R> Waiters<R> {
     fn fail(&self, why: &str) -> bool {
         let mut inner = self.lock();
         inner.broken = Some(why.to_owned());
+        self.changed.notify_one();
         for (_, waiter) in std::mem::take(&mut inner.calls) {
             let error = if waiter.sent {
                 CallError::Lost(why.to_owned())
@@ -223,21 +282,9 @@ struct RemoveOnDrop<'a, R> {
     id: u64,
 }
 
-impl<R> RemoveOnDrop<'_, R> {
-    /// Removes the call now. Returns whether it had been sent, or `None` if it is being answered at
-    /// this moment.
-    fn withdraw(&self) -> Option<bool> {
-        self.waiters
-            .lock()
-            .calls
-            .remove(&self.id)
-            .map(|waiter| waiter.sent)
-    }
-}
-
 impl<R> Drop for RemoveOnDrop<'_, R> {
     fn drop(&mut self) {
-        self.withdraw();
+        self.waiters.lock().calls.remove(&self.id);
     }
 }
 
@@ -305,39 +352,22 @@ impl<P: Protocol> Mux<P> {
             Err(_) => Box::pin(self.wait_for_room(&connection, deadline)).await?,
         };
         let (answer, answered) = oneshot::channel();
-        {
-            let mut inner = connection.waiters.lock();
-            if let Some(why) = &inner.broken {
-                return Err(CallError::NotSent(why.clone()));
-            }
-            let waiter = Waiter {
-                sent: false,
-                early,
-                answer,
-            };
-            inner.calls.insert(id, waiter);
-        }
+        let waiter = Waiter {
+            sent: false,
+            deadline,
+            early,
+            answer,
+        };
+        connection.waiters.add(id, waiter)?;
         let call = RemoveOnDrop {
             waiters: &connection.waiters,
             id,
         };
         permit.send(request);
-        let mut answered = answered;
-        match tokio::time::timeout_at(deadline, &mut answered).await {
-            Ok(Ok(result)) => {
-                // Delivering the result has removed the call.
-                std::mem::forget(call);
-                result
-            }
-            Ok(Err(_)) => Err(CallError::Lost(self.named("the stream ended"))),
-            Err(_) => match call.withdraw() {
-                Some(false) => Err(CallError::NotSent(self.named("not sent in time"))),
-                Some(true) => Err(CallError::Lost(self.named("no answer in time"))),
-                None => answered
-                    .try_recv()
-                    .unwrap_or_else(|_| Err(CallError::Lost(self.named("no answer in time")))),
-            },
-        }
+        let result = answered.await;
+        // Delivering the result has removed the call.
+        std::mem::forget(call);
+        result.unwrap_or_else(|_| Err(CallError::Lost(self.named("the stream ended"))))
     }
 
     async fn wait_for_room<'a>(
@@ -380,6 +410,9 @@ impl<P: Protocol> Mux<P> {
             shortcut: OnceLock::new(),
         });
         state.connection = Some(connection.clone());
+        // Not carried, so that deadlines also hold while the stream's thread is blocked.
+        let node = self.transport.target().to_string();
+        tokio::spawn(connection.waiters.clone().enforce_deadlines(node));
         carry::spawn(self.clone().run(requests, connection.clone()));
         Ok(connection)
     }
@@ -424,7 +457,7 @@ impl<P: Protocol> Mux<P> {
         let batches = Batches::new(requests, self.limits.batch, self.limits.batch_bytes, P::size);
         let marking = waiters.clone();
         let outgoing = batches.filter_map(move |mut batch| {
-            batch.retain(|request| marking.mark_sent(P::id(request)));
+            marking.mark_sent(&mut batch, P::id);
             std::future::ready((!batch.is_empty()).then_some(batch))
         });
         let open = P::open(self.transport.clone(), Outgoing(outgoing.boxed()));
@@ -454,5 +487,41 @@ fn describe(status: &Status) -> String {
     match KvError::from_status(status) {
         Some(error) => error.to_string(),
         None => format!("{:?} {}", status.code(), status.message()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_call_fails_at_its_own_deadline_and_is_not_sent_afterwards() {
+        let waiters = Arc::new(Waiters::<()>::new());
+        let timer = tokio::spawn(waiters.clone().enforce_deadlines("n".to_owned()));
+        let began = Instant::now();
+        let call = |seconds: u64| {
+            let (answer, answered) = oneshot::channel();
+            let deadline = began + Duration::from_secs(seconds);
+            let waiter = Waiter {
+                sent: false,
+                deadline,
+                early: None,
+                answer,
+            };
+            waiters.add(seconds, waiter).unwrap();
+            answered
+        };
+        let late = call(9);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(matches!(call(2).await, Ok(Err(CallError::NotSent(_)))));
+        assert_eq!(began.elapsed().as_secs(), 2);
+        let mut batch = vec![9_u64, 2];
+        waiters.mark_sent(&mut batch, |id| *id);
+        assert_eq!(batch, [9]);
+        assert!(matches!(late.await, Ok(Err(CallError::Lost(_)))));
+        assert_eq!(began.elapsed().as_secs(), 9);
+        assert!(matches!(call(12).await, Ok(Err(CallError::NotSent(_)))));
+        waiters.fail("ended");
+        timer.await.unwrap();
     }
 }

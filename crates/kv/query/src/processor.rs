@@ -224,11 +224,11 @@ impl Processor {
             })?;
         request.min_start = std::mem::take(&mut request.at);
         let start = Timestamp(request.min_start);
-        let (id, options, now) = self.check_begin(&request, IdPurpose::Begin, client)?;
+        let (id, options, now) = self.check_begin(&request, IdPurpose::Deferred, client)?;
         let held = self.budget.reserve(client.usage.clone());
         let begun = self
             .registry
-            .begin(id, IdPurpose::Begin, client.usage.clone(), |slot| {
+            .begin(id, IdPurpose::Deferred, client.usage.clone(), |slot| {
                 Txn::new(id, options, client.rights.clone(), now, held, slot)
             });
         let txn = begun.or_else(|refusal| self.count_begin(Err(refusal)))?;
@@ -420,7 +420,7 @@ fn check_id(id: TxnId, purpose: IdPurpose, now: Timestamp) -> KvResult<()> {
                     home: None,
                 },
             },
-            IdPurpose::Begin => KvError::Aborted {
+            IdPurpose::Begin | IdPurpose::Deferred => KvError::Aborted {
                 why: format!(
                     "its id says that it was created {:?} ago; begin again with a new id",
                     now.since(made_at)

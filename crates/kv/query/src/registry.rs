@@ -39,7 +39,7 @@ struct RegistryState {
 enum Finished {
     /// Its client has a handle, and may repeat the commit or the rollback.
     Begun(Arc<Txn>),
-    /// An `Execute` that has committed or still may. Keeping all of it would make every new
+    /// Any other that has committed or still may. Keeping all of it would make every new
     /// transaction use memory that has left the processor's caches.
     Executed(CommitToken),
 }
@@ -66,7 +66,7 @@ impl RegistryState {
         };
         if other.is_aborted() {
             Ok(())
-        } else if purpose == IdPurpose::Begin && other.is_open() {
+        } else if matches!(purpose, IdPurpose::Begin | IdPurpose::Deferred) && other.is_open() {
             Err(KvError::invalid(format!("transaction id {id} is in use")))
         } else {
             Err(KvError::OutcomeUnknown { token: other.token() })
@@ -87,6 +87,8 @@ fn remove<T>(map: &mut BTreeMap<TxnId, (u64, T)>, id: TxnId, generation: u64) ->
 pub(crate) enum IdPurpose {
     /// `Begin`: the transaction cannot commit without another request.
     Begin,
+    /// The same from a SQL engine of this process, which never uses a handle.
+    Deferred,
     /// `Execute`: if this is a repetition, the first request may commit at any moment.
     Execute,
     /// An `Execute` without writes. It is idempotent, so it is forgotten when it ends.
@@ -196,8 +198,8 @@ impl Registry {
         };
         let finished = match purpose {
             IdPurpose::Begin => Finished::Begun(txn),
-            IdPurpose::Execute if !txn.is_aborted() => Finished::Executed(txn.token()),
-            IdPurpose::Execute | IdPurpose::Read => return,
+            IdPurpose::Execute | IdPurpose::Deferred if !txn.is_aborted() => Finished::Executed(txn.token()),
+            IdPurpose::Execute | IdPurpose::Deferred | IdPurpose::Read => return,
         };
         known.finished.insert(id, (generation, finished));
         known.by_age.push_back((id, generation));

@@ -266,6 +266,7 @@ impl Processor {
         }
         options.complete(txn, work.earlier, work.additions)?;
         options.fit(&write_set, &reads)?;
+        options.drop_covered_checks(start);
         let map = self.owners.map();
         let plan = Plan::new(&map, &written, &deleted, &reads, true)?;
         let home = self.choose_home(&map, &plan, &written, &deleted)?;

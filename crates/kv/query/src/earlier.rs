@@ -94,6 +94,12 @@ impl EarlierChecks {
             .try_for_each(|range| reads.add(range))
     }
 
+    /// Whether any check is from a snapshot before `start`.
+    pub(crate) fn has_before(&self, start: Timestamp) -> bool {
+        let mut snapshots = self.keys.values().chain(self.ranges.values());
+        snapshots.any(|since| *since < start)
+    }
+
     /// The checks of one owner's keys from snapshots before `start`, the oldest first.
     pub(crate) fn within(&self, keys: &KnownKeys<'_>, start: Timestamp) -> Vec<EarlierCheck> {
         let mut checks: BTreeMap<Timestamp, EarlierCheck> = BTreeMap::new();
@@ -133,6 +139,17 @@ mod tests {
             since,
             keys: keys.iter().map(|key| (*key).into()).collect(),
             spans: spans.iter().map(span).collect(),
+        }
+    }
+
+    #[test]
+    fn one_older_key_or_range_is_enough_to_keep_the_checks() {
+        for older in [request(10, &["b"], &[]), request(10, &[], &[("k", "q")])] {
+            let mut checks = EarlierChecks::default();
+            checks.add(request(20, &["a"], &[("c", "d")])).unwrap();
+            assert!(!checks.has_before(Timestamp(20)));
+            checks.add(older).unwrap();
+            assert!(checks.has_before(Timestamp(20)));
         }
     }
 

@@ -159,6 +159,14 @@ impl CommitOptions {
         )
     }
 
+    /// Frees the checks if none is from before `start`: the reads and writes then cover them all.
+    /// After the commit, their memory would have left the processor's caches.
+    pub(super) fn drop_covered_checks(&mut self, start: Timestamp) {
+        if let Some(extras) = &mut self.extras {
+            extras.earlier = extras.earlier.take().filter(|earlier| earlier.has_before(start));
+        }
+    }
+
     /// The checks in one range from snapshots before `start`.
     pub(super) fn earlier(&self, keys: &KnownKeys<'_>, start: Timestamp) -> Vec<EarlierCheck> {
         let earlier = self.extras.as_ref().and_then(|extras| extras.earlier.as_ref());

@@ -344,28 +344,14 @@ impl Processor {
         let processor = self.clone();
         let commit = Box::pin(async move {
             let began = Instant::now();
-            let ended = processor.attempts(&mut prepared, began, deadline).await;
-            let ended = ended.map_err(|error| explain_old_nodes(error, &prepared));
-            let known = Instant::now();
-            processor.figures.attempts.record(known - began);
-            let commit = match ended {
-                Ok(commit) if processor.needs_commit_wait(&prepared, commit) => commit,
-                ended => {
-                    if ended.is_ok() {
-                        processor.figures.commit_wait.record(Duration::ZERO);
-                    }
-                    return processor.end_commit(&mut prepared, ended, known - began);
-                }
-            };
-            let wait = Box::pin(async move {
-                let ended = processor.commit_wait(&prepared, commit, known, deadline).await;
-                processor.end_commit(&mut prepared, ended, began.elapsed());
-            });
-            // After the deadline the wait continues in its own task.
-            let _ = tokio::time::timeout_at(deadline + GRACE, DetachOnDrop::new(wait)).await;
+            let ending = processor.drive(&mut prepared, began, deadline).await;
+            processor.figures.count(&ending, began.elapsed());
+            // Record the span before the transaction ends, so that its trace is complete.
+            drop(std::mem::take(&mut prepared.span));
+            prepared.guard.txn.end(ending);
         });
-        // No timer is needed here: every wait of the attempts ends by the deadline.
-        DetachOnDrop::new(commit).await;
+        // After the deadline the commit continues in its own task.
+        let _ = tokio::time::timeout_at(deadline + GRACE, DetachOnDrop::new(commit)).await;
     }
 
     /// The result of the commit, or `OutcomeUnknown` if the deadline passes first.
@@ -389,28 +375,20 @@ impl Processor {
         self.commit_result(txn, deadline).await
     }
 
-    fn end_commit(&self, prepared: &mut Prepared, ended: KvResult<Timestamp>, took: Duration) {
+    async fn drive(&self, prepared: &mut Prepared, sent: Instant, deadline: Instant) -> Ending {
+        let ended = self.attempts(prepared, sent, deadline).await;
         let token = prepared.token();
-        let ending = ended.map(|commit| Committed { commit, token });
-        self.figures.count(&ending, took);
-        // Record the span before the transaction ends, so that its trace is complete.
-        drop(std::mem::take(&mut prepared.span));
-        prepared.guard.txn.end(ending);
-    }
-
-    /// Replication has usually taken longer than the clock's error. A trace always shows the wait.
-    fn needs_commit_wait(&self, prepared: &Prepared, commit: Timestamp) -> bool {
-        !is_broken(Rule::CommitWait) && (prepared.span.is_on() || self.env.clock.now().earliest <= commit)
-    }
-
-    /// Returns `commit` when it is past on every clock (R3). `known`: when the attempts ended.
-    async fn commit_wait(
-        &self,
-        prepared: &Prepared,
-        commit: Timestamp,
-        known: Instant,
-        deadline: Instant,
-    ) -> KvResult<Timestamp> {
+        let known = Instant::now();
+        self.figures.attempts.record(known - sent);
+        let commit = ended.map_err(|error| explain_old_nodes(error, prepared))?;
+        if is_broken(Rule::CommitWait) {
+            return Ok(Committed { commit, token });
+        }
+        // Replication has usually taken longer than the clock's error, so no timer is needed.
+        if !prepared.span.is_on() && self.env.clock.now().earliest > commit {
+            self.figures.commit_wait.record(Duration::ZERO);
+            return Ok(Committed { commit, token });
+        }
         let wait = meridian_clock::wait_until_past(&*self.env.clock, commit);
         let waited = tokio::time::timeout_at(deadline + LONGEST_COMMIT_WAIT, wait).await;
         self.figures.commit_wait.record(known.elapsed());
@@ -418,10 +396,8 @@ impl Processor {
             prepared.span.step(Kind::CommitWait, known);
         }
         match waited {
-            Ok(()) => Ok(commit),
-            Err(_) => Err(KvError::OutcomeUnknown {
-                token: prepared.token(),
-            }),
+            Ok(()) => Ok(Committed { commit, token }),
+            Err(_) => Err(KvError::OutcomeUnknown { token }),
         }
     }
 }

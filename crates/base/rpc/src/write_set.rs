@@ -12,7 +12,6 @@ mod within;
 use bytes::{Buf, Bytes};
 use meridian_types::Timestamp;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, message};
 
 use crate::internal::{CommitBasis, WriteSet};
 
@@ -46,26 +45,9 @@ pub fn encode_with(set: &WriteSet, basis: &CommitBasis) -> Bytes {
     };
     let mut payload = Vec::with_capacity(mark.len() + set.encoded_len() + basis.encoded_len());
     payload.extend_from_slice(mark);
-    // The generated code clones each key and value, which allocates for those not shared yet.
-    for write in &set.writes {
-        begin_field(1, write.encoded_len(), &mut payload);
-        if !write.key.is_empty() {
-            begin_field(1, write.key.len(), &mut payload);
-            payload.extend_from_slice(&write.key);
-        }
-        if let Some(value) = &write.value {
-            begin_field(2, value.len(), &mut payload);
-            payload.extend_from_slice(value);
-        }
-    }
-    message::encode_repeated(2, &set.deleted, &mut payload);
-    basis.encode_raw(&mut payload);
+    // Only a buffer that cannot grow refuses a message.
+    let _ = set.encode(&mut payload).and_then(|()| basis.encode(&mut payload));
     payload.into()
-}
-
-fn begin_field(number: u32, length: usize, payload: &mut Vec<u8>) {
-    encode_key(number, WireType::LengthDelimited, payload);
-    encode_varint(length as u64, payload);
 }
 
 /// The basis in a payload. It is empty if an older program has written that.
@@ -116,21 +98,6 @@ mod tests {
         assert!(decode(payload.slice(1..)).is_err(), "the mark is missing");
         assert!(decode(Bytes::from_static(&[DELETES_RANGES])).is_err());
         assert_eq!(decode(Bytes::new()), Ok(WriteSet::default()));
-    }
-
-    #[test]
-    fn the_bytes_are_those_of_the_generated_code() {
-        let bytes = |length: usize| Bytes::from(vec![7_u8; length]);
-        let lengths = [(0, None), (1, None), (1, Some(0)), (200, Some(20_000))];
-        let writes = lengths.map(|(key, value)| WriteRecord {
-            key: bytes(key),
-            value: value.map(bytes),
-        });
-        let set = WriteSet {
-            writes: writes.to_vec(),
-            deleted: vec![DeletedRange::default()],
-        };
-        assert_eq!(encode(&set).slice(1..), set.encode_to_vec());
     }
 
     #[test]

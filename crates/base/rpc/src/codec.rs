@@ -1,22 +1,21 @@
 //! Encodes and decodes the messages of all generated services.
 //!
 //! The bytes are those of `tonic_prost`. That codec works directly on the buffers of `tonic`, where
-//! each byte of a tag or a number costs a call. This one touches them once for each message.
+//! each byte of a tag or a number costs a call. This one touches them once for a small message.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut};
-use prost::Message;
+use prost::{EncodeError, Message};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// The largest buffer that a thread keeps for its next message.
-const MAX_KEPT_BYTES: usize = 2 << 20;
+/// A larger message is encoded in place, so that it is neither copied nor held twice.
+const SCRATCH_BYTES: usize = 256 << 10;
 
 thread_local! {
-    /// Empty between messages.
-    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; SCRATCH_BYTES]);
 }
 
 /// Sends messages of type `T` and receives those of type `U`.
@@ -48,8 +47,7 @@ impl<T: Message> Encoder for MessageCodec<T, ()> {
     type Error = Status;
 
     fn encode(&mut self, message: T, target: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        append(&message, target);
-        Ok(())
+        append(&message, target).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -67,15 +65,16 @@ impl<U: Message + Default> Decoder for MessageCodec<(), U> {
     }
 }
 
-fn append(message: &impl Message, target: &mut impl BufMut) {
-    let mut scratch = SCRATCH.take();
-    // `encode` would first measure the whole message, which a buffer that grows does not need.
-    message.encode_raw(&mut scratch);
-    target.put_slice(&scratch);
-    if scratch.capacity() <= MAX_KEPT_BYTES {
-        scratch.clear();
-        SCRATCH.set(scratch);
-    }
+fn append(message: &impl Message, target: &mut impl BufMut) -> Result<(), EncodeError> {
+    SCRATCH.with_borrow_mut(|scratch| {
+        let mut free = scratch.as_mut_slice();
+        if message.encode(&mut free).is_err() {
+            return message.encode(target);
+        }
+        let length = SCRATCH_BYTES - free.len();
+        target.put_slice(&scratch[..length]);
+        Ok(())
+    })
 }
 
 #[cfg(test)]
@@ -83,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_leaves_neither_bytes_nor_a_large_buffer_behind() {
-        for length in [300, 0, 5, MAX_KEPT_BYTES] {
+    fn messages_of_any_size_have_the_bytes_of_prost() {
+        // Near the limit, the tag and the length take four bytes.
+        for length in [300, 0, SCRATCH_BYTES - 4, SCRATCH_BYTES - 3, 5] {
             let message = "x".repeat(length);
             let mut target = Vec::<u8>::new();
-            append(&message, &mut target);
+            append(&message, &mut target).unwrap();
             assert_eq!(target, message.encode_to_vec());
         }
-        assert_eq!(SCRATCH.take().capacity(), 0);
     }
 }

@@ -232,15 +232,16 @@ impl<R> Waiters<R> {
         }
     }
 
-    /// Marks requests as sent. Removes those whose calls have ended: they must not be sent.
+    /// Marks requests as sent. Removes those whose calls have ended or are overdue.
     fn mark_sent<T>(&self, batch: &mut Vec<T>, id: impl Fn(&T) -> u64) {
+        let now = Instant::now();
         let mut inner = self.lock();
         batch.retain(|request| match inner.calls.get_mut(&id(request)) {
-            Some(waiter) => {
+            Some(waiter) if now < waiter.deadline => {
                 waiter.sent = true;
                 true
             }
-            None => false,
+            _ => false,
         });
     }
 
@@ -515,9 +516,11 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(matches!(call(2).await, Ok(Err(CallError::NotSent(_)))));
         assert_eq!(began.elapsed().as_secs(), 2);
-        let mut batch = vec![9_u64, 2];
+        let overdue = call(1);
+        let mut batch = vec![9_u64, 2, 1];
         waiters.mark_sent(&mut batch, |id| *id);
         assert_eq!(batch, [9]);
+        assert!(matches!(overdue.await, Ok(Err(CallError::NotSent(_)))));
         assert!(matches!(late.await, Ok(Err(CallError::Lost(_)))));
         assert_eq!(began.elapsed().as_secs(), 9);
         assert!(matches!(call(12).await, Ok(Err(CallError::NotSent(_)))));

@@ -367,6 +367,9 @@ impl RecentWrites {
         range: &KeyRange,
     ) -> Option<Conflict> {
         let conflict_of = |key: &Key| self.by_key.get(key)?.conflict(txn, start, is_blind, key);
+        if is_one_key(range) {
+            return conflict_of(&range.start);
+        }
         let mut in_range = self.in_order.range::<[u8], _>(range.bounds());
         let mut newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > start);
         loop {
@@ -469,9 +472,9 @@ impl RecentWrites {
     }
 
     /// Changes the entry of a key, or creates it.
-    fn put(&mut self, key: &Key, change: impl FnOnce(&mut Entry)) {
-        if self.by_key.contains_key(key) {
-            return self.change(key, change);
+    fn put(&mut self, key: &Key, change: impl Fn(&mut Entry)) {
+        if self.change(key, &change) {
+            return;
         }
         let mut entry = Entry::new(self.created);
         self.created += 1;
@@ -487,16 +490,16 @@ impl RecentWrites {
         self.by_key.insert(own, entry);
     }
 
-    /// Changes the entry of a key, if there is one.
-    fn change(&mut self, key: &Key, change: impl FnOnce(&mut Entry)) {
+    /// Changes the entry of a key. Returns whether there was one.
+    fn change(&mut self, key: &Key, change: impl FnOnce(&mut Entry)) -> bool {
         let Some(entry) = self.by_key.get_mut(key) else {
-            return;
+            return false;
         };
         let before = entry.newest().unwrap_or_default();
         change(entry);
         let after = entry.newest();
         if after == Some(before) {
-            return;
+            return true;
         }
         let own = self.by_time.remove(&(before, entry.number));
         match (after, own) {
@@ -509,6 +512,7 @@ impl RecentWrites {
                 self.size_bytes -= entry_bytes(key);
             }
         }
+        true
     }
 
     /// Evicts the oldest entries until the rest fits. An open vote counts with its promise.

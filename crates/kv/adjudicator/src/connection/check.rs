@@ -76,9 +76,10 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     let adding = extras::additions(&known, &set, request.additions, request.addition_reads)?;
     let WriteSet { writes, deleted } = set;
     let (reads, read_bytes) = check_reads(&known, request.reads)?;
-    let keys = writes.into_iter().map(|write| Key(write.key));
-    let (mut written, mut elsewhere): (Vec<Key>, Vec<Key>) =
-        keys.partition(|key| range.contains(key.as_ref()));
+    let mut written: Vec<Key> = writes.into_iter().map(|write| Key(write.key)).collect();
+    let mut elsewhere: Vec<Key> = written
+        .extract_if(.., |key| !range.contains(key.as_ref()))
+        .collect();
     let all_deleted = deleted_ranges(deleted)?;
     let here = all_deleted
         .iter()
@@ -129,6 +130,9 @@ fn check_covered(
     elsewhere: &[Key],
     all_deleted: &[KeyRange],
 ) -> Result<(), Refused> {
+    if elsewhere.is_empty() && all_deleted.is_empty() {
+        return Ok(());
+    }
     let named: Vec<&KeyRange> = participants
         .keys()
         .chain([&home])

@@ -222,14 +222,14 @@ impl Body {
     fn put_fields(&self, out: &mut BytesMut) {
         match self {
             Self::Entry(stream, entry) => {
-                out.put_u64_le(stream.0);
-                out.put_u64_le(entry.epoch);
-                out.put_u64_le(entry.lsn);
-                out.put_i32_le(entry.kind);
-                out.put_u64_le(entry.timestamp);
+                out.extend_from_slice(&stream.0.to_le_bytes());
+                out.extend_from_slice(&entry.epoch.to_le_bytes());
+                out.extend_from_slice(&entry.lsn.to_le_bytes());
+                out.extend_from_slice(&entry.kind.to_le_bytes());
+                out.extend_from_slice(&entry.timestamp.to_le_bytes());
                 // The journal checked the length when it accepted the entry: 0 or 16.
-                out.put_u8(u8::try_from(entry.txn.len()).unwrap_or_default());
-                out.put_slice(&entry.txn);
+                out.extend_from_slice(&[u8::try_from(entry.txn.len()).unwrap_or_default()]);
+                out.extend_from_slice(&entry.txn);
             }
             Self::Promise(stream, epoch, owner) => {
                 out.put_u64_le(stream.0);
@@ -281,17 +281,20 @@ pub struct Encoded<'a> {
 /// length field.
 pub fn encode<'a>(body: &'a Body, previous_crc: u32, group: u32, out: &mut BytesMut) -> Option<Encoded<'a>> {
     let start = out.len();
-    out.put_u64_le(0);
-    out.put_u32_le(previous_crc);
-    out.put_u32_le(group);
-    out.put_u8(body.kind());
+    // Unlike the methods of `BufMut`, `extend_from_slice` is inlined.
+    out.extend_from_slice(&[0; FRAME_BYTES]);
+    out.extend_from_slice(&previous_crc.to_le_bytes());
+    out.extend_from_slice(&group.to_le_bytes());
+    out.extend_from_slice(&[body.kind()]);
     body.put_fields(out);
     let payload = body.payload();
     let length = out.len() - start - FRAME_BYTES + payload.len();
     let len = u32::try_from(length + FRAME_BYTES).ok()?;
     let length = u32::try_from(length).ok()?.to_le_bytes();
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&length), out.get(start + FRAME_BYTES..)?);
-    let crc = crc32c::crc32c_append(crc, payload);
+    // With the length in the place of the crc, one pass covers it and the fields.
+    out.get_mut(start + 4..start + FRAME_BYTES)?
+        .copy_from_slice(&length);
+    let crc = crc32c::crc32c_append(crc32c::crc32c(out.get(start + 4..)?), payload);
     out.get_mut(start..start + 4)?.copy_from_slice(&length);
     out.get_mut(start + 4..start + FRAME_BYTES)?
         .copy_from_slice(&crc.to_le_bytes());

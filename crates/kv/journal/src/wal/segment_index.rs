@@ -35,6 +35,9 @@ const ENTRY: u8 = 1;
 const OTHER: u8 = 2;
 const LARGE_ENTRY: u8 = 3;
 const TXN_BYTES: usize = size_of::<meridian_types::TxnId>();
+/// The size of the pieces in which an index is gathered, and room enough for an entry's item.
+const CHUNK_BYTES: usize = 64 << 10;
+const MAX_ENTRY_BYTES: usize = 128;
 
 /// The file name of a segment's index.
 pub fn index_name(segment: u64) -> String {
@@ -58,12 +61,18 @@ pub fn discard_index(files: &dyn Files, segment: u64) {
 /// Gathers the index of the segment that is being written.
 #[derive(Default)]
 pub(super) struct IndexBuilder {
-    items: BytesMut,
+    /// The earlier items. One growing buffer would be copied to fresh pages again and again.
+    chunks: Vec<Bytes>,
+    items: Vec<u8>,
 }
 
 impl IndexBuilder {
     /// Adds the next record of the segment.
     pub fn add(&mut self, body: &Body, location: Location, segment_bytes: u64) {
+        if self.items.len() + MAX_ENTRY_BYTES > CHUNK_BYTES {
+            let full = std::mem::replace(&mut self.items, Vec::with_capacity(CHUNK_BYTES));
+            self.chunks.push(full.into());
+        }
         let out = &mut self.items;
         encode_varint(location.len.into(), out);
         out.put_u32_le(location.crc);
@@ -85,20 +94,25 @@ impl IndexBuilder {
         } else {
             out.put_u8(OTHER);
             // Only entries have a payload, or can be too large.
-            format::encode(body, 0, 0, out);
+            let mut record = BytesMut::new();
+            format::encode(body, 0, 0, &mut record);
+            out.put_slice(&record);
         }
     }
 
     /// Writes the index of the segment that ends at `end`.
     pub fn write(self, files: &dyn Files, end: WalPosition) -> io::Result<()> {
-        let (items, back) = (self.items.freeze(), back_of(end));
-        let parts = [&FRONT[..], &items, &back];
-        let checksum = parts.into_iter().fold(0, crc32c::crc32c_append);
-        let back = [&back[..], &checksum.to_le_bytes()].concat();
+        let mut parts = vec![Bytes::from_static(FRONT)];
+        parts.extend(self.chunks);
+        parts.extend([self.items, back_of(end)].map(Bytes::from));
+        let checksum = parts
+            .iter()
+            .fold(0_u32, |crc, part| crc32c::crc32c_append(crc, part));
+        parts.push(Bytes::copy_from_slice(&checksum.to_le_bytes()));
         // A copy of a running node's directory may have one already.
         discard_index(files, end.segment);
         let file = files.create(&index_name(end.segment))?;
-        file.write_all_at(0, &[Bytes::from_static(FRONT), items, back.into()])
+        file.write_all_at(0, &parts)
     }
 }
 

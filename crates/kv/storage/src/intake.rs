@@ -273,16 +273,23 @@ impl Intake {
 
     fn take_writes(&mut self, stream: StreamId, entry: &Entry, map: &RangeMap) -> Result<(), FeedFault> {
         let lsn = entry.lsn;
-        let mut writes = writes_of(entry, &self.keys)
+        let batch = &mut self.gathered.batch;
+        let (versions, deletions) = (batch.versions.len(), batch.deletions.len());
+        add_writes(entry, &self.keys, batch)
             .map_err(|error| FeedFault::Broken(format!("stream {stream}: entry {lsn}: {error}")))?;
-        check_final(&self.closed, stream, entry, &writes, map)?;
-        if let Some(published) = &self.published {
-            check_final(&published.borrow(), stream, entry, &writes, map)?;
+        let (written, deleted) = (&batch.versions[versions..], &batch.deletions[deletions..]);
+        let check = |closed: &ClosedMap| check_final(closed, stream, entry, written, deleted, map);
+        let checked = check(&self.closed).and_then(|()| match &self.published {
+            Some(published) => check(&published.borrow()),
+            None => Ok(()),
+        });
+        if checked.is_ok() {
+            self.gathered.bytes += entry.payload.len();
+        } else {
+            batch.versions.truncate(versions);
+            batch.deletions.truncate(deletions);
         }
-        self.gathered.bytes += entry.payload.len();
-        self.gathered.batch.versions.append(&mut writes.versions);
-        self.gathered.batch.deletions.extend(writes.deletions);
-        Ok(())
+        checked
     }
 
     /// The fault for a trimmed stream. It is a broken feed if the next entry is not trimmed.
@@ -355,13 +362,14 @@ impl Intake {
     }
 }
 
-/// What a commit writes of these keys. The keys and values share the memory of its payload.
-pub(crate) fn writes_of(entry: &Entry, keys: &KeyRange) -> Result<AppliedBatch, String> {
+/// Adds what a commit writes of these keys; nothing after an error. The keys and values share the
+/// memory of its payload.
+pub(crate) fn add_writes(entry: &Entry, keys: &KeyRange, batch: &mut AppliedBatch) -> Result<(), String> {
     let timestamp = Timestamp(entry.timestamp);
     let set = write_set::decode(entry.payload.clone())?;
-    let mut versions = Vec::with_capacity(set.writes.len());
+    batch.versions.reserve(set.writes.len());
     let ours = set.writes.into_iter().filter(|write| keys.contains(&write.key));
-    versions.extend(ours.map(|write| VersionWrite {
+    batch.versions.extend(ours.map(|write| VersionWrite {
         key: Key(write.key),
         timestamp,
         value: write.value,
@@ -370,11 +378,10 @@ pub(crate) fn writes_of(entry: &Entry, keys: &KeyRange) -> Result<AppliedBatch, 
         timestamp,
         keys: range.into(),
     });
-    Ok(AppliedBatch {
-        versions,
-        deletions: deletions.filter_map(|deletion| deletion.within(keys)).collect(),
-        ..AppliedBatch::default()
-    })
+    batch
+        .deletions
+        .extend(deletions.filter_map(|deletion| deletion.within(keys)));
+    Ok(())
 }
 
 /// Logs the event `complete`.

@@ -18,9 +18,9 @@ use tonic::Status;
 
 use super::Throttle;
 use super::changes::{Increment, Positions, increment_bytes, lacks};
-use crate::intake::writes_of;
+use crate::intake::add_writes;
 use crate::shared::Shared;
-use crate::store::Progress;
+use crate::store::{AppliedBatch, Progress};
 
 /// The timeout of one answer of a journal node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -194,8 +194,9 @@ impl<'a> Replay<'a> {
             }
             self.read_bytes += entry.payload.len();
             if is_commit {
-                let writes = writes_of(&entry, &self.shared.config.keys);
-                self.increment.add(&writes.map_err(Stopped::Journal)?);
+                let mut writes = AppliedBatch::default();
+                add_writes(&entry, &self.shared.config.keys, &mut writes).map_err(Stopped::Journal)?;
+                self.increment.add(&writes);
             }
             self.increment.progress.insert(stream, *last);
         }

@@ -6,24 +6,25 @@ use meridian_rpc::internal::Entry;
 use meridian_types::{Epoch, RangeMap, StreamId, Timestamp};
 
 use crate::error::FeedFault;
-use crate::store::{AppliedBatch, VersionWrite};
+use crate::store::VersionWrite;
 
 /// Fails if a read may have been answered without one of the entry's writes.
 pub(super) fn check_final(
     closed: &ClosedMap,
     stream: StreamId,
     entry: &Entry,
-    writes: &AppliedBatch,
+    written: &[VersionWrite],
+    deleted: &[RangeDeletion],
     map: &RangeMap,
 ) -> Result<(), FeedFault> {
     let (commit, lsn) = (Timestamp(entry.timestamp), entry.lsn);
     if closed.furthest() < commit {
         return Ok(());
     }
-    for deletion in &writes.deletions {
+    for deletion in deleted {
         check_deletion(closed, stream, entry, deletion, map)?;
     }
-    for VersionWrite { key, .. } in &writes.versions {
+    for VersionWrite { key, .. } in written {
         if let Some(range) = map.lookup(key)
             && closed.covers_key(range.id, commit, key.as_ref())
         {

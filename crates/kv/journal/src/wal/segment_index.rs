@@ -279,6 +279,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_index_of_several_chunks_comes_back() {
+        let mut all: Vec<_> = (0..3_000).flat_map(|lsn| records(1, 2, lsn, 1)).collect();
+        let (files, mut index, mut offset) = (MemoryFiles::new(), IndexBuilder::default(), 512);
+        for (body, location) in &mut all {
+            location.offset = offset;
+            offset += location.len;
+            index.add(body, *location, 1 << 20);
+        }
+        assert!(index.chunks.len() > 1);
+        let end = WalPosition {
+            offset: u64::from(offset),
+            ..END
+        };
+        index.write(&files, end).unwrap();
+        assert_eq!(read(&files, end), Some(all));
+    }
+
     proptest! {
         #[test]
         fn records_come_back(stream: u64, epoch: u64, lsn: u64, shift in 0..64, kind: i32) {

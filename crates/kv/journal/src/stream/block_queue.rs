@@ -64,13 +64,7 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
     pub fn push_back(&mut self, item: T) {
         match self.blocks.back_mut() {
             Some(last) if last.len() < BLOCK => last.push(item),
-            Some(_) => {
-                let mut block = Vec::with_capacity(BLOCK);
-                block.push(item);
-                self.blocks.push_back(block);
-            }
-            // Only the first block grows gradually, so that an idle stream stays small.
-            None => self.blocks.push_back(vec![item]),
+            _ => self.blocks.push_back(vec![item]),
         }
         self.len += 1;
     }

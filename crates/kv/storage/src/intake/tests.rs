@@ -137,6 +137,28 @@ fn a_write_at_or_below_a_closed_timestamp_is_a_violation() {
 }
 
 #[test]
+fn a_violation_leaves_only_the_earlier_writes_in_the_batch() {
+    for is_published in [false, true] {
+        let (mut intake, map) = intake();
+        let commit = |lsn, at| deleting(1, lsn, Kind::Commit, at, &["c"], Some(("a", "b")));
+        intake.take(commit(1, 9), &map).unwrap();
+        if is_published {
+            let mut closed = ClosedMap::new();
+            closed.close(RangeId(1), Timestamp(10));
+            intake.published = Some(watch::channel(closed).1);
+        } else {
+            intake.take(closed_ts(10, 1), &map).unwrap();
+        }
+        let late = intake.take(commit(2, 10), &map);
+        assert!(matches!(late, Err(FeedFault::Violation(_))), "{late:?}");
+        let batch = intake.drain().batch;
+        let written: Vec<_> = batch.versions.iter().map(|write| write.timestamp.0).collect();
+        let deleted: Vec<_> = batch.deletions.iter().map(|range| range.timestamp.0).collect();
+        assert_eq!((written, deleted), (vec![9], vec![9]));
+    }
+}
+
+#[test]
 fn writes_of_other_keys_are_dropped_but_their_entries_count() {
     let mut intake = Intake::new(KeyRange::new("b".into(), "d".into()), BTreeMap::new());
     let map = RangeMap::single(vec![]);

@@ -147,3 +147,29 @@ fn run_first_slice(shared: &Arc<Shared>, asked: &StorageRead) -> Option<StorageR
     }
     Some(reply)
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_files::MemoryFiles;
+    use meridian_types::RangeId;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::store::MemoryStore;
+    use crate::test_node::TestNode;
+
+    #[tokio::test(start_paused = true)]
+    async fn keys_are_looked_up_directly_once_their_range_is_closed() {
+        let (now, store) = (Timestamp(1_000_000_000_000), Arc::new(MemoryStore::new()));
+        let shared = TestNode::at(now, Config::default(), store, &MemoryFiles::new()).shared;
+        let get = GetKeys {
+            keys: vec!["a".into(), "b".into()],
+        };
+        assert!(look_up(&shared, &get, now).is_none());
+        shared
+            .closed
+            .send_if_modified(|closed| closed.close(RangeId(1), now));
+        let answer = look_up(&shared, &get, now).unwrap();
+        assert!(!matches!(answer, Answer::Error(_)), "{answer:?}");
+    }
+}

@@ -36,6 +36,8 @@ pub(super) enum Outcome {
 /// How one run of a statement that writes or locks has ended.
 enum Attempted {
     Done(Execution),
+    /// An autocommit statement whose client gets this result only after the commit.
+    MustCommit(Outcome),
     Restart,
     /// It has too many rows for a cluster without layers.
     RestartAsLoad,
@@ -71,6 +73,10 @@ impl Command {
     pub(super) fn tag(self, rows: u64, run: Option<&ExecutionContext>) -> String {
         let affected = run.map_or(0, |run| run.affected.load(Ordering::Relaxed));
         match self {
+            // The most frequent tags need no formatting.
+            Self::Select if rows == 1 => "SELECT 1".to_owned(),
+            Self::Insert if affected == 1 => "INSERT 0 1".to_owned(),
+            Self::Update if affected == 1 => "UPDATE 1".to_owned(),
             Self::Select => format!("SELECT {rows}"),
             Self::Insert => format!("INSERT 0 {affected}"),
             Self::Update => format!("UPDATE {affected}"),
@@ -252,7 +258,9 @@ impl EngineSession {
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));
             }
-            match Box::pin(self.attempt(&frame, &plan, body, &mut contender)).await? {
+            let attempted = Box::pin(self.attempt(&frame, &plan, body, &mut contender)).await?;
+            let is_load = matches!(attempted, Attempted::RestartAsLoad);
+            match attempted {
                 Attempted::Done(execution) => {
                     // The locks of an autocommit statement end with it anyway.
                     if let Some((held, _)) = held.filter(|_| attempt > 0 && !is_autocommit) {
@@ -260,13 +268,23 @@ impl EngineSession {
                     }
                     return Ok((plan, execution));
                 }
-                restart => contender.is_load = matches!(restart, Attempted::RestartAsLoad),
+                Attempted::MustCommit(outcome) => {
+                    earlier = frame.run.take_effects();
+                    let run = matches!(outcome, Outcome::Rows(..)).then(|| frame.run.clone());
+                    // Its memory is still in the cache, and serves others while the commit waits.
+                    drop(frame);
+                    let committed = Box::pin(self.commit_statement(&mut contender)).await?;
+                    if committed == Committed::Yes {
+                        return Ok((plan, self.finish_committed(outcome, run)?));
+                    }
+                }
+                Attempted::Restart | Attempted::RestartAsLoad => earlier = frame.run.take_effects(),
             }
+            contender.is_load = is_load;
             if let Some((held, mark)) = &held {
                 held.restart_statement(*mark);
             }
             self.block.group.restart();
-            earlier = frame.run.take_effects();
             self.context.take_requests();
             self.context.objects.take_notices();
             attempt += 1;
@@ -286,7 +304,7 @@ impl EngineSession {
             self.contention.begin_trace(&self.context);
         }
         if plan.properties.writes && self.has_portals() {
-            self.read_ahead_of_write().await;
+            Box::pin(self.read_ahead_of_write()).await;
         }
         // The rows of a bulk load cannot be undone.
         let start = if is_load {
@@ -335,9 +353,7 @@ impl EngineSession {
             if let Outcome::Rows(rows, command) = outcome {
                 outcome = Outcome::Rows(sendable(rows, frame).await?, command);
             }
-            if self.commit_statement(contender).await? == Committed::MustRestart {
-                return Ok(Attempted::Restart);
-            }
+            return Ok(Attempted::MustCommit(outcome));
         }
         self.finish_plan(frame, plan, outcome, is_load)
             .map(Attempted::Done)
@@ -402,6 +418,22 @@ impl EngineSession {
         let is_shared = |storage| open.is_open_to_others(storage);
         let plan = plan.filter(|_| open.may_skip_grants());
         frame.run.lock_writes(&frame.env, plan, is_shared).await
+    }
+
+    /// Hands the result of a committed statement to the client. No replay needs it in the log.
+    fn finish_committed(
+        &mut self,
+        outcome: Outcome,
+        run: Option<Arc<ExecutionContext>>,
+    ) -> SqlResult<Execution> {
+        self.apply_requested_settings()?;
+        Ok(match outcome {
+            Outcome::Done(tag) => Execution::Done(tag),
+            Outcome::Rows(rows, command) => self.add_portal(OpenPortal {
+                run,
+                ..OpenPortal::new(rows, command)
+            }),
+        })
     }
 
     /// Logs a statement, and hands its result to the client.

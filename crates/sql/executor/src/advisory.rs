@@ -143,7 +143,9 @@ impl ExecutionContext {
         let earlier = std::mem::take(&mut self.statement.advisory_calls.lock().earlier);
         for call in net_changes(earlier) {
             match call {
-                AdvisoryCall::Locked(taken) => _ = self.session.locks.release(taken, self.since()).await?,
+                AdvisoryCall::Locked(taken) => {
+                    _ = Box::pin(self.session.locks.release(taken, self.since())).await?
+                }
                 AdvisoryCall::Unlocked(_) | AdvisoryCall::UnlockedAll => self.note_call(call),
             }
         }

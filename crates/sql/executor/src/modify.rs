@@ -76,7 +76,7 @@ impl ExecutionContext {
             || !modifier.writer.actions.is_empty()
             || !self.after_events.is_empty();
         if has_rest && let Some(writer) = self.snapshot.defer(modifier.writer) {
-            writer.finish().await?;
+            Box::pin(writer.finish()).await?;
             if !self.after_events.is_empty() {
                 Box::pin(self.fire_after(&env)).await?;
             }
@@ -300,7 +300,7 @@ impl Modifier<'_> {
             && !self.writer.is_row_by_row
             && let Some(steps) = steps_of_row(&modify.input)
         {
-            return self.insert_row(steps, conflict.as_ref()).await;
+            return Box::pin(self.insert_row(steps, conflict.as_ref())).await;
         }
         if let Operation::Update(set) = &modify.operation
             && !self.writer.is_row_by_row
@@ -312,6 +312,12 @@ impl Modifier<'_> {
             let row = run.only_row(scan, &self.writer.env, false, &mut held).await?;
             return self.update(Vec::from_iter(row), set, true).await;
         }
+        // Boxed, so that a write of one row does not allocate and move the state of all operations.
+        Box::pin(self.write_stream()).await
+    }
+
+    async fn write_stream(&mut self) -> SqlResult<()> {
+        let (modify, run) = (self.modify, self.writer.run);
         let env = Arc::clone(&self.writer.env);
         let mut chunks = self.writer.chunks(run.targets(modify, env));
         let mut is_first = true;
@@ -375,7 +381,7 @@ impl Modifier<'_> {
                 held.clear();
             }
             let new = match self.modify.set_can_wait {
-                true => self.writer.with_values(&row, set).await?,
+                true => Box::pin(self.writer.with_values(&row, set)).await?,
                 false => self.writer.with_ready_values(&row, set)?,
             };
             let Some(new) = self.writer.updated_row(&row, new, Some(&self.results)).await? else {

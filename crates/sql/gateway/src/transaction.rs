@@ -63,7 +63,7 @@ impl ClientTransaction {
         };
         let txn = match client.begin_deferred(options) {
             Some(txn) => txn,
-            None => client.begin_resumable(options).await.map_err(error)?,
+            None => Box::pin(client.begin_resumable(options)).await.map_err(error)?,
         };
         let traced = begin.is_traced.then(|| txn.try_attach()).flatten();
         Ok(Self {
@@ -132,8 +132,7 @@ impl ClientTransaction {
         // Only until the commit can it be attached.
         let attached = match self.observer.get() {
             Some(_) => Some(
-                self.txn
-                    .attach()
+                Box::pin(self.txn.attach())
                     .await
                     .inspect_err(|_| self.txn.end())
                     .map_err(error)?,

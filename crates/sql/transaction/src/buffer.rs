@@ -323,7 +323,7 @@ impl Buffer {
         mark: Option<&Mark>,
         needs_since: bool,
     ) -> SqlResult<Vec<Option<Version>>> {
-        let (mut found, visibility, runs) = {
+        let (found, visibility, runs) = {
             let state = self.state();
             if state.memtable.is_none() && state.runs.is_empty() {
                 return Ok(Vec::new());
@@ -344,6 +344,18 @@ impl Buffer {
         if runs.is_empty() {
             return Ok(found);
         }
+        // Boxed, because the reads of a small transaction would carry the state of a file's read.
+        Box::pin(Self::get_from_runs(&runs, keys, found, visibility, needs_since)).await
+    }
+
+    /// Completes what the memtable has `found`.
+    async fn get_from_runs(
+        runs: &[Arc<Run>],
+        keys: &[Bytes],
+        mut found: Vec<Option<Version>>,
+        visibility: Visibility,
+        needs_since: bool,
+    ) -> SqlResult<Vec<Option<Version>>> {
         let mut order: Vec<_> = keys
             .iter()
             .enumerate()

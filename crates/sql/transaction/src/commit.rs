@@ -224,7 +224,7 @@ impl Commit {
         self.waits.end().await;
         committed?;
         if is_broken(Rule::RowsFirst) {
-            self.workspace.flush_loads().await?;
+            Box::pin(self.workspace.flush_loads()).await?;
         }
         if self.partitioned.staged.is_some() {
             Box::pin(self.fold_own()).await;

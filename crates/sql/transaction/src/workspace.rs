@@ -503,7 +503,7 @@ impl Workspace {
         if has_leases {
             let chunks = self.chunks.lock().await.take();
             if let Some(chunks) = chunks {
-                chunks.abandon().await;
+                Box::pin(chunks.abandon()).await;
             }
             // Otherwise they are deleted when their leases expire.
             let ended = Box::pin(self.shared.leases.end_dropped(&self.shared.resources)).await;

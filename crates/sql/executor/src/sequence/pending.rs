@@ -60,7 +60,8 @@ impl PendingSequences {
     /// Adds the private positions to the writes of the transaction, just before its commit.
     pub async fn publish(&self, txn: &dyn Transaction, before: &Catalog, now: &Catalog) -> SqlResult<()> {
         for (sequence, position) in self.private(now) {
-            record::publish(txn, sequence, position, before.object(sequence.oid).is_none()).await?;
+            let is_new = before.object(sequence.oid).is_none();
+            Box::pin(record::publish(txn, sequence, position, is_new)).await?;
         }
         Ok(())
     }

@@ -92,13 +92,15 @@ impl TransactionState {
             .iter()
             .filter(|row| row.is_written && row.mode > LockMode::ForKeyShare && !is_broken(Rule::RowLock))
         {
-            let used = self.workspace.usage(&row.key).await?;
+            let used = Box::pin(self.workspace.usage(&row.key)).await?;
             if used.since.is_some_and(|since| since > row.since) {
                 self.workspace.check_key_since(row.key.clone(), row.since);
             }
         }
         rows.retain(|row| !row.is_written);
-        self.enforce_row_locks(&rows).await?;
+        if !rows.is_empty() {
+            Box::pin(self.enforce_row_locks(&rows)).await?;
+        }
         self.write_guards().await
     }
 
@@ -309,7 +311,7 @@ impl TransactionState {
             .filter(|storage| self.shared_table(*storage).is_some())
         {
             let now = self.workspace.snapshot().unwrap_or_default();
-            self.write_lock(exclusive(storage, now)).await?;
+            Box::pin(self.write_lock(exclusive(storage, now))).await?;
         }
         Ok(())
     }

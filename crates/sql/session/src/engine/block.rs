@@ -71,6 +71,8 @@ pub(super) struct Block {
     pub(super) has_begun: bool,
     /// It has run a statement after which PostgreSQL's snapshot is fixed.
     pub(super) has_snapshot: bool,
+    /// An autocommit statement has committed the one before it, and has left no portal.
+    pub(super) follows_commit: bool,
     pub(super) constraints: ConstraintModes,
     /// What the limits of DSQL depend on.
     pub(super) done: limits::Done,

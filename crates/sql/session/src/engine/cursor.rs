@@ -55,6 +55,14 @@ pub(super) struct State {
     undo: Vec<undo::Undo>,
 }
 
+impl State {
+    fn forget_transaction(&mut self) {
+        self.count = 0;
+        self.moves = Moves::default();
+        self.no_replay = None;
+    }
+}
+
 /// Who runs a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caller {
@@ -124,6 +132,10 @@ impl Cursors {
 
     pub(super) fn all(&self) -> BTreeMap<String, Cursor> {
         self.lock().open.clone()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().open.is_empty()
     }
 
     pub(super) fn get(&self, name: &str) -> SqlResult<Cursor> {
@@ -203,7 +215,13 @@ impl Cursors {
 
     /// Closes the cursors that do not outlive their transaction.
     pub(super) fn end_transaction(&self, is_committed: bool) {
-        let kept = self.lock().kept;
+        let kept = {
+            let mut state = self.lock();
+            if state.open.is_empty() && state.kept.is_none() && state.undo.is_empty() {
+                return state.forget_transaction();
+            }
+            state.kept
+        };
         self.retain(|_, cursor| {
             cursor.uses_tables = false;
             let is_holdable = cursor.query.declaration.is_holdable;
@@ -222,10 +240,7 @@ impl Cursors {
             return;
         }
         self.forget_undo();
-        let mut state = self.lock();
-        state.count = 0;
-        state.moves = Moves::default();
-        state.no_replay = None;
+        self.lock().forget_transaction();
     }
 
     /// Whether the portal of a cursor passes a test with its number.

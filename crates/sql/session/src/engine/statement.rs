@@ -275,7 +275,7 @@ impl EngineSession {
                     drop(frame);
                     let committed = Box::pin(self.commit_statement(&mut contender)).await?;
                     if committed == Committed::Yes {
-                        return Ok((plan, self.finish_committed(outcome, run)?));
+                        return Ok((plan, self.finish_committed(outcome, run)));
                     }
                 }
                 Attempted::Restart | Attempted::RestartAsLoad => earlier = frame.run.take_effects(),
@@ -421,19 +421,18 @@ impl EngineSession {
     }
 
     /// Hands the result of a committed statement to the client. No replay needs it in the log.
-    fn finish_committed(
-        &mut self,
-        outcome: Outcome,
-        run: Option<Arc<ExecutionContext>>,
-    ) -> SqlResult<Execution> {
-        self.apply_requested_settings()?;
-        Ok(match outcome {
-            Outcome::Done(tag) => Execution::Done(tag),
+    fn finish_committed(&mut self, outcome: Outcome, run: Option<Arc<ExecutionContext>>) -> Execution {
+        match outcome {
+            Outcome::Done(tag) => {
+                self.block.follows_commit = true;
+                Execution::Done(tag)
+            }
             Outcome::Rows(rows, command) => self.add_portal(OpenPortal {
+                hashes_rows: false,
                 run,
                 ..OpenPortal::new(rows, command)
             }),
-        })
+        }
     }
 
     /// Logs a statement, and hands its result to the client.

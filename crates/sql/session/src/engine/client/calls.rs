@@ -93,6 +93,7 @@ impl Session for EngineSession {
         parameters: &'a [Oid],
     ) -> BoxFuture<'a, SqlResult<Arc<Prepared>>> {
         async move {
+            self.block.follows_commit = false;
             let began = (self.engine.clock)();
             let result = self.describe(statement, parameters).await;
             self.note_description(statement, began, result.is_err());

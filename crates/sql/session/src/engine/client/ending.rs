@@ -131,6 +131,15 @@ impl EngineSession {
             self.block.state != BlockState::Failed,
             "a failed block never commits"
         );
+        if std::mem::take(&mut self.block.follows_commit)
+            && !self.block.has_transaction()
+            && self.open.is_none()
+            && self.portals.is_empty()
+        {
+            // The Sync of an autocommit statement has nothing left to end.
+            self.is_committing.store(false, Ordering::Relaxed);
+            return Ok(());
+        }
         if self.block.state == BlockState::Open {
             self.block.state = BlockState::Committing;
         }
@@ -157,7 +166,7 @@ impl EngineSession {
         if self.open.is_none() && self.block.pending_locks.iter().any(is_signal) {
             self.transaction().await?;
         }
-        if !self.cursors.all().is_empty() {
+        if !self.cursors.is_empty() {
             Box::pin(self.finish_cursors()).await?;
         }
         if self.has_unread_result() {

@@ -358,12 +358,12 @@ pub(super) fn parameter_values(
     catalog: &Catalog,
     context: &Context,
 ) -> SqlResult<Arc<[Datum]>> {
-    let mut types = prepared.parameters.iter();
-    let read = |value: Datum| match types.next() {
-        Some(ty) => catalog.parameter(value, *ty, context),
-        None => Ok(value),
-    };
-    values.into_iter().map(read).collect()
+    // Collecting results would hide the length, and cost a second allocation.
+    let mut all: Arc<[Datum]> = values.into_iter().collect();
+    for (value, ty) in Arc::make_mut(&mut all).iter_mut().zip(prepared.parameters.iter()) {
+        *value = catalog.parameter(std::mem::take(value), *ty, context)?;
+    }
+    Ok(all)
 }
 
 fn plannable(statement: Option<&ast::Statement>) -> SqlResult<Plannable<'_>> {

@@ -146,7 +146,7 @@ impl EngineSession {
     pub(super) fn frame_after(
         &self,
         prepared: &Arc<Prepared>,
-        params: Vec<Datum>,
+        params: impl IntoIterator<Item = Datum>,
         earlier: Effects,
         attempt: usize,
     ) -> SqlResult<Frame> {
@@ -197,7 +197,8 @@ impl EngineSession {
         {
             return Ok(execution);
         }
-        let (_, execution) = self.run_planned(prepared, Plannable::Dml(dml), params).await?;
+        // Boxed, so that the future of a point query stays small.
+        let (_, execution) = Box::pin(self.run_planned(prepared, Plannable::Dml(dml), params)).await?;
         self.leave_group().await;
         Ok(execution)
     }
@@ -224,7 +225,7 @@ impl EngineSession {
             .as_ref()
             .map(|open| (open.scope.held.clone(), open.scope.held.mark()));
         loop {
-            let frame = self.frame_after(prepared, params.clone(), earlier.clone(), attempt)?;
+            let frame = self.frame_after(prepared, params.iter().cloned(), earlier.clone(), attempt)?;
             frame.run.sequence_calls().has_prefetched_epochs = prefetches_epochs && attempt == 0;
             let plan = match self.plan(&frame, body).await {
                 Err(error)

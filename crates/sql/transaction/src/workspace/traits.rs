@@ -26,7 +26,10 @@ impl Transaction for Workspace {
     }
 
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {
-        ready(self.check_key(key)).boxed()
+        match self.check_key(key) {
+            Ok(()) => super::writes::done(),
+            failed => ready(failed).boxed(),
+        }
     }
 
     fn check_ranges(&self, ranges: Vec<Span>) -> BoxFuture<'_, SqlResult<()>> {

@@ -45,6 +45,11 @@ pub(super) fn read_only() -> SqlError {
     )
 }
 
+/// A success. This future has no size, so it is not allocated.
+pub(super) fn done<'a>() -> BoxFuture<'a, SqlResult<()>> {
+    std::future::poll_fn(|_| Poll::Ready(Ok(()))).boxed()
+}
+
 /// What remains to do for a write.
 enum Rest {
     Nothing,
@@ -86,8 +91,7 @@ impl Workspace {
         since: Option<u64>,
     ) -> BoxFuture<'_, SqlResult<()>> {
         match self.route(key, value, since) {
-            // This future has no size, so it is not allocated.
-            Ok(Rest::Nothing) => std::future::poll_fn(|_| Poll::Ready(Ok(()))).boxed(),
+            Ok(Rest::Nothing) => done(),
             Ok(Rest::Settle) => self.buffer.settle().boxed(),
             Ok(Rest::Count) => self.check_size().boxed(),
             Ok(Rest::Chunk(lease, key, value)) => {

@@ -15,6 +15,7 @@ mod cork;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -129,9 +130,31 @@ pub(crate) struct Session {
 #[derive(Default)]
 struct Shared {
     state: Mutex<SessionState>,
-    lost: CancellationToken,
+    lost: Latch,
     /// The server has asked the client to open another session.
-    closing: CancellationToken,
+    closing: Latch,
+}
+
+/// An event that happens once. Every transaction asks for it, which would lock a mere token.
+#[derive(Default)]
+struct Latch {
+    is_set: AtomicBool,
+    waiters: CancellationToken,
+}
+
+impl Latch {
+    fn set(&self) {
+        self.is_set.store(true, Ordering::SeqCst);
+        self.waiters.cancel();
+    }
+
+    fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::SeqCst)
+    }
+
+    async fn wait(&self) {
+        self.waiters.cancelled().await;
+    }
 }
 
 #[derive(Default)]
@@ -247,23 +270,23 @@ impl Session {
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.shared.lost.is_cancelled()
+        self.shared.lost.is_set()
     }
 
     /// Returns when the stream has broken.
     pub(crate) async fn lost(&self) {
-        self.shared.lost.cancelled().await;
+        self.shared.lost.wait().await;
     }
 
     /// Whether the server has asked the client to open another session. Open transactions may end
     /// in this one, but no new ones should begin.
     pub(crate) fn is_closing(&self) -> bool {
-        self.shared.closing.is_cancelled()
+        self.shared.closing.is_set()
     }
 
     /// Returns when the server asks the client to open another session.
     pub(crate) async fn closing(&self) {
-        self.shared.closing.cancelled().await;
+        self.shared.closing.wait().await;
     }
 
     /// How long the oldest unanswered operation has been waiting.
@@ -459,7 +482,7 @@ impl Shared {
     /// Passes a reply to the call that waits for it. A reply without a waiting call is dropped.
     fn dispatch(&self, reply: SessionReply) {
         let answer = match reply.reply {
-            Some(Reply::Closing(_)) => return self.closing.cancel(),
+            Some(Reply::Closing(_)) => return self.closing.set(),
             Some(Reply::Error(error)) => Err(Failure::Kv(KvError::from_proto(&error))),
             Some(reply) => Ok(reply),
             None => Err(Failure::Kv(KvError::internal(
@@ -502,7 +525,7 @@ impl Shared {
             state.lost.get_or_insert_with(|| why.clone());
             std::mem::take(&mut state.pending)
         };
-        self.lost.cancel();
+        self.lost.set();
         slots.close();
         for op in pending.into_values() {
             let failure = Err(Failure::Lost(why.clone()));

@@ -88,7 +88,7 @@ impl Session {
         let room = timeout_at(deadline, self.room.clone().acquire_many_owned(share(need.bytes)));
         let room = tokio::select! {
             biased;
-            () = self.shared.lost.cancelled() => None,
+            () = self.shared.lost.wait() => None,
             room = room => room.map_err(|_| Failure::NotSent)?.ok(),
         };
         Ok(Admitted {

@@ -61,6 +61,11 @@ impl Txn {
         if self.open.session.is_local() && !self.open.read_only {
             return Ok(Some((writes, checks)));
         }
+        // Boxed, so that a local commit does not carry the state of these calls while it waits.
+        Box::pin(self.send_all((writes, checks))).await.map(|()| None)
+    }
+
+    async fn send_all(&self, (writes, checks): Carried) -> Result<()> {
         for Write { key, value } in writes {
             match value {
                 Some(value) => self.put(key, value).await?,
@@ -70,7 +75,7 @@ impl Txn {
         for check in checks {
             self.send_check(check).await?;
         }
-        Ok(None)
+        Ok(())
     }
 
     /// The values of keys, with the snapshot that the answer states.

@@ -256,10 +256,11 @@ impl Connection {
                     let sent = channel.send_rows(portal, columns, formats, limit).await?;
                     pause(portal, sent, limit)
                 }
-                Execution::CopyIn(format) => (Progress::Used, Some(channel.copy_in(format).await?)),
-                Execution::CopyOut(format, portal) => {
-                    (Progress::Used, Some(channel.copy_out(format, portal).await?))
-                }
+                Execution::CopyIn(format) => (Progress::Used, Some(Box::pin(channel.copy_in(format)).await?)),
+                Execution::CopyOut(format, portal) => (
+                    Progress::Used,
+                    Some(Box::pin(channel.copy_out(format, portal)).await?),
+                ),
             })
         };
         if is_commit(&prepared.statement) {

@@ -10,9 +10,9 @@ use meridian_sql_ir::catalog::{is_current, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
 use meridian_sql_ir::plan::{Plan, TableScan};
 use meridian_sql_ir::pushdown::found_rows;
-use meridian_sql_ir::store::{Begin, KeyValue, ProgramScan, Scan, Store, Transaction};
+use meridian_sql_ir::store::{Begin, KeyValue, ProgramScan, ROW_STEPS, Scan, Store, Transaction};
 use meridian_sql_types::memory::{Held, size};
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{SqlError, SqlResult, interrupt};
 
 use crate::batches::{BATCH_BYTES, Fetch};
 use crate::counts::Reads;
@@ -121,6 +121,8 @@ impl RangeQuery {
                 Ok(Some(reader.rows))
             }
             Err(Stop::Declined) => {
+                // A cancellation says nothing about the plan, and must not start the query again.
+                interrupt::repeat_failure()?;
                 self.has_declined.store(true, Relaxed);
                 Ok(None)
             }
@@ -214,6 +216,7 @@ impl Reader<'_> {
 
     /// Takes a stored row or a covering entry. `None`: the query needs the executor.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        interrupt::spend(ROW_STEPS).ok()?;
         self.entries += 1;
         self.decoder.decode(key, value, &mut self.decoded).ok()?;
         if passes(self.scan.filter.as_ref(), &self.decoded, self.env).ok()? {

@@ -38,6 +38,8 @@
 //! | `monitoring` | the statistics that a statement has read; its signals and resets |
 //! | `versions` | features that need a raised cluster version |
 #![forbid(unsafe_code)]
+// The compiler descends through the nested futures of a write to prove them `Send`.
+#![recursion_limit = "256"]
 
 mod access;
 mod acting;

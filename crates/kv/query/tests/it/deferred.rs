@@ -12,8 +12,13 @@ use tonic::service::Routes;
 use crate::cluster::{Cluster, test_config};
 
 async fn connect(cluster: Cluster) -> (Cluster, Client) {
-    let cluster = cluster.with_version(ClusterVersion::LARGE_TRANSACTIONS);
     cluster.world.core().has_shortcut = true;
+    connect_as_is(cluster).await
+}
+
+/// A stream to storage keeps the shortcut that it was opened with.
+async fn connect_as_is(cluster: Cluster) -> (Cluster, Client) {
+    let cluster = cluster.with_version(ClusterVersion::LARGE_TRANSACTIONS);
     let mut routes = Routes::builder();
     cluster.started.service.register(&mut routes);
     let builder = Client::builder().sessions(1).changes_tables();
@@ -62,8 +67,7 @@ async fn a_deferred_transaction_commits_from_the_last_snapshot_that_it_has_read(
 
 #[tokio::test]
 async fn a_first_read_that_waits_begins_no_transaction_and_fixes_the_start() {
-    let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
-    cluster.world.core().has_shortcut = false;
+    let (cluster, client) = connect_as_is(Cluster::with_storage(&[KeyRange::all()]).await).await;
     let txn = client.begin_deferred(TxnOptions::default()).unwrap();
     let keys = [Bytes::from("a")];
     assert_eq!(txn.get_soon(&keys).await, Some(vec![None]));

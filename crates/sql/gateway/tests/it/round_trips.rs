@@ -28,6 +28,8 @@ struct Reads {
     calls: AtomicUsize,
     keys: AtomicUsize,
     transactions: AtomicUsize,
+    /// The transactions that may write, as the executor's do.
+    writable: AtomicUsize,
 }
 
 /// A store, transaction or scan whose reads are counted.
@@ -37,6 +39,7 @@ impl Store for Counting<ClientStore> {
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         let wrap = |txn| Box::new(Counting(txn, self.1.clone())) as Box<dyn Transaction>;
         self.1.transactions.fetch_add(1, Relaxed);
+        self.1.writable.fetch_add(usize::from(!begin.read_only), Relaxed);
         self.0.begin(begin).map_ok(wrap).boxed()
     }
     fn read(&self, keys: Vec<Bytes>, at: Option<u64>) -> BoxFuture<'_, SqlResult<Option<Found>>> {
@@ -228,6 +231,27 @@ async fn when_planned(database: &mut Database, text: &str) -> (usize, usize) {
         counts = (reads.calls.swap(0, Relaxed), reads.transactions.swap(0, Relaxed));
     }
     counts
+}
+
+#[tokio::test]
+async fn a_short_range_needs_only_a_snapshot() {
+    let mut database = Database::new();
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, n int);
+        INSERT INTO t SELECT i, i, i FROM generate_series(1, 600) i;
+        ANALYZE t";
+    database.run(setup).await;
+    for (text, needs_executor) in [
+        ("SELECT n FROM t WHERE id BETWEEN $1 AND $1 + 3", false),
+        ("SELECT n FROM t WHERE code BETWEEN $1 AND $1 + 3", false),
+        ("SELECT code FROM t WHERE code BETWEEN $1 AND $1 + 3", false),
+        ("SELECT min(n) FROM t WHERE id BETWEEN $1 AND $1 + 3", true),
+    ] {
+        database.reads.writable.store(0, Relaxed);
+        when_planned(&mut database, text).await;
+        // The first of the nine executions has no plan yet, so it always needs the executor.
+        let writable = database.reads.writable.load(Relaxed);
+        assert_eq!(writable >= 9, needs_executor, "{text}: {writable}");
+    }
 }
 
 #[tokio::test]

@@ -230,8 +230,7 @@ impl ExecutionContext {
     pub async fn buffered(&self, mut rows: Rows<'_>, env: &Env) -> SqlResult<Rows<'static>> {
         let mut all = Spool::new(self);
         while let Some(batch) = rows.try_next().await? {
-            batch.into_iter().try_for_each(|row| all.push(row, self, env))?;
-            self.flush_spilled().await?;
+            all.append(batch, self, env).await?;
         }
         Ok(all.rows())
     }

@@ -133,7 +133,7 @@ pub use rows::{Entry, add_labels, entries, rest_of_key, row_key};
 pub use rows::{decode, encode_value};
 pub use sequence::{PendingSequences, SequenceCall, SequenceCalls, SequenceState, Sequences};
 pub use signals::{Signal, Signals};
-pub use spill::KeySet;
+pub use spill::{KeySet, SharedRows, Spool};
 pub use spill::{TempFile, TempFiles, TempSpace};
 pub use triggers::TriggerCall;
 pub use write::{IndexGaps, Refit, RefitPass, Writer};

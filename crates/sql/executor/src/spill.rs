@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 pub use self::key_set::KeySet;
 pub(crate) use self::key_set::Probe;
-pub(crate) use self::spool::{SharedRows, Spool};
+pub use self::spool::{SharedRows, Spool};
 pub(crate) use self::tape::{Partitions, Tape, TapeWriter};
 use crate::ExecutionContext;
 use crate::batches::Batch;

@@ -10,7 +10,7 @@ use super::{Tape, TapeWriter};
 use crate::{ExecutionContext, Output, Rows, produce};
 
 /// The first rows in memory, and the others spilled to a tape.
-pub(crate) struct Spool {
+pub struct Spool {
     first: Vec<Row>,
     held: Held,
     rest: Option<Box<TapeWriter>>,
@@ -18,7 +18,8 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn new(run: &ExecutionContext) -> Self {
+    /// An empty one, in the memory of this statement.
+    pub fn new(run: &ExecutionContext) -> Self {
         Self {
             first: Vec::new(),
             held: run.memory.hold(),
@@ -43,6 +44,12 @@ impl Spool {
         }
     }
 
+    /// Appends rows, and writes those that are spilled.
+    pub async fn append(&mut self, rows: Vec<Row>, run: &ExecutionContext, env: &Env) -> SqlResult<()> {
+        rows.into_iter().try_for_each(|row| self.push(row, run, env))?;
+        run.flush_spilled().await
+    }
+
     /// Emits all rows.
     pub(crate) async fn send(mut self, out: &mut Output) -> SqlResult<()> {
         out.send_held(self.first, &mut self.held).await;
@@ -52,7 +59,8 @@ impl Spool {
         }
     }
 
-    pub(crate) async fn share(self) -> SqlResult<Arc<SharedRows>> {
+    /// Ends it, so that its rows can be read repeatedly.
+    pub async fn share(self) -> SqlResult<Arc<SharedRows>> {
         let rest = match self.rest {
             Some(tape) => Some(tape.finish().await?),
             None => None,
@@ -70,14 +78,15 @@ impl Spool {
 }
 
 /// The rows of a spool, which can be read any number of times.
-pub(crate) struct SharedRows {
+pub struct SharedRows {
     first: Vec<Row>,
     _held: Held,
     rest: Option<Arc<Tape>>,
 }
 
 impl SharedRows {
-    pub(crate) fn rows(self: Arc<Self>) -> Rows<'static> {
+    /// Reads them from the start.
+    pub fn rows(self: Arc<Self>) -> Rows<'static> {
         produce(move |mut out| async move {
             out.send_all(self.first.iter().cloned()).await;
             match self.rest.clone() {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_ir::plan::{Plan, WriteMode};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::{Refusal, state};
@@ -336,6 +336,7 @@ impl EngineSession {
             lines: Lines::default(),
             rows: Vec::new(),
             bytes: 0,
+            spool: None,
             held: (frame.run.memory.hold(), frame.run.memory.hold()),
             line: 0,
             count: 0,
@@ -364,11 +365,7 @@ impl EngineSession {
             return Ok(());
         };
         // Its routines would use the former storage, and a replay would not repeat their writes.
-        if copy
-            .plan
-            .main_modify()
-            .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
-        {
+        if copy.is_row_by_row() {
             copy.target = Some(target).filter(|_| !is_large);
             return Ok(());
         }
@@ -410,6 +407,9 @@ impl EngineSession {
                     .txn
                     .may_overflow(copy.rows.len() * indexes, copy.bytes * indexes);
         if is_large {
+            if (copy.has_triggers || copy.is_row_by_row()) && self.can_restart_copy() {
+                return Box::pin(self.copy.as_mut().ok_or_else(no_copy)?.spool_rows()).await;
+            }
             self.try_bulk_load(true).await?;
         }
         if !is_large && (!is_last || self.can_restart_copy()) {
@@ -426,18 +426,18 @@ impl EngineSession {
         self.copy.as_mut().ok_or_else(no_copy)?.write().await
     }
 
-    /// Whether the next rows of COPY wait for the remover of a duplicate. Routines would run twice,
-    /// and a large load should not pay for a second copy of its rows.
+    /// Whether the next rows of COPY wait for the remover of a duplicate. A large load should not
+    /// pay for a second copy of its rows.
     fn may_repeat_batch(&self) -> bool {
         let (Some(copy), Some(open)) = (&self.copy, &self.open) else {
             return false;
         };
         open.is_read_committed()
-            && !copy.has_triggers
             && !open.workspace.is_large()
-            && copy.plan.main_modify().is_some_and(|modify| {
-                modify.mode != WriteMode::RowByRow && open.is_open_to_others(modify.table.storage)
-            })
+            && copy
+                .plan
+                .main_modify()
+                .is_some_and(|modify| open.is_open_to_others(modify.table.storage))
     }
 
     /// Writes the rows that were read. `false`: a duplicate has changed, so they are unwritten

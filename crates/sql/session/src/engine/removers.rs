@@ -1,5 +1,5 @@
-//! Under READ COMMITTED, a long COPY and deferred checks wait for the remover of an obstacle, like
-//! other statements. But they cannot restart as a whole, so they repeat only what has failed.
+//! Under READ COMMITTED, a long plain COPY and deferred checks wait for the remover of an obstacle,
+//! like other statements. But they cannot restart as a whole, so they repeat only what has failed.
 
 use std::sync::Arc;
 

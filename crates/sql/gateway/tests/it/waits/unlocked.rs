@@ -1,5 +1,10 @@
 //! Rows that can be neither restarted nor replayed get a violation or commit, but no conflict.
 
+use std::cell::Cell;
+
+use bytes::Bytes;
+use futures::SinkExt;
+
 use super::removers::copy_until_commit;
 use super::script::Sessions;
 
@@ -139,4 +144,60 @@ async fn an_autocommit_copy_waits_for_its_parent_and_the_rows_of_its_trigger() {
     sessions.run(script).await;
     assert_eq!(copy_until_commit(&sessions, "child", rows(2, "2")).await, "2");
     sessions.run("a: SELECT n FROM t WHERE id = 1 => 2").await;
+}
+
+/// Row 1 of `t` counts the new rows of `child`, and row 3 the statements that add them.
+const COUNTERS: &str = "
+    a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET n = n + 1 WHERE id = 1; RETURN NEW; END'
+    a: CREATE FUNCTION g() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET n = n + 1 WHERE id = 3; RETURN NULL; END'
+    a: CREATE TRIGGER f AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION f()
+    a: CREATE TRIGGER g BEFORE INSERT ON child EXECUTE FUNCTION g()";
+
+#[tokio::test]
+async fn a_long_copy_restarts_with_its_triggers() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(COUNTERS).await;
+    for script in [
+        "a: BEGIN; UPDATE t SET n = 100 WHERE id = 1",
+        "a: DELETE FROM child WHERE id <> 900
+         a: BEGIN; DELETE FROM child
+         b: BEGIN; SET meridian.spill_rows = 300",
+    ] {
+        sessions.run(script).await;
+        let copied = copy_until_commit(&sessions, "child", rows(1_200, "2")).await;
+        assert_eq!(copied, "1200", "{script}");
+    }
+    let script = "
+        b: COMMIT
+        a: SELECT count(*) FROM child => 1200
+        a: SELECT n FROM t WHERE id = 1 => 2500
+        a: SELECT n FROM t WHERE id = 3 => 32";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_long_copy_ends_beside_a_steady_writer_of_its_counter() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(COUNTERS).await;
+    let [a, b] = ["a", "b"].map(|name| sessions.client(name));
+    let update = "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1; COMMIT";
+    let mut sink = Box::pin(b.copy_in("COPY child FROM STDIN").await.unwrap());
+    sink.send(Bytes::from(rows(1_200, "2"))).await.unwrap();
+    a.batch_execute(update).await.unwrap();
+    let has_ended = Cell::new(false);
+    let copy = async {
+        assert_eq!(sink.as_mut().finish().await.unwrap(), 1_200);
+        has_ended.set(true);
+    };
+    let write = async {
+        let mut updates = 1;
+        while !has_ended.get() {
+            a.batch_execute(update).await.unwrap();
+            updates += 1;
+        }
+        updates
+    };
+    let ((), updates) = tokio::join!(copy, write);
+    let check = format!("a: SELECT n - {updates} FROM t WHERE id = 1 => 1210");
+    sessions.run(&check).await;
 }

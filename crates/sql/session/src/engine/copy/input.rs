@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Buf;
-use meridian_sql_executor::ExecutionContext;
+use meridian_sql_executor::{ExecutionContext, Spool};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
-use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::plan::{Plan, WriteMode};
 use meridian_sql_parser::ast::{Expr, QualifiedName};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
@@ -50,6 +50,8 @@ pub(in crate::engine) struct CopyIn {
     /// The rows that are not written yet, and the size of their data.
     pub(super) rows: Vec<Row>,
     pub(super) bytes: usize,
+    /// The unwritten batches before `rows`, if it must be able to restart.
+    pub(super) spool: Option<Spool>,
     /// The memory of `buffer`, and that of `rows`.
     pub(super) held: (Held, Held),
     pub(super) line: u64,
@@ -79,6 +81,25 @@ impl CopyIn {
         }
         buffer.set(self.buffer.capacity())?;
         rows.add_rows(self.rows.get(known..).unwrap_or_default())
+    }
+
+    /// Whether its routines must see the rows one by one.
+    pub(super) fn is_row_by_row(&self) -> bool {
+        self.plan
+            .main_modify()
+            .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
+    }
+
+    /// Sets the rows that were read aside, until the data ends.
+    pub(super) async fn spool_rows(&mut self) -> SqlResult<()> {
+        let rows = std::mem::take(&mut self.rows);
+        self.bytes = 0;
+        self.held.1.clear();
+        // This only shows progress: each attempt counts from 0.
+        self.count += u64::from(!self.has_filter) * rows.len() as u64;
+        let (run, env) = (&self.frame.run, &self.frame.env);
+        let spool = self.spool.get_or_insert_with(|| Spool::new(run));
+        spool.append(rows, run, env).await
     }
 
     /// Writes the rows that were read.

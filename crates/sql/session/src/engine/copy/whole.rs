@@ -1,13 +1,35 @@
 //! Under READ COMMITTED, a COPY of less than one batch waits and restarts like an INSERT, because
-//! all its rows are still in memory.
+//! all its rows are still in memory. So does a longer one with triggers or routines, which may
+//! change any row: it spools its rows, and writes none before the data ends.
 
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use meridian_sql_executor::SharedRows;
 use meridian_sql_ir::catalog::Table;
+use meridian_sql_ir::expr::Row;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 
 use super::{CopyIn, no_copy};
 use crate::engine::client::EngineSession;
 use crate::engine::conflict_queue::has_ended_wait;
+
+impl CopyIn {
+    /// Writes the spooled rows, and then the last ones.
+    async fn write_all(&mut self, spooled: Option<Arc<SharedRows>>, last: Vec<Row>) -> SqlResult<()> {
+        self.count = 0;
+        self.frame.env.context.progress.update(|shown| shown.excluded = 0);
+        if let Some(mut batches) = spooled.map(SharedRows::rows) {
+            while let Some(batch) = batches.try_next().await? {
+                self.rows = batch;
+                self.write().await?;
+            }
+        }
+        self.rows = last;
+        self.write().await
+    }
+}
 
 impl EngineSession {
     /// Whether the running COPY is at that level, has written nothing, and is no bulk load.
@@ -20,12 +42,16 @@ impl EngineSession {
     pub(super) async fn copy_whole(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
         let held = copy.frame.run.transaction.held.clone();
         let (rows, mark) = (std::mem::take(&mut copy.rows), held.mark());
+        let spooled = match copy.spool.take() {
+            Some(spool) => Some(spool.share().await?),
+            None => None,
+        };
         // A restart drops the notices of its triggers, but must keep the warnings about the data.
         self.notices.extend(self.context.objects.take_notices());
         loop {
             let start = self.statement_start().await?;
-            (copy.rows, copy.count) = (rows.clone(), 0);
-            let result = self.attempt_copy(copy).await;
+            let written = copy.write_all(spooled.clone(), rows.clone()).await;
+            let result = self.end_copy_attempt(copy, written).await;
             let may_restart = !result.as_ref().is_err_and(has_ended_wait);
             let restarts = may_restart && self.restarts(start).await?;
             copy.frame.run.release_unreported().await?;
@@ -40,8 +66,8 @@ impl EngineSession {
         }
     }
 
-    async fn attempt_copy(&mut self, copy: &mut CopyIn) -> SqlResult<()> {
-        let mut result = copy.write().await;
+    /// Checks and locks the written rows, or waits for the remover of a violation's cause.
+    async fn end_copy_attempt(&mut self, copy: &CopyIn, mut result: SqlResult<()>) -> SqlResult<()> {
         if result.is_ok() {
             result = self.end_copied_rows(&copy.frame).await;
         }

@@ -208,7 +208,7 @@ impl Journal {
         })
     }
 
-    /// Takes the held entries and reads the others. Fails if a durable record is missing or replaced.
+    /// Takes held entries and reads the others. Fails if a durable record is missing or replaced.
     fn get(&self, stream: StreamId, wanted: &mut [Wanted]) -> Result<Vec<Entry>, String> {
         let locations: Vec<Location> = wanted
             .iter()

@@ -27,6 +27,7 @@ impl Ddl<'_> {
                         .detail("Only the columns of tables and views have comments."));
                 };
                 let id = names::column(object, &name.value)?.id;
+                self.lock_comment(oid);
                 self.change(oid, |object| {
                     if let Some(column) = object.column_mut(id) {
                         column.comment = text;
@@ -78,6 +79,7 @@ impl Ddl<'_> {
             }
             ObjectKind::Extension => {
                 let (schema, mut extension) = self.owned_extension(&name.name)?;
+                self.lock_part(schema, extension.oid);
                 extension.comment = text;
                 self.put_extension(schema, extension);
                 return Ok(());
@@ -95,6 +97,7 @@ impl Ddl<'_> {
                 }
             },
         };
+        self.lock_comment(oid);
         self.change(oid, |object| object.set_comment(text));
         Ok(())
     }

@@ -51,6 +51,7 @@ impl Ddl<'_> {
                 continue;
             };
             for owner in &owners {
+                self.lock_row(oid, format!("default {} {owner}", class.name()));
                 let mut acl = schema.default_acl(class, owner);
                 change.apply(&mut acl, owner, owner, asked)?;
                 if oid == PG_CATALOG {

@@ -167,6 +167,11 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         let (found, mut domain) = self.owned_domain(name)?;
         let (oid, mut validated) = (found.oid, None);
+        if matches!(action, DomainAction::Default(_))
+            || matches!(action, DomainAction::NotNull(not_null) if *not_null != domain.not_null)
+        {
+            self.lock_own_row(oid);
+        }
         match action {
             DomainAction::Default(None) => domain.default = None,
             DomainAction::Default(Some(value)) => {
@@ -227,7 +232,9 @@ impl Ddl<'_> {
         text: Option<String>,
     ) -> SqlResult<()> {
         let (found, mut domain) = self.owned_domain(domain)?;
-        check_named(&found, &mut domain, name)?.comment = text;
+        let check = check_named(&found, &mut domain, name)?;
+        check.comment = text;
+        self.lock_part(found.oid, check.oid);
         self.put_domain(found, domain);
         Ok(())
     }

@@ -257,6 +257,7 @@ impl Ddl<'_> {
             asked => asked?,
         };
         let new = self.changed_acl(protected, change, asked)?;
+        self.lock_own_row(oid);
         self.change(oid, |object| *object.acl_mut() = new);
         self.change_columns(oid, change)
     }

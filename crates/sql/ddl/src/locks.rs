@@ -4,13 +4,15 @@
 //! writers, which check that version.
 //! So is their order: the named relations come first, and then those that the change reaches.
 
+mod parts;
+
 use std::collections::BTreeMap;
 
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
-use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, Table};
+use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
@@ -84,13 +86,6 @@ impl Ddl<'_> {
         }
     }
 
-    /// Orders the statements that set the comment or the hints of one part of a relation. One that
-    /// finds its value set already must wait too, or an earlier, open change would win.
-    pub(super) fn lock_part(&self, relation: Oid, part: Oid) {
-        let locks = &self.run.transaction.locks;
-        locks.add_schema_locks([SchemaLock::Part(relation, part)]);
-    }
-
     fn add_locks(&self, order: &[Oid], modes: &BTreeMap<Oid, LockMode>) {
         let locks = &self.run.transaction.locks;
         for (relation, mode) in order.iter().filter_map(|relation| modes.get_key_value(relation)) {
@@ -104,36 +99,20 @@ impl Ddl<'_> {
     /// These locks order the changes that neither a relation's lock orders nor a merge joins.
     fn add_descriptor_locks(&self, statement: &ast::Ddl, modes: &BTreeMap<Oid, LockMode>) {
         let locks = &self.run.transaction.locks;
-        // A REVOKE that finds nothing to revoke must still wait for an open GRANT.
-        let sets_privileges = matches!(
-            statement,
-            ast::Ddl::Grant(_)
-                | ast::Ddl::Role(_)
-                | ast::Ddl::DropOwned { .. }
-                | ast::Ddl::ReassignOwned { .. }
-        );
-        let changed = self.before.differing(&self.catalog);
-        for view in changed.filter(|old| old.as_view().is_some()) {
-            let mode = match self.catalog.object(view.oid()) {
-                Some(new) if !sets_privileges && !is_replaced(view, new) => LockMode::ForKeyShare,
-                _ => LockMode::ForNoKeyUpdate,
-            };
-            locks.add_schema_locks([SchemaLock::Descriptor(view.oid(), mode)]);
-        }
-        for table in self.before.differing_tables(&self.catalog) {
-            let is_ordered = modes
-                .get(&table.oid)
-                .is_some_and(|mode| *mode >= ShareUpdateExclusive);
-            let mergeable = self.catalog.table(table.oid).filter(|new| {
-                (new.storage, new.schema, &new.owner) == (table.storage, table.schema, &table.owner)
-                    && (is_ordered || table.is_relabelled_as(new))
+        for old in self.before.differing(&self.catalog) {
+            let oid = old.oid();
+            let is_ordered = modes.get(&oid).is_some_and(|mode| *mode >= ShareUpdateExclusive);
+            let mergeable = self.catalog.object(oid).filter(|new| {
+                let tables = old.as_table().zip(new.as_table());
+                is_ordered || tables.is_none_or(|(old, new)| old.is_relabelled_as(new))
             });
-            let mode = match mergeable {
-                Some(new) if sets_privileges || changes_class_row(table, new) => LockMode::ForNoKeyUpdate,
-                Some(_) => LockMode::ForKeyShare,
-                None => LockMode::ForUpdate,
-            };
-            locks.add_schema_locks([SchemaLock::Descriptor(table.oid, mode)]);
+            if let Some(new) = mergeable {
+                self.lock_changed_parts(statement, old, new);
+            }
+            if old.lock_id().is_some() {
+                let mode = mergeable.map_or(LockMode::ForUpdate, |_| LockMode::ForKeyShare);
+                locks.add_schema_locks([SchemaLock::Descriptor(oid, mode)]);
+            }
         }
     }
 
@@ -281,14 +260,6 @@ fn is_replaced(old: &Object, new: &Object) -> bool {
         || old.schema() != new.schema()
         || old.owner() != new.owner()
         || old.columns().map(shape).ne(new.columns().map(shape))
-}
-
-/// Whether PostgreSQL would update the table's row of `pg_class`, for which a GRANT waits.
-fn changes_class_row(old: &Table, new: &Table) -> bool {
-    (&old.name, old.next_column, &old.options) != (&new.name, new.next_column, &new.options)
-        || old.checks.len() != new.checks.len()
-        || old.row_security.is_enabled != new.row_security.is_enabled
-        || old.row_security.is_forced != new.row_security.is_forced
 }
 
 /// The same foreign key in another version of the catalog.

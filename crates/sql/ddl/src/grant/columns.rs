@@ -88,6 +88,10 @@ impl Ddl<'_> {
             let new = changed(&object, column, |acl| {
                 change.apply(acl, object.owner(), &by, allowed)
             })?;
+            // PostgreSQL writes any list that exists, even if it stays as it is.
+            if !column.acl.is_empty() {
+                self.lock_column(oid, column);
+            }
             self.change(oid, |object| {
                 if let Some(column) = object.column_mut(column.id) {
                     column.acl = new;

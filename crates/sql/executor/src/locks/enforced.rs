@@ -89,15 +89,18 @@ pub struct TableUse {
 }
 
 /// A lock that a schema change needs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum SchemaLock {
     /// On a table or view.
     Relation(Oid, LockMode),
     /// On the descriptor of a table or view, as on a row of `pg_class`. Changes that a merge joins
-    /// take FOR KEY SHARE, or FOR NO KEY UPDATE if a GRANT must wait for them.
+    /// take FOR KEY SHARE.
     Descriptor(Oid, LockMode),
-    /// On an index, constraint, trigger or policy: the OID of its relation, and its own.
+    /// On an index, constraint, trigger or policy: the OID of its object, and its own. The
+    /// object's OID as the part stands for its name, owner and privileges.
     Part(Oid, Oid),
+    /// On a part of an object that has no OID, such as a column or a comment.
+    Row(Oid, String),
     /// On a sequence with a new generation. Only READ COMMITTED takes it.
     Sequence(Oid),
 }

@@ -554,6 +554,12 @@ pub fn name_turn(storage: u32, name: &str) -> Bytes {
     turn_for(storage, b'n', name.as_bytes())
 }
 
+/// The same for what PostgreSQL keeps in a catalog row of its own, such as a column or a comment.
+/// It lies under the OID of its object, so it outlasts a table's storage.
+pub fn row_turn(object: Oid, row: &str) -> Bytes {
+    turn_for(object.0, b'r', row.as_bytes())
+}
+
 /// The lock that reserves an id for an index that is not committed yet. Nobody waits for it.
 pub fn index_reservation(storage: u32, id: u32) -> meridian_types::Lock {
     meridian_types::Lock {

@@ -17,7 +17,9 @@
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
+mod fields;
 mod needs;
+mod objects;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -27,7 +29,8 @@ use std::sync::Arc;
 
 use meridian_sql_types::Oid;
 
-use self::needs::{needs, still_serves};
+use self::needs::{needs, passes_domain_change, still_serves};
+use self::objects::{combine, is_defined_alike};
 use super::owned::Owned;
 use super::terms::Term;
 use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Table};
@@ -111,39 +114,9 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
     all
 }
 
-/// Whether two versions of an object differ at most in privileges, or in the labels of a table.
-fn is_defined_alike(old: &Object, new: &Object) -> bool {
-    match old.as_table().zip(new.as_table()) {
-        Some((old, new)) => old.is_relabelled_as(new),
-        None => with_grants_of(old, new) == *new,
-    }
-}
-
-/// An object with the privileges of another version of it.
-fn with_grants_of(object: &Object, granted: &Object) -> Object {
-    let mut object = object.clone();
-    object.acl_mut().clone_from(granted.acl());
-    for column in granted.columns() {
-        if let Some(own) = object.column_mut(column.id) {
-            own.acl.clone_from(&column.acl);
-        }
-    }
-    object
-}
-
-/// The table or view with both changes, if they commute. Those of a view do if one changes only
-/// its privileges, and the other neither these nor its owner.
-fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<Object> {
-    if base.as_view().is_none() {
-        return tables::combine(base.as_table()?, ours.as_table()?, theirs.as_table()?).map(Object::Table);
-    }
-    let regrant = |altered: &Object, granted: &Object| {
-        let commutes = is_defined_alike(base, granted)
-            && altered.owner() == base.owner()
-            && with_grants_of(altered, base) == *altered;
-        commutes.then(|| with_grants_of(altered, granted))
-    };
-    regrant(ours, theirs).or_else(|| regrant(theirs, ours))
+fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
+    let mut seen = BTreeSet::new();
+    items.all(|item| seen.insert(item))
 }
 
 /// The changes that lead from `base` to `catalog`.
@@ -196,7 +169,7 @@ impl<'a> Side<'a> {
     }
 
     /// Whether the objects that this side has stored still have what they need after the other.
-    fn survives(&self, other: &Side<'_>, mentioned: Mentioned<'_>) -> bool {
+    fn survives(&self, other: &Side<'_>, mentioned: Mentioned<'_>, combines: bool) -> bool {
         // Binding definitions is the expensive part, and new objects break nothing.
         if other.changed.iter().all(|oid| self.base.object(*oid).is_none()) {
             return true;
@@ -204,7 +177,10 @@ impl<'a> Side<'a> {
         self.redefined().all(|object| {
             let needed = needs(self.catalog, object, mentioned);
             let mut affected = needed.intersection(&other.changed);
-            affected.all(|oid| still_serves(object, *oid, self.base, other.catalog))
+            affected.all(|oid| {
+                still_serves(object, *oid, self.base, other.catalog)
+                    || combines && passes_domain_change(object, *oid, self.base, other.catalog)
+            })
         })
     }
 
@@ -238,18 +214,17 @@ impl<'a> Side<'a> {
 
 /// `theirs` with the changes from `base` to `ours`, if they commute. Its version is the next one,
 /// and the objects that `ours` has not touched are shared with `theirs`.
-/// `combines_tables`: both may have changed a table or view, which the caller stores again.
+/// `combines`: both may have changed one object, which the caller stores again.
 pub fn merge(
     base: &Catalog,
     ours: &Arc<Catalog>,
     theirs: &Arc<Catalog>,
     mentioned: Mentioned<'_>,
-    combines_tables: bool,
+    combines: bool,
 ) -> Option<Catalog> {
     let (covered, still_covered) = (&base.overlay.covered, &ours.overlay.covered);
     // A change from before the overlay has none of its privileges, so it can be combined.
-    let is_mixed =
-        |oid: &Oid| covered.contains_key(oid) && !(combines_tables && still_covered.contains_key(oid));
+    let is_mixed = |oid: &Oid| covered.contains_key(oid) && !(combines && still_covered.contains_key(oid));
     let stored = [base, ours].map(Catalog::without_overlay);
     let base = stored[0].as_deref().unwrap_or(base);
     let ours = stored[1].as_ref().unwrap_or(ours);
@@ -257,7 +232,7 @@ pub fn merge(
     let own = Side::new(base, ours, Arc::ptr_eq);
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
     let has_changed_database = ours.database != base.database;
-    let commutes = (combines_tables || own.changed.is_disjoint(&other.changed))
+    let commutes = (combines || own.changed.is_disjoint(&other.changed))
         && !own.changed.iter().any(is_mixed)
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
@@ -265,8 +240,8 @@ pub fn merge(
         && !own.lacks_defaults(&other)
         && !own.lacks_publications(&other)
         && !other.lacks_publications(&own)
-        && own.survives(&other, mentioned)
-        && other.survives(&own, mentioned);
+        && own.survives(&other, mentioned, combines)
+        && other.survives(&own, mentioned, combines);
     if !commutes {
         return None;
     }
@@ -279,11 +254,17 @@ pub fn merge(
     for oid in &own.changed {
         match ours.object(*oid) {
             _ if other.changed.contains(oid) => {
-                merged.insert(combine(
-                    base.object(*oid)?,
-                    ours.object(*oid)?,
-                    theirs.object(*oid)?,
-                )?);
+                let altered = ours.object(*oid)?;
+                let combined = combine(base.object(*oid)?, altered, theirs.object(*oid)?)?;
+                // Theirs may have granted to a role that ours has removed from the object.
+                if ours
+                    .surveys
+                    .iter()
+                    .any(|survey| survey.includes(&combined) && !survey.includes(altered))
+                {
+                    return None;
+                }
+                merged.insert(combined);
             }
             // A schema is told the owner of the database, which may have changed.
             Some(object) => merged.insert((**object).clone()),

@@ -23,15 +23,15 @@ impl TransactionState {
         }
         self.compare_definitions(latest);
         self.scope.locks.require_refit();
-        let combines_tables = self.is_read_committed();
+        let combines = self.is_read_committed();
         let fits = self.replace_catalogs(|own| match own.version == before.version {
             true => Some(latest.clone()),
-            false => catalog::merge(&before, own, latest, &mentioned, combines_tables).map(Arc::new),
+            false => catalog::merge(&before, own, latest, &mentioned, combines).map(Arc::new),
         });
-        if let Some(now) = self.workspace.snapshot().filter(|_| fits && combines_tables) {
-            for oid in self.changed_relations() {
+        if let Some(now) = self.workspace.snapshot().filter(|_| fits && combines) {
+            for oid in self.changed_objects() {
                 self.workspace.set_floor(keys::descriptor(oid), now);
-                self.merged_relations.insert(oid);
+                self.merged_objects.insert(oid);
             }
         }
         fits
@@ -41,22 +41,21 @@ impl TransactionState {
     pub(super) fn may_merge_descriptor(&self, key: &Bytes) -> bool {
         self.is_read_committed()
             && self
-                .changed_relations()
+                .changed_objects()
                 .into_iter()
                 .any(|oid| *key == keys::descriptor(oid))
     }
 
-    /// The committed tables and views that it has altered or dropped.
-    fn changed_relations(&self) -> Vec<Oid> {
+    /// The committed objects that it has altered or dropped.
+    fn changed_objects(&self) -> Vec<Oid> {
         let changed = self.before.differing(&self.catalog);
-        let relations = changed.filter(|old| old.lock_id().is_some());
-        relations.map(|old| old.oid()).collect()
+        changed.map(|old| old.oid()).collect()
     }
 
     /// Replaces the descriptors that its statements have written before a merge.
-    async fn store_merged_relations(&self) -> SqlResult<()> {
+    async fn store_merged_objects(&self) -> SqlResult<()> {
         let mut changed = self.catalog.differences(&self.before);
-        changed.retain(|oid| self.merged_relations.contains(oid));
+        changed.retain(|oid| self.merged_objects.contains(oid));
         for oid in changed {
             let Some(object) = self.catalog.object(oid) else {
                 continue;
@@ -93,7 +92,7 @@ impl TransactionState {
     /// Tells other nodes what the transaction has changed. These writes belong to one attempt to
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
-        self.store_merged_relations().await?;
+        self.store_merged_objects().await?;
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.

@@ -98,13 +98,18 @@ impl TransactionState {
     fn schema_locks(&self, noted: Vec<SchemaLock>) -> Vec<Lock> {
         let described = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Descriptor(oid, _) => Some(*oid),
-            SchemaLock::Relation(..) | SchemaLock::Part(..) | SchemaLock::Sequence(_) => None,
+            SchemaLock::Relation(..)
+            | SchemaLock::Part(..)
+            | SchemaLock::Row(..)
+            | SchemaLock::Sequence(_) => None,
         });
         let changed: BTreeSet<_> = described.collect();
         let mut locks = Vec::new();
         for lock in noted {
-            if let SchemaLock::Part(relation, part) = lock {
-                locks.extend(self.part_turn(relation, part));
+            match &lock {
+                SchemaLock::Part(object, part) => locks.extend(self.part_turn(*object, *part)),
+                SchemaLock::Row(object, row) => locks.extend(self.row_turn(*object, row)),
+                _ => {}
             }
             let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock else {
                 continue;
@@ -114,15 +119,13 @@ impl TransactionState {
             };
             if mode == LockMode::Share && changed.contains(&oid) {
                 if self.may_change_under_share(storage) {
-                    locks.push(lock_on(keys::change_turn(storage), self.turn_mode(oid)));
+                    locks.extend(
+                        self.turn_mode(oid)
+                            .map(|mode| lock_on(keys::change_turn(storage), mode)),
+                    );
                 } else {
                     mode = LockMode::ShareRowExclusive;
                 }
-            }
-            // On the descriptor itself, this mode would hold up the commits of its sharers (R24).
-            if mode == LockMode::ForNoKeyUpdate {
-                locks.push(lock_on(keys::part_turn(storage, oid), LockMode::ForUpdate));
-                mode = LockMode::ForKeyShare;
             }
             if mode == LockMode::ForKeyShare {
                 locks.extend(self.index_turns(oid));
@@ -164,12 +167,15 @@ impl TransactionState {
         let noted = self.scope.locks.take_schema_locks();
         let sequences = self.shared_sequences(&noted);
         // It may hold a descriptor already, beside the transaction that it is about to wait for.
-        let mut watched = Vec::new();
-        for lock in &noted {
-            if let SchemaLock::Descriptor(oid, _) = lock {
-                watched.push(KeyRange::point(Key(keys::descriptor(*oid))));
-            }
-        }
+        let described = noted.iter().filter_map(|lock| match lock {
+            SchemaLock::Descriptor(oid, _) => Some(*oid),
+            SchemaLock::Part(oid, _) | SchemaLock::Row(oid, _) => self.with_turns(*oid).map(|_| *oid),
+            SchemaLock::Relation(..) | SchemaLock::Sequence(_) => None,
+        });
+        let mut watched: Vec<_> = BTreeSet::from_iter(described)
+            .into_iter()
+            .map(|oid| KeyRange::point(Key(keys::descriptor(oid))))
+            .collect();
         let mut locks = self.schema_locks(noted);
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
@@ -232,7 +238,10 @@ impl TransactionState {
     fn shared_sequences(&self, noted: &[SchemaLock]) -> Vec<Oid> {
         let committed = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Sequence(oid) => self.before.sequence(*oid),
-            SchemaLock::Relation(..) | SchemaLock::Part(..) | SchemaLock::Descriptor(..) => None,
+            SchemaLock::Relation(..)
+            | SchemaLock::Part(..)
+            | SchemaLock::Row(..)
+            | SchemaLock::Descriptor(..) => None,
         });
         let shared = committed.filter(|sequence| !self.before.is_temporary_schema(sequence.schema));
         shared.map(|sequence| sequence.oid).collect()

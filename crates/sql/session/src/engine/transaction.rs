@@ -80,8 +80,8 @@ pub(super) struct TransactionState {
     pub(super) origins: Mutex<Origins>,
     pub(super) redo: Redo,
     pub(super) refined: Refined,
-    /// Its changed tables and views whose descriptors may have taken up the changes of others.
-    pub(super) merged_relations: BTreeSet<Oid>,
+    /// Its changed objects whose descriptors may have taken up the changes of others.
+    pub(super) merged_objects: BTreeSet<Oid>,
     pub(super) concurrency: Concurrency,
     /// It has left a snapshot without reaching the next, because a statement was cancelled.
     pub(super) is_refreshing: bool,
@@ -235,7 +235,7 @@ impl Engine {
             origins: Mutex::default(),
             redo: Redo::Allowed,
             refined: Refined::default(),
-            merged_relations: BTreeSet::new(),
+            merged_objects: BTreeSet::new(),
             concurrency: Concurrency::Optimistic,
             is_refreshing: false,
             has_fresh_snapshot: begin.at.is_none(),

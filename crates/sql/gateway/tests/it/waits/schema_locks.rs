@@ -354,3 +354,117 @@ async fn a_restarted_routine_keeps_the_id_of_its_index() {
         c: SELECT count(*) FROM pg_indexes WHERE tablename = 't' => 5";
     read_committed(script).await;
 }
+
+/// Runs two changes side by side, and commits them in both orders without a replay.
+async fn pass_each_other(setup: &str, cases: &[(&str, &str, &str)]) {
+    let mut sessions = Sessions::read_committed().await;
+    for (one, other, has_both) in cases {
+        for (first, second) in [("a", "b"), ("b", "a")] {
+            let script = format!(
+                "
+                c: CREATE SCHEMA s; {setup}
+                a: BEGIN; SAVEPOINT s; ROLLBACK TO s; {one}
+                b: BEGIN; SAVEPOINT s; ROLLBACK TO s; {other}
+                {first}: COMMIT
+                {second}: COMMIT
+                c: SELECT 1 WHERE {has_both} => 1
+                c: DROP SCHEMA s CASCADE"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_grant_for_a_column_passes_changes_of_the_rest() {
+    let setup = "CREATE TABLE s.x AS SELECT 1 a, 2 b; GRANT SELECT (b) ON s.x TO PUBLIC";
+    let may = |column| format!("has_column_privilege('public', 's.x', '{column}', 'SELECT')");
+    let only_a = format!("{} AND NOT {}", may("a"), may("b"));
+    let emptied = format!("{} AND NOT EXISTS (TABLE s.x)", may("a"));
+    let extended = format!("{} AND NOT {}", may("a"), may("c"));
+    let grant = "GRANT SELECT (a) ON s.x TO PUBLIC";
+    let cases = [
+        (grant, "REVOKE SELECT (b) ON s.x FROM PUBLIC", only_a.as_str()),
+        (grant, "REVOKE ALL ON s.x FROM PUBLIC", only_a.as_str()),
+        (grant, "TRUNCATE s.x", emptied.as_str()),
+        (grant, "ALTER TABLE s.x ADD c int", extended.as_str()),
+    ];
+    pass_each_other(setup, &cases).await;
+}
+
+#[tokio::test]
+async fn changes_of_a_domain_pass_each_other_and_new_indexes() {
+    let setup = "CREATE DOMAIN s.d AS int; CREATE TABLE s.x (v s.d); INSERT INTO s.x VALUES (1)";
+    let add = "ALTER DOMAIN s.d ADD CONSTRAINT low CHECK (VALUE > 0)";
+    let checks = "(SELECT count(*) FROM pg_constraint WHERE contypid = 's.d'::regtype)";
+    let two = format!("{checks} = 2");
+    let required = format!("{checks} = 1 AND (SELECT typnotnull FROM pg_type WHERE typname = 'd')");
+    let indexed = format!("{checks} = 1 AND to_regclass('s.i') IS NOT NULL");
+    let cases = [
+        (add, "ALTER DOMAIN s.d ADD CHECK (VALUE < 9)", two.as_str()),
+        (add, "ALTER DOMAIN s.d SET NOT NULL", required.as_str()),
+        (add, "CREATE INDEX i ON s.x (v)", indexed.as_str()),
+    ];
+    pass_each_other(setup, &cases).await;
+}
+
+#[tokio::test]
+async fn changes_of_different_catalog_rows_pass_each_other() {
+    let setup = "CREATE SEQUENCE s.q; CREATE TYPE s.e AS ENUM ('a'); CREATE VIEW s.v AS SELECT 1 a; \
+        CREATE FUNCTION s.f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; \
+        CREATE TRIGGER g INSTEAD OF INSERT ON s.v FOR EACH ROW EXECUTE FUNCTION s.f()";
+    let cases = [
+        (
+            "COMMENT ON VIEW s.v IS 'x'",
+            "COMMENT ON TRIGGER g ON s.v IS 'x'",
+            "(SELECT count(*) FROM pg_description WHERE description = 'x') = 2",
+        ),
+        (
+            "COMMENT ON SEQUENCE s.q IS 'x'",
+            "GRANT USAGE ON s.q TO PUBLIC",
+            "obj_description('s.q'::regclass, 'pg_class') = 'x' AND has_sequence_privilege('public', 's.q', 'USAGE')",
+        ),
+        (
+            "COMMENT ON FUNCTION s.f() IS 'x'",
+            "ALTER FUNCTION s.f() COST 7",
+            "(SELECT procost = 7 AND obj_description(oid, 'pg_proc') = 'x' FROM pg_proc WHERE proname = 'f')",
+        ),
+        (
+            "ALTER TYPE s.e ADD VALUE 'b'",
+            "ALTER TYPE s.e RENAME TO r",
+            "'b'::s.r > 'a'",
+        ),
+        (
+            "ALTER DEFAULT PRIVILEGES IN SCHEMA s GRANT SELECT ON TABLES TO PUBLIC",
+            "ALTER DEFAULT PRIVILEGES IN SCHEMA s GRANT USAGE ON SEQUENCES TO PUBLIC",
+            "(SELECT count(*) FROM pg_default_acl) = 2",
+        ),
+    ];
+    pass_each_other(setup, &cases).await;
+}
+
+#[tokio::test]
+async fn changes_of_one_catalog_row_wait_for_each_other() {
+    let mut script =
+        "a: CREATE DOMAIN d AS int; CREATE TYPE e AS ENUM (); GRANT UPDATE (n) ON t TO PUBLIC".to_owned();
+    for (one, other) in [
+        (
+            "GRANT SELECT (n) ON t TO PUBLIC",
+            "REVOKE SELECT ON t FROM PUBLIC",
+        ),
+        ("GRANT SELECT (n) ON t TO PUBLIC", "ALTER TABLE t DROP n"),
+        (
+            "GRANT CREATE ON SCHEMA public TO PUBLIC",
+            "REVOKE CREATE ON SCHEMA public FROM PUBLIC",
+        ),
+        ("ALTER DOMAIN d SET DEFAULT 1", "ALTER DOMAIN d DROP DEFAULT"),
+        (
+            "ALTER DOMAIN d ADD CHECK (VALUE > 0)",
+            "ALTER DOMAIN d ADD CHECK (VALUE < 9)",
+        ),
+        ("ALTER TYPE e ADD VALUE 'a'", "ALTER TYPE e ADD VALUE 'b'"),
+    ] {
+        script += &format!("\na: BEGIN; {one}\nb: {other} => waits\na: ROLLBACK\nb resumes");
+    }
+    read_committed(&script).await;
+}

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use meridian_sql_types::Oid;
 
-use super::Mentioned;
-use crate::catalog::{Catalog, Column, Index, Object, Table};
+use super::{Mentioned, is_defined_alike};
+use crate::catalog::{Catalog, Column, DomainCheck, Index, Object, Table};
 
 /// The other objects of its catalog that an object needs, and their schemas, because stored
 /// definitions have qualified names.
@@ -68,9 +68,41 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
         }
         (Object::Sequence(old), Object::Sequence(new)) => old.owned_by == new.owned_by,
         (Object::Enum(old), Object::Enum(new)) => old.labels.iter().all(|label| new.labels.contains(label)),
-        (Object::Type(old), Object::Type(new)) => old.definition == new.definition,
+        (Object::Type(one), Object::Type(other)) => {
+            one.definition == other.definition || is_defined_alike(old, new)
+        }
         _ => false,
     }
+}
+
+/// Whether `needed` is a domain whose change from `base` to `altered` has missed no value of
+/// `dependent`. ALTER DOMAIN validates only the columns that it knows.
+pub(super) fn passes_domain_change(
+    dependent: &Object,
+    needed: Oid,
+    base: &Catalog,
+    altered: &Catalog,
+) -> bool {
+    let [Some((old_name, old)), Some((new_name, new))] = [base, altered].map(|catalog| {
+        let found = catalog.object(needed)?.as_type()?;
+        Some(((found.schema, &found.name), found.as_domain()?))
+    }) else {
+        return false;
+    };
+    let is_known = |check: &DomainCheck| {
+        old.checks
+            .iter()
+            .any(|known| known.oid == check.oid && known.is_unchecked == check.is_unchecked)
+    };
+    let is_as_lenient = (old.not_null || !new.not_null) && new.checks.iter().all(is_known);
+    let has_known_values = match base.object(dependent.oid()) {
+        Some(known) => {
+            known.lock_id() == dependent.lock_id()
+                && known.columns().map(shape).eq(dependent.columns().map(shape))
+        }
+        None => dependent.as_table().is_none(),
+    };
+    old_name == new_name && (is_as_lenient || has_known_values)
 }
 
 fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {

@@ -5,10 +5,9 @@
 //! commute with every change that keeps what they label. New indexes commute with other changes of
 //! the secondary indexes, if their ids differ.
 
-use std::collections::BTreeSet;
-
 use meridian_sql_types::Oid;
 
+use super::{are_distinct, fields};
 use crate::acl::Acl;
 use crate::catalog::{Index, PartComment, Table};
 
@@ -36,79 +35,22 @@ impl Table {
 
 /// The table with both changes, if they commute.
 pub(super) fn combine(base: &Table, ours: &Table, theirs: &Table) -> Option<Table> {
-    // The names of indexes were found free in one schema, and privileges were granted by one owner.
-    if ours.schema != theirs.schema || ours.owner != theirs.owner {
-        return None;
-    }
-    if base.is_relabelled_as(theirs) {
-        apply(base, theirs, ours)
-    } else if base.is_relabelled_as(ours) {
-        apply(base, ours, theirs)
-    } else {
-        let has_same_rows = without_parts(base) == without_parts(theirs)
-            && base.primary().map(unlabelled) == theirs.primary().map(unlabelled);
-        apply(base, ours, theirs).filter(|_| has_same_rows && base.is_extended_by(ours))
-    }
-}
-
-/// `onto` with the labels and indexes that `from` has got since `base`.
-fn apply(base: &Table, from: &Table, onto: &Table) -> Option<Table> {
-    let mut table = onto.clone();
-    set(&mut table.acl, &base.acl, &from.acl)?;
-    for (old, new) in base.columns.iter().zip(&from.columns) {
-        // A dropped column takes its privileges along.
-        if let Some(column) = table.columns.iter_mut().find(|column| column.id == old.id) {
-            set(&mut column.acl, &old.acl, &new.acl)?;
-        }
-    }
-    for ((oid, old), (_, new)) in inline_comments(base).zip(inline_comments(from)) {
-        if let Some((_, comment)) = inline_comments_mut(&mut table).find(|(known, _)| *known == oid) {
-            set(comment, old, new)?;
-        }
-    }
-    for (old, new) in base.indexes.iter().zip(&from.indexes) {
-        if old == new {
-            continue;
-        }
-        let index = table.indexes.iter_mut().find(|index| index.oid == old.oid)?;
-        set(&mut index.name, &old.name, &new.name)?;
-        set(&mut index.options, &old.options, &new.options)?;
-        for (key, (old, new)) in index.columns.iter_mut().zip(old.columns.iter().zip(&new.columns)) {
-            set(
-                &mut key.statistics_target,
-                &old.statistics_target,
-                &new.statistics_target,
-            )?;
-        }
-    }
-    table.indexes.extend(base.added_indexes(from).cloned());
-    table.next_index = table.next_index.max(from.next_index);
-    let comments = &mut table.part_comments;
-    comments.retain(|comment| comments_only_in(base, from).all(|removed| removed != comment));
-    comments.extend(comments_only_in(from, base).cloned());
+    let has_same_rows = without_parts(base) == without_parts(theirs)
+        && base.primary().map(unlabelled) == theirs.primary().map(unlabelled);
+    let commutes = base.is_relabelled_as(theirs)
+        || base.is_relabelled_as(ours)
+        || has_same_rows && base.is_extended_by(ours);
+    // Both may have raised the counter.
+    let next_index = ours.next_index.max(theirs.next_index);
+    let [base, ours, theirs] = [base, ours, theirs].map(|table| Table {
+        next_index,
+        ..table.clone()
+    });
+    let table = fields::merge(&base, &ours, &theirs).filter(|_| commutes)?;
     let is_valid = are_distinct(table.indexes.iter().map(|index| index.id))
         && are_distinct(table.constraints().map(|(name, _)| name))
-        && are_distinct(
-            table
-                .part_comments
-                .iter()
-                .map(|comment| (comment.oid, comment.is_constraint)),
-        )
-        && comments_only_in(from, base).all(|comment| has_part(&table, comment.oid));
+        && comments_only_in(&table, &base).all(|comment| has_part(&table, comment.oid));
     is_valid.then_some(table)
-}
-
-/// Repeats a change from `old` to `new`. `None`: the label has been changed too.
-fn set<T: Clone + PartialEq>(label: &mut T, old: &T, new: &T) -> Option<()> {
-    match old == new {
-        true => Some(()),
-        false => (*label == *old).then(|| label.clone_from(new)),
-    }
-}
-
-fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
-    let mut seen = BTreeSet::new();
-    items.all(|item| seen.insert(item))
 }
 
 fn index_in(table: &Table, oid: Oid) -> Option<&Index> {
@@ -120,12 +62,6 @@ fn has_part(table: &Table, oid: Oid) -> bool {
 }
 
 /// The comments that triggers and policies hold themselves.
-fn inline_comments(table: &Table) -> impl Iterator<Item = (Oid, &Option<String>)> {
-    let triggers = table.triggers.iter().map(|it| (it.oid, &it.comment));
-    let policies = table.row_security.policies.iter();
-    triggers.chain(policies.map(|it| (it.oid, &it.comment)))
-}
-
 fn inline_comments_mut(table: &mut Table) -> impl Iterator<Item = (Oid, &mut Option<String>)> {
     let triggers = table.triggers.iter_mut().map(|it| (it.oid, &mut it.comment));
     let policies = table.row_security.policies.iter_mut();

@@ -1,3 +1,5 @@
+use meridian_sql_types::random::Random;
+
 use super::*;
 use crate::acl::{Acl, DefaultGrant, Granted, Privilege};
 use crate::catalog::{
@@ -408,4 +410,87 @@ fn a_new_table_never_misses_a_concurrent_publication() {
         let adopted = created_since(&base, &[], &latest, &|_, _| Vec::new());
         assert_eq!(adopted.len(), usize::from(commutes));
     }
+}
+
+fn set_grant(acl: &mut Acl, value: u32) {
+    let entry = Granted::new(
+        &format!("u{value}"),
+        "ann",
+        [Privilege::Select].into_iter().collect(),
+    );
+    // This also revokes the former entry.
+    *acl = Acl(vec![entry]);
+}
+
+/// Each gives another field a value that it has never had. The last is only for tables.
+const EDITS: [fn(&mut Object, u32); 5] = [
+    |object, value| set_grant(object.acl_mut(), value),
+    |object, value| match object {
+        Object::Table(table) => set_grant(&mut table.columns[0].acl, value),
+        _ => object.set_comment(Some(value.to_string())),
+    },
+    |object, value| object.set_name(format!("n{value}")),
+    |object, value| match object {
+        Object::Enum(found) => found.labels.push((value.into(), value.to_string())),
+        Object::Table(table) => set_grant(&mut table.columns[1].acl, value),
+        _ => unreachable!(),
+    },
+    |object, value| {
+        if let Object::Table(table) = object {
+            table.indexes[0].name = format!("i{value}");
+        }
+    },
+];
+
+#[test]
+fn random_changes_merge_like_a_serial_order_unless_they_share_a_field() {
+    // An object, an edit, and its value.
+    type Step = (Oid, usize, u32);
+    let run = |start: &Catalog, steps: &[Step]| {
+        let mut catalog = start.clone();
+        for &(oid, edit, value) in steps {
+            alter(&mut catalog, oid, |object| EDITS[edit](object, value));
+        }
+        Arc::new(catalog)
+    };
+    for seed in 0..500 {
+        let random = Random::new(seed, |_| {});
+        let below = |bound: usize| (random.fraction() * bound as f64) as usize;
+        let [earlier, ours, theirs] = [0..3, 3..5, 5..8].map(|values| {
+            let step = |value: u32| {
+                let (oid, edits) = [(PARENT, 5), (MOOD, 4)][below(2)];
+                (oid, below(edits), value)
+            };
+            values.map(step).collect::<Vec<Step>>()
+        });
+        let base = run(&changed(&base(), add_column), &earlier);
+        let committed = reloaded(&run(&base, &theirs));
+        let found = merge(&base, &run(&base, &ours), &committed, &|_, _| Vec::new(), true);
+        let collides = ours
+            .iter()
+            .any(|own| theirs.iter().any(|other| (own.0, own.1) == (other.0, other.1)));
+        assert_eq!(found.is_none(), collides, "seed {seed}");
+        if let Some(found) = found {
+            let serial = run(&committed, &ours);
+            assert!(found.objects().eq(serial.objects()), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_new_owner_takes_over_a_concurrent_grant_only_for_a_column() {
+    let base = base();
+    let give: Change = |catalog| alter(catalog, PARENT, |object| object.set_owner("eve".to_owned()));
+    let given = changed(&base, give);
+    let column = changed(&base, |catalog| {
+        alter(catalog, PARENT, |object| EDITS[1](object, 1))
+    });
+    let whole = changed(&base, |catalog| {
+        alter(catalog, PARENT, |object| EDITS[0](object, 1))
+    });
+    for (ours, theirs) in [(&given, &column), (&column, &given)] {
+        let found = merge(&base, ours, theirs, &|_, _| Vec::new(), true).expect("commutes");
+        assert_eq!(found.table(PARENT), changed(&column, give).table(PARENT));
+    }
+    assert!(merge(&base, &whole, &given, &|_, _| Vec::new(), true).is_none());
 }

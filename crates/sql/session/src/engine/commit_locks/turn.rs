@@ -6,34 +6,44 @@
 //! deadlock.
 
 use meridian_sql_executor::{HeldLocks, Waiting, lock_on};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{Object, keys};
 use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
-use crate::engine::lock_table::lock_target;
 use crate::engine::transaction::TransactionState;
 
 impl TransactionState {
-    /// The transactions that only add indexes to a table share its turn.
-    pub(super) fn turn_mode(&self, table: Oid) -> LockMode {
+    /// The transactions that only add indexes to a table share its turn. One that leaves the table
+    /// as it is, like ALTER DOMAIN, needs none.
+    pub(super) fn turn_mode(&self, table: Oid) -> Option<LockMode> {
         match self.before.table(table).zip(self.catalog.table(table)) {
-            Some((old, new))
-                if old.indexes.len() < new.indexes.len()
-                    && old.is_extended_by(new)
-                    && self.before.has_same_types(&self.catalog, old) =>
-            {
-                LockMode::ForKeyShare
-            }
-            _ => LockMode::ForUpdate,
+            Some((old, new)) if old.is_relabelled_as(new) => None,
+            Some((old, new)) if old.is_extended_by(new) => Some(LockMode::ForKeyShare),
+            _ => Some(LockMode::ForUpdate),
         }
     }
 
-    /// The turn for a part of a relation. A new part needs none: it has another OID in each run of
+    /// The committed object, if the changes of its parts take turns. Outside READ COMMITTED, only
+    /// tables and views are locked.
+    pub(super) fn with_turns(&self, oid: Oid) -> Option<&Object> {
+        let object: &Object = self.before.object(oid)?;
+        let is_shared = !self.before.is_temporary_schema(object.schema());
+        (is_shared && (self.is_read_committed() || object.lock_id().is_some())).then_some(object)
+    }
+
+    /// The turn for a part of an object. A new part needs none: it has another OID in each run of
     /// its statement, and nobody else knows it.
-    pub(super) fn part_turn(&self, relation: Oid, part: Oid) -> Option<Lock> {
-        let (storage, _) = lock_target(&self.before, relation)?;
-        let is_committed = self.before.object(relation)?.numbers().contains(&part.0);
+    pub(super) fn part_turn(&self, oid: Oid, part: Oid) -> Option<Lock> {
+        let object = self.with_turns(oid)?;
+        let storage = object.lock_id().unwrap_or(oid.0);
+        let is_committed = object.numbers().contains(&part.0);
         is_committed.then(|| lock_on(keys::part_turn(storage, part), LockMode::ForUpdate))
+    }
+
+    /// The turn for a part without an OID.
+    pub(super) fn row_turn(&self, oid: Oid, row: &str) -> Option<Lock> {
+        self.with_turns(oid)
+            .map(|_| lock_on(keys::row_turn(oid, row), LockMode::ForUpdate))
     }
 
     /// The turns for the indexes of a table that it has altered or dropped, and for new names.

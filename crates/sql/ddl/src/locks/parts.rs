@@ -68,6 +68,9 @@ impl Ddl<'_> {
                 .iter()
                 .for_each(|index| self.lock_part(oid, index.oid));
         }
+        if old.as_type().is_some() && old.all_columns() != new.all_columns() {
+            self.lock_row(oid, "attributes".to_owned());
+        }
         if let Some((old, new)) = old.as_type().zip(new.as_type()) {
             self.lock_checks(old, new);
             self.lock_checks(new, old);

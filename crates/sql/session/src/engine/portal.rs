@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_executor::{BATCH_BYTES, ExecutionContext, Rows, produce};
+use meridian_sql_executor::{BATCH_BYTES, ExecutionContext, Rows, Spool, produce};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory, size};
 use meridian_sql_types::session::{Batch, Execution, Portal};
@@ -41,6 +42,8 @@ pub(super) struct OpenPortal {
     pub(super) held: Option<Held>,
     /// Whether a read computes one more row than it returns, to find the end early.
     pub(super) looks_ahead: bool,
+    /// Whether `rows` come from a temporary file, and so need no snapshot.
+    pub(super) is_spooled: bool,
 }
 
 impl OpenPortal {
@@ -57,6 +60,7 @@ impl OpenPortal {
             failure: None,
             held: None,
             looks_ahead: true,
+            is_spooled: false,
         }
     }
 
@@ -71,7 +75,36 @@ impl OpenPortal {
 
     /// Whether it may still read from the snapshot of its statement.
     pub(super) fn is_reading(&self) -> bool {
-        self.command == Command::Select && self.run.is_some() && !self.has_ended && self.failure.is_none()
+        self.command == Command::Select
+            && self.run.is_some()
+            && !self.has_ended
+            && !self.is_spooled
+            && self.failure.is_none()
+    }
+
+    /// Computes its remaining rows into a temporary file. An error follows the rows before it.
+    pub(super) async fn spool(&mut self, env: &Env) {
+        let Some(run) = self.run.clone().filter(|_| self.is_reading()) else {
+            return;
+        };
+        let mut source = std::mem::replace(&mut self.rows, stream::empty().boxed());
+        let spooled = async move {
+            let (mut spool, mut failure) = (Spool::new(&run), None);
+            while failure.is_none()
+                && let Some(batch) = source.next().await
+            {
+                match batch {
+                    Ok(rows) => spool.append(rows, &run, env).await?,
+                    Err(error) => failure = Some(Err(error)),
+                }
+            }
+            let rows = spool.share().await?.rows();
+            SqlResult::Ok(rows.chain(stream::iter(failure)).boxed())
+        };
+        match spooled.await {
+            Ok(rows) => (self.rows, self.is_spooled) = (rows, true),
+            Err(error) => self.failure = Some(error),
+        }
     }
 
     /// Takes at most `limit` rows; with 0, any number.
@@ -262,6 +295,18 @@ impl EngineSession {
         }
         self.reading = None;
         Box::pin(self.read_cursors_ahead(room, is_write)).await;
+    }
+
+    /// Frees the snapshot from the results that are too large to prefetch.
+    pub(super) async fn spool_portals(&mut self) {
+        let Some(open) = &self.open else { return };
+        let env = Env::new(self.context.clone(), open.catalog.clone());
+        for (number, portal) in &mut self.portals {
+            self.reading = Some(Portal(*number));
+            portal.spool(&env).await;
+        }
+        self.reading = None;
+        self.spool_cursors(&env).await;
     }
 
     /// Reads rows for the client, which gets their text one at a time.

@@ -148,11 +148,11 @@ impl EngineSession {
     /// Comes after it. Returns whether it was outdated, and must run again in the snapshot that the
     /// transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
-        let is_reading = self.any_portal(|_, portal| portal.is_reading());
+        let keeps_snapshot = start.0.is_none() && self.any_portal(|_, portal| portal.is_reading());
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
-        let outdated = open.scope.held.take_outdated().filter(|_| !is_reading);
+        let outdated = open.scope.held.take_outdated().filter(|_| !keeps_snapshot);
         outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
         let Some((mark, catalog, undo)) = start.0 else {
             let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?.is_ok();
@@ -172,6 +172,9 @@ impl EngineSession {
         open.release(&mark)?;
         if outdated.is_some() {
             self.contention.restarts();
+            if self.any_portal(|_, portal| portal.is_reading()) {
+                Box::pin(self.spool_portals()).await;
+            }
             Box::pin(self.refresh()).await?;
         }
         Ok(outdated.is_some())

@@ -410,3 +410,22 @@ async fn a_repeated_write_follows_a_schema_change_of_another_node() {
     let row = sessions.client("a").query_one(&insert, &[&19_i32]).await.unwrap();
     assert_eq!(row.get::<_, &str>(0), "new");
 }
+
+#[tokio::test]
+async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
+    let mut sessions = Sessions::by_default().await;
+    sessions
+        .run("a: ALTER ROLE ALL SET meridian.user_memory_limit = '32MB'")
+        .await;
+    sessions.reconnect().await;
+    let script = "
+        a: SET meridian.read_committed = on; SET work_mem = '64kB'
+        a: CREATE VIEW wide AS SELECT g, repeat(md5(g::text), 32 * (g < 40000)::int) FROM generate_series(1, 40000) g
+        a: BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
+        a: UPDATE t SET n = 0 WHERE id = 2
+        b: UPDATE t SET n = 11 WHERE id = 1
+        a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 12
+        a: MOVE 39999 c; FETCH ALL c => 40000|
+        a: COMMIT";
+    sessions.run(script).await;
+}

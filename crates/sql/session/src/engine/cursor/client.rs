@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Catalog;
-use meridian_sql_ir::expr::{Expr, eval_all};
+use meridian_sql_ir::expr::{Env, Expr, eval_all};
 use meridian_sql_parser::ast::{self, Direction};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, Execution, Prepared};
@@ -189,6 +189,17 @@ impl EngineSession {
                     portal.ready.clear();
                     portal.failure = Some(error);
                 }
+            }
+            *query.rows.lock() = rows;
+        }
+    }
+
+    /// The part of [`Self::spool_portals`] for cursors.
+    pub(in crate::engine) async fn spool_cursors(&mut self, env: &Env) {
+        for (_, query) in self.streaming_cursors() {
+            let mut rows = query.rows.lock().take();
+            if let Some(Source::Portal(portal, _)) = rows.as_mut().map(|rows| &mut rows.source) {
+                portal.spool(env).await;
             }
             *query.rows.lock() = rows;
         }

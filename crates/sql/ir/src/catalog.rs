@@ -64,7 +64,7 @@ pub use load::{
     store, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
-pub use merge::{Mentioned, Survey, created_since, merge};
+pub use merge::{Mentioned, ObjectLocks, Survey, created_since, merge};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use overlay::NewPrivileges;
 pub use policy::{Policy, PolicyCommand, RowSecurity};

@@ -101,6 +101,7 @@ impl EngineSession {
         may_build: bool,
     ) -> SqlResult<(Frame, Done)> {
         let (mut earlier, mut may_be_old) = (Effects::default(), self.open.is_some());
+        let engine = self.engine.clone();
         self.transaction().await?;
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
@@ -126,7 +127,7 @@ impl EngineSession {
                 }
             };
             if open.is_read_committed() {
-                open.lock_changed_tables(&frame.env.context, is_concurrent(&prepared.statement))
+                open.lock_changed_tables(&engine, &frame.env, is_concurrent(&prepared.statement))
                     .await?;
                 self.lock_writes(&frame).await?;
             }

@@ -196,3 +196,38 @@ async fn a_violation_waits_for_the_holder_of_its_table() {
         sessions.run(&script).await;
     }
 }
+
+/// ROLLBACK TO rules out a replay, which would hide a conflict. PostgreSQL waits too, but reports a
+/// name that was taken meanwhile as 23505.
+#[tokio::test]
+async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
+    let mut sessions = Sessions::by_default().await;
+    let setup = "
+        a: SET meridian.read_committed = on; CREATE SCHEMA s; CREATE SCHEMA gone
+        b: SET meridian.read_committed = on; CREATE TYPE e AS ENUM ('a'); CREATE SEQUENCE q";
+    sessions.run(setup).await;
+    let twice = |change| (change, change, "");
+    for (first, second, answer) in [
+        twice("CREATE TABLE IF NOT EXISTS x (a int)"),
+        twice("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'"),
+        twice("DROP FUNCTION IF EXISTS f()"),
+        ("ALTER TYPE e ADD VALUE 'b'", "DROP TYPE e", ""),
+        twice("DROP SEQUENCE IF EXISTS q"),
+        ("CREATE TABLE y (a int)", "CREATE SEQUENCE y", "error 42P07"),
+        ("CREATE VIEW v AS TABLE x", "DROP TABLE x", "error 2BP01"),
+        ("CREATE VIEW w AS TABLE y", "ALTER TABLE y RENAME a TO b", ""),
+        ("DROP TABLE x CASCADE", "CREATE VIEW u AS TABLE x", "error 42P01"),
+        ("CREATE TABLE s.x (a int)", "DROP SCHEMA s CASCADE", ""),
+        ("DROP SCHEMA gone", "CREATE TABLE gone.x (a int)", "error 3F000"),
+    ] {
+        let script = format!(
+            "
+            a: BEGIN; SAVEPOINT s; ROLLBACK TO s; {first}
+            b: BEGIN; SAVEPOINT s; ROLLBACK TO s; {second} => waits
+            a: COMMIT
+            b resumes => {answer}
+            b: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+}

@@ -1,0 +1,86 @@
+//! The locks on names, objects and dependencies that order the changes which do not commute.
+//! They only decide who waits: if one is lost, [`merge`](super::merge) still finds the conflict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_types::Oid;
+use meridian_types::LockMode;
+
+use super::needs::needs;
+use super::{Claim, Mentioned, Side};
+use crate::catalog::{Catalog, Object, PG_CATALOG, keys};
+
+/// What a statement locks besides the tables and views that it changes.
+#[derive(Default)]
+pub struct ObjectLocks {
+    /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, EXCLUSIVE on what it renames,
+    /// and ACCESS EXCLUSIVE on what it drops. Stored definitions name their dependencies.
+    pub modes: BTreeMap<Oid, LockMode>,
+    /// The keys of the names that it takes.
+    pub names: BTreeSet<Bytes>,
+}
+
+impl ObjectLocks {
+    /// Those of the statement that has turned `before` into `after`. Temporary objects need none.
+    pub fn of(before: &Arc<Catalog>, after: &Arc<Catalog>, mentioned: Mentioned<'_>) -> Self {
+        let mut side = Side::new(before, after, Arc::ptr_eq);
+        side.changed
+            .retain(|oid| !is_temporary(before, *oid) && !is_temporary(after, *oid));
+        let mut locks = Self {
+            names: side.new_claims().iter().filter_map(name_key).collect(),
+            ..Self::default()
+        };
+        for new in side.redefined() {
+            let known = before
+                .object(new.oid())
+                .map(|old| needs(before, old, mentioned))
+                .unwrap_or_default();
+            for oid in needs(after, new, mentioned) {
+                if oid != PG_CATALOG && !known.contains(&oid) {
+                    locks.modes.insert(oid, LockMode::RowShare);
+                }
+            }
+        }
+        let changed = side.changed.iter().filter_map(|oid| before.object(*oid));
+        for old in changed.filter(|old| old.lock_id().is_none()) {
+            if let Some(mode) = mode_of_change(old, after) {
+                let known = locks.modes.entry(old.oid()).or_insert(mode);
+                *known = mode.max(*known);
+            }
+        }
+        locks
+    }
+}
+
+fn is_temporary(catalog: &Catalog, oid: Oid) -> bool {
+    catalog.object(oid).is_some_and(|object| {
+        catalog.is_temporary_schema(object.as_schema().map_or(object.schema(), |schema| schema.oid))
+    })
+}
+
+fn mode_of_change(old: &Object, after: &Catalog) -> Option<LockMode> {
+    let generation = |object: &Object| object.as_sequence().map(|sequence| sequence.generation);
+    match after.object(old.oid()).map(Arc::as_ref) {
+        None => Some(LockMode::AccessExclusive),
+        Some(new) if (old.name(), old.schema()) != (new.name(), new.schema()) => Some(LockMode::Exclusive),
+        // A new generation waits for the sequence's users first, who may drop it meanwhile.
+        Some(new) if generation(old) != generation(new) => None,
+        Some(_) => Some(LockMode::AccessShare),
+    }
+}
+
+fn name_key(claim: &Claim<'_>) -> Option<Bytes> {
+    Some(match claim {
+        Claim::Schema(name) => keys::object_name(b's', name, &[]),
+        Claim::Extension(name) => keys::object_name(b'e', name, &[]),
+        Claim::Name(schema, name) => keys::object_name(b'n', name, &[*schema]),
+        Claim::Routine(schema, name, inputs) => keys::object_name(
+            b'r',
+            name,
+            &[std::slice::from_ref(schema), inputs.as_slice()].concat(),
+        ),
+        Claim::Number(_) => return None,
+    })
+}

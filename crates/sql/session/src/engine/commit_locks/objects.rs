@@ -1,0 +1,95 @@
+//! READ COMMITTED: adds the [`ObjectLocks`] of a schema change to the request for its tables.
+//!
+//! No commit writes the key of a name or dependency, so the request watches the catalog's guard.
+//! Unrelated changes write that too, and must not make a long statement run again.
+
+use std::sync::Arc;
+
+use meridian_sql_executor::{Waiting, lock_on, table_lock};
+use meridian_sql_ir::catalog::{self, Catalog, ObjectLocks, keys};
+use meridian_sql_ir::store::Begin;
+use meridian_sql_types::SqlResult;
+use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
+
+use super::{follows_table, sequence_turn};
+use crate::engine::Engine;
+use crate::engine::catalog_merge::mentioned;
+use crate::engine::transaction::TransactionState;
+
+impl TransactionState {
+    /// Adds the locks for its changes since `earlier`. As in PostgreSQL, schemas precede tables.
+    pub(super) fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
+        let objects = ObjectLocks::of(earlier, &self.catalog, &mentioned);
+        let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
+        let mut schemas = Vec::new();
+        for (oid, mode) in objects.modes {
+            let Some(object) = self.before.object(oid) else {
+                continue;
+            };
+            match object
+                .lock_id()
+                .map(|storage| table_lock(storage, LockMode::AccessShare))
+            {
+                Some(lock) if tables.iter().any(|known| known.key == lock.key) => {}
+                Some(lock) => tables.push(lock),
+                None if object.as_schema().is_some() => schemas.push(lock_on(keys::dependency(oid), mode)),
+                None => last.push(lock_on(keys::dependency(oid), mode)),
+            }
+            if mode == LockMode::AccessExclusive && object.as_sequence().is_some() {
+                last.push(sequence_turn(oid));
+            }
+        }
+        for name in objects.names {
+            last.push(lock_on(name, LockMode::ForUpdate));
+        }
+        [schemas, tables, last].concat()
+    }
+
+    /// [`Self::take_with_index_ids`], whose grant is also newer than the snapshot if the schema
+    /// changes of others do not commute with its own.
+    pub(super) async fn take_watching_catalog(
+        &self,
+        engine: &Engine,
+        mut locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        is_concurrent: bool,
+    ) -> SqlResult<Option<Grant>> {
+        let mut with_guard = watched.clone();
+        with_guard.push(KeyRange::point(Key(keys::catalog_guard())));
+        let grant = self
+            .take_with_index_ids(locks.clone(), with_guard, waiting, is_concurrent)
+            .await?;
+        let newest = grant.as_ref().map(|grant| grant.newest.0);
+        if newest <= self.locking_snapshot() {
+            return Ok(grant);
+        }
+        let begin = Begin {
+            min_start: newest,
+            ..Begin::only_reading()
+        };
+        let now = engine.store.begin(begin).await?;
+        let latest = engine.load_catalog(&*now, &self.before).await;
+        now.rollback().await;
+        let latest = latest?;
+        if latest.version == self.before.version
+            || catalog::merge(&self.before, &self.catalog, &latest, &mentioned, true).is_none()
+        {
+            return Ok(grant);
+        }
+        // The guard may hide a write of the other keys, so the owners are asked without it.
+        locks.sort();
+        locks.dedup();
+        let wanted = locks.len();
+        let wait = LockWait::Never {
+            wanted,
+            unchanged_since: None,
+        };
+        let exact = self
+            .scope
+            .held
+            .take(locks, watched, Waiting { wait, ..waiting })
+            .await?;
+        Ok(exact.filter(|exact| exact.taken.len() == wanted).or(grant))
+    }
+}

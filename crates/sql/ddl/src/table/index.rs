@@ -62,11 +62,7 @@ impl Ddl<'_> {
         if name.is_some() && self.exists(table.schema, &index.name, *if_not_exists)? {
             return Ok(());
         }
-        // An earlier run of the statement may have found that another transaction has the next id.
-        let held = &self.run.transaction.held;
-        let reserved = (table.next_index..table.next_index + keys::RESERVABLE_IDS)
-            .find(|id| held.has(&keys::index_reservation(table.storage, *id)));
-        table.next_index = reserved.unwrap_or(table.next_index);
+        self.skip_to_reserved_id(&mut table);
         let first = table.indexes.len();
         self.attach_index(&mut table, index).await?;
         match is_async {
@@ -75,6 +71,14 @@ impl Ddl<'_> {
         }
         self.put_table(table);
         Ok(())
+    }
+
+    /// An earlier run of the statement may have found that another transaction has the next id.
+    pub(super) fn skip_to_reserved_id(&self, table: &mut Table) {
+        let held = &self.run.transaction.held;
+        let reserved = (table.next_index..table.next_index + keys::RESERVABLE_IDS)
+            .find(|id| held.has(&keys::index_reservation(table.storage, *id)));
+        table.next_index = reserved.unwrap_or(table.next_index);
     }
 
     pub(super) fn index_column(

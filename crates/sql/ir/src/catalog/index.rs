@@ -138,6 +138,21 @@ impl Index {
         }
     }
 
+    /// The index after a rebuild: with the id and the entry format of `built`.
+    #[must_use]
+    pub fn with_entries_of(&self, built: &Self) -> Self {
+        let mut index = Self {
+            id: built.id,
+            stores_included: built.stores_included,
+            passes_collations: built.passes_collations,
+            ..self.clone()
+        };
+        for (column, built) in index.columns.iter_mut().zip(&built.columns) {
+            column.form.clone_from(&built.form);
+        }
+        index
+    }
+
     /// The ids of the columns that the values of its entries hold.
     pub fn stored_columns(&self) -> &[u32] {
         if self.stores_included { &self.included } else { &[] }

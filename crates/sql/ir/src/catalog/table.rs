@@ -193,12 +193,8 @@ impl Table {
             .retain(|comment| comment.is_constraint || comment.oid != index);
         match self.indexes.iter_mut().find(|known| known.id == replaced) {
             Some(old) => {
-                old.stores_included = new.stores_included;
-                old.passes_collations = new.passes_collations;
-                for (column, built) in old.columns.iter_mut().zip(new.columns) {
-                    column.form = built.form;
-                }
-                Some(std::mem::replace(&mut old.id, new.id))
+                *old = old.with_entries_of(&new);
+                Some(replaced)
             }
             // It was dropped meanwhile.
             None => Some(new.id),

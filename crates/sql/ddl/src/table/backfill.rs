@@ -186,7 +186,8 @@ impl Ddl<'_> {
         })
     }
 
-    async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
+    /// Writes the entries of the indexes from `first` on.
+    pub(super) async fn add_entries(&self, table: &Table, first: usize) -> SqlResult<()> {
         let mut loader = self.index_loader(table, first)?;
         let scan = loader.scan();
         let mut rows = self.run.scan(&scan, self.env(), true);

@@ -242,7 +242,7 @@ fn has_options(key: &IndexColumn) -> bool {
     *key != bare
 }
 
-fn next_index_id(table: &mut Table) -> u32 {
+pub(super) fn next_index_id(table: &mut Table) -> u32 {
     table.next_index += 1;
     table.next_index - 1
 }

@@ -1,4 +1,4 @@
-//! REINDEX: rebuilds indexes online.
+//! REINDEX: rebuilds indexes, online unless it is part of a larger transaction.
 //!
 //! A new index is built beside the old one, as for CREATE INDEX. When it is complete, the old one
 //! takes over its entries, and keeps its name, OID and constraint. The index that holds the rows
@@ -13,6 +13,7 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
 use super::hints::check_tablespace;
+use super::keys::next_index_id;
 use super::names;
 use crate::Ddl;
 
@@ -135,7 +136,10 @@ impl Ddl<'_> {
             ));
         }
         let mut table = old.clone();
-        if self.may_build && !moves_rows {
+        // Without large transactions, only new storage takes any number of entries.
+        if moves_rows || !self.may_build && !self.run.may_write_large() {
+            self.rewrite(&old, &mut table, &NewValues::new()).await?;
+        } else if self.may_build {
             for index in wanted {
                 let replacement = Index {
                     name: names::generate(&index.name, "", "ccnew", &|name| self.has_relation(&table, name)),
@@ -147,14 +151,35 @@ impl Ddl<'_> {
                     is_replica_identity: false,
                     ..index.clone()
                 };
+                self.skip_to_reserved_id(&mut table);
                 self.attach_index(&mut table, replacement).await?;
             }
             self.schedule_builds(&mut table, old.indexes.len()).await?;
         } else {
-            // It belongs to its transaction.
-            self.rewrite(&old, &mut table, &NewValues::new()).await?;
+            self.replace_entries(&mut table, &wanted).await?;
         }
         self.put_table(table);
         Ok(())
+    }
+
+    /// Gives secondary indexes new ids, and writes their entries within the transaction.
+    async fn replace_entries(&self, table: &mut Table, wanted: &[&Index]) -> SqlResult<()> {
+        let mut loaded = table.clone();
+        loaded.indexes.retain(|index| !wanted.contains(&index));
+        let first = loaded.indexes.len();
+        for old in wanted {
+            self.delete_index(table, old.id).await?;
+            self.skip_to_reserved_id(table);
+            let mut new = Index {
+                id: next_index_id(table),
+                ..(*old).clone()
+            };
+            self.choose_format(table, &mut new, false)?;
+            if let Some(index) = table.indexes.iter_mut().find(|index| index.oid == new.oid) {
+                index.clone_from(&new);
+            }
+            loaded.indexes.push(new);
+        }
+        self.add_entries(&loaded, first).await
     }
 }

@@ -120,3 +120,23 @@ async fn a_cancelled_build_does_not_wait_for_writers() {
         a: SELECT id FROM large WHERE n < 0 ORDER BY n => -4 -3 -2 -1";
     sessions.run(script).await;
 }
+
+#[tokio::test]
+async fn a_reindex_in_a_block_holds_up_writers_but_no_weak_lock_or_grant() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        b: BEGIN; LOCK t IN ROW SHARE MODE
+        a: BEGIN; UPDATE t SET u = 9 WHERE id = 1
+        a: REINDEX TABLE t
+        b: COMMIT
+        b: BEGIN; LOCK t IN ACCESS SHARE MODE; COMMIT
+        b: GRANT SELECT ON t TO PUBLIC
+        a: UPDATE t SET u = 8 WHERE u = 2
+        c: INSERT INTO t VALUES (5, 50, 9) => waits
+        a: COMMIT
+        c resumes => error 23505
+        b: SELECT id FROM t WHERE u > 0 ORDER BY u => 3 4 2 1
+        b: SELECT has_table_privilege('public', 't', 'SELECT') => t";
+    sessions.run(script).await;
+    sessions.verify().await;
+}

@@ -18,6 +18,8 @@
 //! Locks only keep the builder from starving: it queues for a row on which it loses again and
 //! again, and for the table before it changes the descriptor. If a lock on the table refuses a
 //! step, the next one tries to take SHARE, with which it passes the other holders of that mode.
+//! Writers treat a new non-unique index alike before and after its completion, so that step leaves
+//! the table's version alone and does not lock them out.
 //!
 //! Any process can continue a job, because its position is never committed before the entries.
 //! Two builders of one index conflict in the job, so one of them gives way.

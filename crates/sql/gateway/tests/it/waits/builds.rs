@@ -3,25 +3,47 @@
 use super::script::{Sessions, eventually};
 use crate::nodes::answer;
 
-/// `a` builds an index, and waits with its last step for the open transaction of `c`.
-async fn waiting_builder() -> Sessions {
+/// `a` starts a build, and `c` begins to write after its first step.
+async fn builder_and_writer(build: &str) -> Sessions {
     let mut sessions = Sessions::by_default().await;
-    let script = "
-        a: CREATE TABLE large (id int PRIMARY KEY, n int)
+    let script = format!(
+        "
+        a: CREATE TABLE large (id int PRIMARY KEY, n int); CREATE INDEX by_n ON large (n)
         a: INSERT INTO large SELECT n, n FROM generate_series(1, 5000) n
         a: SET meridian.read_committed = on
         b: SET meridian.read_committed = on
         c: SET meridian.read_committed = on
         b: BEGIN; INSERT INTO large VALUES (-1, -1)
-        a: CREATE INDEX by_n ON large (n) => waits
+        a: {build} => waits
         c: BEGIN
         c: INSERT INTO large VALUES (-2, -2) => waits
         b: COMMIT
-        c resumes";
-    sessions.run(script).await;
+        c resumes"
+    );
+    sessions.run(&script).await;
+    sessions
+}
+
+/// `a` rebuilds an index, and waits with its last step for the open transaction of `c`.
+async fn waiting_builder() -> Sessions {
+    let sessions = builder_and_writer("REINDEX INDEX by_n").await;
     let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     eventually(sessions.client("b"), waits, "1").await;
     sessions
+}
+
+#[tokio::test]
+async fn a_non_unique_index_is_completed_beside_an_open_writer() {
+    let mut sessions = builder_and_writer("CREATE INDEX doubled ON large ((n * 2))").await;
+    let script = "
+        a resumes
+        a: SELECT indisvalid FROM pg_index WHERE indexrelid = 'doubled'::regclass => t
+        c: UPDATE large SET n = -7 WHERE n * 2 = 14
+        c: SELECT id FROM large WHERE n * 2 = -4 => -2
+        c: COMMIT
+        b: SELECT id FROM large WHERE n * 2 < 0 ORDER BY n * 2 => 7 -2 -1";
+    sessions.run(script).await;
+    sessions.verify().await;
 }
 
 #[tokio::test]
@@ -33,7 +55,7 @@ async fn later_writers_pass_the_waiting_last_step() {
         c: COMMIT
         b: COMMIT
         a resumes
-        a: SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass => t
+        a: SELECT bool_and(indisvalid) FROM pg_index WHERE indrelid = 'large'::regclass => t
         a: SELECT id FROM large WHERE n < 2 ORDER BY n => -3 -2 -1 1";
     waiting_builder().await.run(script).await;
 }
@@ -114,7 +136,7 @@ async fn a_cancelled_build_does_not_wait_for_writers() {
     sessions.cancel("a").await;
     let script = "
         a resumes => error 57014
-        a: SELECT to_regclass('by_n') => NULL
+        a: SELECT to_regclass('by_n_ccnew') => NULL
         b: INSERT INTO large VALUES (-3, -3)
         c: INSERT INTO large VALUES (-4, -4); COMMIT
         a: SELECT id FROM large WHERE n < 0 ORDER BY n => -4 -3 -2 -1";

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_executor::{Tenure, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::{Refusal, state};
@@ -96,7 +97,9 @@ impl Engine {
                 if let Some(runner) = work.runner.get() {
                     runner.note_waiting();
                 }
-                open.lock_for_change(&[storage]).await?;
+                if open.workspace.has_written_version(storage) || !try_beside_writers(&open, storage).await? {
+                    open.lock_for_change(&[storage]).await?;
+                }
                 is_locked = true;
                 work.is_scanned = matches!(step, Step::Ended(Ok(())));
             } else {
@@ -248,10 +251,7 @@ impl Engine {
             let due = now.saturating_add(WRITERS_MICROS).to_be_bytes().to_vec();
             txn.put(keys::dropped_index(table.storage, found.id), due.into())
                 .await?;
-            catalog::touch_for(txn, table.oid).await?;
-            // Unlike `catalog::store`, this leaves the locked version key of the table alone.
-            let descriptor = catalog::encode_descriptor(&Object::Table(without(table, index)))?;
-            txn.put(keys::descriptor(table.oid), descriptor).await?;
+            change_beside_writers(txn, without(table, index)).await?;
         }
         let Some(mut job) = Job::load(txn, index).await? else {
             return Ok(());
@@ -292,6 +292,35 @@ async fn try_share(open: &TransactionState, storage: u32) -> SqlResult<()> {
     Ok(())
 }
 
+/// Locks a table against other schema changes, but not against writers. Returns whether it has.
+/// It does not wait, because a build must pass the holders of SHARE, and this mode would not.
+async fn try_beside_writers(open: &TransactionState, storage: u32) -> SqlResult<bool> {
+    let Some(table) = open.shared_table(storage) else {
+        return Ok(false);
+    };
+    let locks = [
+        table_lock(storage, LockMode::ShareUpdateExclusive),
+        lock_on(keys::descriptor(table.oid), LockMode::ForKeyShare),
+    ];
+    let waiting = Waiting {
+        wait: LockWait::Never {
+            wanted: locks.len(),
+            unchanged_since: None,
+        },
+        tenure: Tenure::Firm,
+        timeout_ms: 0,
+    };
+    let held = &open.scope.held;
+    if let Some(grant) = held.take(locks.to_vec(), Vec::new(), waiting).await? {
+        held.note_outdated(grant.newest.0);
+    }
+    let has_all = locks.iter().all(|lock| held.has(lock));
+    if !has_all {
+        held.release(&locks, 0).await;
+    }
+    Ok(has_all)
+}
+
 /// Lets the next snapshot show the winner of a conflict. Returns any other error.
 fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
     if !error.is_refusal() {
@@ -330,12 +359,15 @@ async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
 /// Ends the job, and gives readers the index.
 async fn complete(txn: &dyn Transaction, table: &Table, job: &mut Job) -> SqlResult<()> {
     job.state = JobState::Done;
-    let mut table = table.clone();
-    if let Some(unused) = table.complete(job.index) {
+    let mut completed = table.clone();
+    if let Some(unused) = completed.complete(job.index) {
         txn.put(keys::dropped_index(table.storage, unused), Bytes::new())
             .await?;
     }
-    change(txn, table).await
+    match Feature::WeakLocks.is_enabled(txn) && table.is_written_like(&completed) {
+        true => change_beside_writers(txn, completed).await,
+        false => change(txn, completed).await,
+    }
 }
 
 /// Ends the job and removes the index, because of a permanent error.
@@ -364,4 +396,12 @@ fn without(table: &Table, index: Oid) -> Table {
 async fn change(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
     catalog::touch_for(txn, table.oid).await?;
     catalog::store(txn, table.oid, Some(&Object::Table(table))).await
+}
+
+/// Like [`change`], but leaves the table's version key alone, which its writers lock and check.
+async fn change_beside_writers(txn: &dyn Transaction, table: Table) -> SqlResult<()> {
+    catalog::touch_for(txn, table.oid).await?;
+    let key = keys::descriptor(table.oid);
+    let descriptor = catalog::encode_descriptor(&Object::Table(table))?;
+    txn.put(key, descriptor).await
 }

@@ -87,6 +87,8 @@ pub struct Ddl<'a> {
     /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
     changed: BTreeSet<Oid>,
+    /// The objects that have changed only because they use one that the statement has changed.
+    followers: BTreeSet<Oid>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
     has_changed_database: bool,
@@ -133,6 +135,7 @@ impl<'a> Ddl<'a> {
             numbers,
             taken: 0..0,
             changed: BTreeSet::new(),
+            followers: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
             has_stored: false,
@@ -156,6 +159,7 @@ impl<'a> Ddl<'a> {
         };
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
+        let queried = ddl.run.transaction.locks.queried_objects();
         if let Err(error) = Box::pin(ddl.statement(tree)).await {
             if error.code.starts_with("23") {
                 ddl.note_locks_after_violation(named?);
@@ -167,7 +171,12 @@ impl<'a> Ddl<'a> {
             return Err(SqlError::unsupported("changing objects in template1")
                 .hint("Connect to the database that needs them."));
         }
+        if ddl.only_validates(tree) {
+            ddl.run.transaction.locks.note_validation(&queried);
+        }
+        let targets = ddl.changed.clone();
         Box::pin(ddl.follow_types()).await?;
+        ddl.followers = &ddl.changed - &targets;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
         ddl.store(ddl.may_spare_writers(tree)).await?;
@@ -182,6 +191,19 @@ impl<'a> Ddl<'a> {
             completed_job: ddl.completed_job,
             roles: ddl.roles,
         })
+    }
+
+    /// Whether a statement has read rows only for indexes and constraints, which a writer's commit
+    /// can apply too. A routine may have copied them.
+    fn only_validates(&self, statement: &ast::Ddl) -> bool {
+        let locks = &self.run.transaction.locks;
+        matches!(
+            statement,
+            ast::Ddl::AlterTable(_) | ast::Ddl::CreateIndex(_) | ast::Ddl::Reindex(_)
+        ) && locks
+            .read_objects()
+            .into_iter()
+            .all(|number| self.before.routine(Oid(number)).is_none())
     }
 
     async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<()> {

@@ -8,7 +8,7 @@ use meridian_sql_parser::ast::{self, QualifiedName, SequenceOption, TypeName};
 use meridian_sql_types::error::state;
 use meridian_sql_types::keywords::quote_identifier;
 use meridian_sql_types::types::cast::CastContext;
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{SqlError, SqlResult, Type};
 
 use super::alter::Alteration;
 use super::identity::require_integer;
@@ -46,7 +46,7 @@ impl Ddl<'_> {
         }
         let declared = self.catalog.declare_column(column.id, String::new(), ty);
         let ty = declared.ty;
-        if using.is_some() || !keeps_values(column.ty, ty) || self.is_in_index_expression(old, column.id) {
+        if using.is_some() || !column.keeps_values_as(ty) || self.is_in_index_expression(old, column.id) {
             alteration.values.insert(
                 column.id,
                 optimize_expr(value, self.context, &self.env().catalog)?,
@@ -132,18 +132,5 @@ impl Ddl<'_> {
         table.indexes = indexes;
         self.put_table(table);
         Ok(())
-    }
-}
-
-/// Whether the cast is binary-coercible: every stored value of one type is the same value of the
-/// other.
-fn keeps_values(from: Type, to: Type) -> bool {
-    let is_wider = to.modifier < 0 || (0..=to.modifier).contains(&from.modifier);
-    // The typmod of a numeric has the precision above the 16 bits of the scale.
-    let has_same_scale = (from.modifier ^ to.modifier) & 0xffff == 0;
-    match (from.oid, to.oid) {
-        (Oid::VARCHAR | Oid::TEXT, Oid::VARCHAR | Oid::TEXT) => is_wider,
-        (Oid::NUMERIC, Oid::NUMERIC) => to.modifier < 0 || is_wider && has_same_scale,
-        _ => from == to,
     }
 }

@@ -165,7 +165,9 @@ impl TransactionState {
         // A writer may pass a new definition, but no migration that has copied or changed rows.
         if has_locked_rows || !self.scope.written_tables.lock().is_empty() {
             for lock in &of_changes {
-                self.write_marker(*lock).await?;
+                if self.has_written(lock.storage) || !self.scope.locks.has_only_validated(lock.storage) {
+                    self.write_marker(*lock).await?;
+                }
             }
         }
         excluding.extend(of_changes);

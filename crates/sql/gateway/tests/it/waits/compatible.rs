@@ -175,6 +175,20 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
         ),
         ("XXX", "ALTER TABLE x ADD c int; UPDATE x SET c = a WHERE a > 2"),
+        ("...", "ALTER TABLE x RENAME a TO c"),
+        ("XXX", "ALTER TABLE x RENAME a TO c; ALTER TABLE x ADD a int"),
+        (
+            "...",
+            "CREATE INDEX ON x (a); ALTER TABLE x ADD CHECK (a < 4); UPDATE t SET n = 0",
+        ),
+        (
+            "XXX",
+            "CREATE INDEX ON x (a); UPDATE t SET n = (SELECT sum(a) FROM x)",
+        ),
+        (
+            "XXX",
+            "UPDATE t SET n = (SELECT sum(a) FROM x); CREATE INDEX ON x (a)",
+        ),
         ("XXX", "BEGIN; LOCK x; COMMIT; ALTER TABLE x ADD c int"),
     ] {
         for (write, verdict) in writes.iter().zip(verdicts.chars()) {
@@ -191,6 +205,51 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             sessions.run("b: DROP TABLE x CASCADE").await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_writer_passes_a_wider_column_and_a_new_name_without_a_successor() {
+    let script = format!(
+        "
+        a: CREATE TABLE x (s varchar(3))
+        a: {BEGIN}; INSERT INTO x VALUES ('one')
+        b: ALTER TABLE x ALTER s TYPE varchar(9); ALTER TABLE x RENAME TO y
+        a: COMMIT
+        a: {BEGIN}; INSERT INTO y VALUES ('two')
+        b: ALTER TABLE y RENAME TO z; CREATE TABLE y (s text)
+        a: COMMIT => error 40001
+        b: TABLE z => one"
+    );
+    by_default(&script).await;
+}
+
+#[tokio::test]
+async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
+    let mut sessions = Sessions::read_committed().await;
+    let setup = "
+        a: CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'
+        a: CREATE TYPE mood AS ENUM ('sad')
+        a: CREATE TABLE x (id serial PRIMARY KEY CHECK (f(id) > 0), m mood DEFAULT 'sad'::mood)
+        a: CREATE INDEX ON x (f(id))";
+    sessions.run(setup).await;
+    for change in [
+        "CREATE PUBLICATION p FOR TABLE x",
+        "ALTER FUNCTION f RENAME TO g",
+        "ALTER TYPE mood RENAME TO humour",
+        "ALTER TYPE humour RENAME VALUE 'sad' TO 'low'",
+        "DROP PUBLICATION p",
+    ] {
+        let script = format!(
+            "
+            a: {BEGIN}; INSERT INTO x DEFAULT VALUES
+            b: {change}
+            a: INSERT INTO x DEFAULT VALUES; COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+    sessions
+        .run("c: SELECT count(*) FROM x WHERE m = 'low' => 10")
+        .await;
 }
 
 #[tokio::test]

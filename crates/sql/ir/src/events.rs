@@ -28,11 +28,13 @@
 
 mod decode;
 mod encode;
+mod republish;
 #[cfg(test)]
 mod tests;
 
 pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value, size_bytes};
 pub use self::encode::{Published, PublishedColumn, RowEvent, outbox_value, truncate_record};
+pub use self::republish::{Redescription, Republish, Rewriter};
 use crate::catalog::Event;
 
 /// The most bytes of events in a commit itself, and in each staged part. LSNs are computed from it,

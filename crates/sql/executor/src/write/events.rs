@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::events::{Published, RowEvent};
+use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::events::{Published, Redescription, RowEvent};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::large::Reference;
 
 use super::Writer;
-use crate::ExecutionContext;
+use crate::{ExecutionContext, rows};
 
 /// A longer record takes several keys.
 const PIECE_BYTES: usize = 256 << 10;
@@ -84,6 +84,17 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// The form that older records of the table need, if it is published.
+    pub(super) fn redescription(&self) -> SqlResult<Option<Redescription>> {
+        let Some(published) = &self.rules.published else {
+            return Ok(None);
+        };
+        let without_columns = rows::encode(&Table::default(), &[]);
+        let missing = rows::decode(&self.table, &without_columns, &self.env.catalog)?;
+        let recorder = Recorder::new(published, &self.env)?;
+        published.redescription(&missing, &recorder.env).map(Some)
+    }
+
     /// For each row, the positions of the large values that an update keeps.
     pub(super) fn kept_positions(&self, kept: &[Vec<Reference>]) -> Vec<Vec<usize>> {
         let position = |large: &Reference| self.table.position(large.column);
@@ -142,7 +153,7 @@ impl Writer<'_> {
     }
 
     /// The key of a row, and its unique keys in the secondary ones of these indexes.
-    fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
+    pub(super) fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
         let (key, mut all) = (self.key(row)?, Vec::new());
         for index in indexes.iter().filter(|index| **index > 0) {
             let entry = self.entry(*index, &key, row)?;

@@ -2,6 +2,8 @@
 //!
 //! Each row counts as one change, from its committed version to its last written one.
 
+mod events;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 

@@ -219,6 +219,37 @@ async fn a_replay_records_what_is_committed() {
 }
 
 #[tokio::test]
+async fn a_writer_without_a_replay_brings_its_events_up_to_a_change() {
+    let (mut publisher, a) = Publisher::open("").await;
+    let b = publisher.server.connect().await;
+    rows(&a, "BEGIN; CREATE UNIQUE INDEX ON t (v); COMMIT").await;
+    rows(&a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')").await;
+    for (writes, change, expected) in [
+        (
+            "DELETE FROM t WHERE id = 3; UPDATE t SET v = replace(v, 'a', 'c'); INSERT INTO t VALUES (0, 'a')",
+            "ALTER PUBLICATION p ADD TABLE t",
+            "D t 1|-, D t 3|-, I t 0|a, I t 1|c, U t 2|b",
+        ),
+        (
+            "INSERT INTO t VALUES (5, 'e'); UPDATE t SET id = 6 WHERE id = 5; DELETE FROM t WHERE id = 6",
+            "ALTER TABLE t ADD n int DEFAULT 7",
+            "I t 5|e|7, U t 5|-|->6|e|7, D t 6|-|-",
+        ),
+        (
+            "INSERT INTO t VALUES (7, repeat('x', 200))",
+            "ALTER TABLE t RENAME TO s",
+            "I s 7|200 bytes|7",
+        ),
+        ("DELETE FROM s", "ALTER PUBLICATION p DROP TABLE s", ""),
+    ] {
+        rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
+        rows(&b, change).await;
+        rows(&a, "COMMIT").await;
+        assert_eq!(publisher.changes().await.join("; "), expected, "{change}");
+    }
+}
+
+#[tokio::test]
 async fn loads_and_layers_stage_their_events_until_no_slot_needs_them() {
     let (mut publisher, a) = Publisher::open("FOR TABLE t").await;
     let each = |shown: fn(i32) -> String| (1..=600).map(shown).collect::<Vec<_>>().join(", ");

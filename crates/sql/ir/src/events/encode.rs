@@ -5,7 +5,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
-use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, flag};
+use super::{CASCADE, FORMAT, HAS_USER_TYPE, IS_KEY, RESTART_IDENTITY, Redescription, flag};
 use crate::catalog::{Catalog, Column, Event, FIRST_OID, Table};
 use crate::expr::{Env, Expr};
 
@@ -211,6 +211,20 @@ impl Published {
             }
         }
         end_record(start, out)
+    }
+
+    /// The form for older records. `missing`: the values of a row that is older than all columns.
+    pub fn redescription(&self, missing: &[Datum], env: &Env) -> SqlResult<Redescription> {
+        let mut columns = Vec::new();
+        for column in &self.columns {
+            let mut value = Vec::new();
+            column.put_value(missing, env, &mut String::new(), &mut value)?;
+            columns.push((column.is_key, value));
+        }
+        Ok(Redescription {
+            description: self.description.clone(),
+            columns,
+        })
     }
 
     fn put_row(&self, row: &[Datum], unchanged: &[usize], env: &Env, out: &mut Vec<u8>) -> SqlResult<()> {

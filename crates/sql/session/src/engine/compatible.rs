@@ -5,6 +5,7 @@
 
 mod backfill;
 mod refit;
+mod republish;
 mod unlocked;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, SequenceState, share_gate};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
+use meridian_sql_ir::events::Republish;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::encoding::row::copy_columns;
@@ -103,6 +105,16 @@ impl TransactionState {
                     *earlier = Some(before.clone());
                 }
             }
+            if writes.is_some()
+                && found.max(used.compatibility) != Compatibility::Incompatible
+                && let Some(new) = latest.table(table.oid)
+            {
+                let how = Republish::between((&*before, table), (latest, new));
+                if how != Republish::Needless {
+                    let known = self.refined.republished.entry(storage).or_insert(how);
+                    *known = how.max(*known);
+                }
+            }
             found
         });
     }
@@ -144,6 +156,14 @@ impl TransactionState {
                 (Compatibility::Incompatible, _) => return None,
                 (_, LockMode::RowShare | LockMode::Share) => now,
                 (Compatibility::Compatible | Compatibility::NeedsRefit, LockMode::RowExclusive) => now,
+                // A publication may have come and gone while it has held this lock.
+                (Compatibility::Unchanged, LockMode::RowExclusive)
+                    if self.locks_writes()
+                        && self.is_redoable()
+                        && !late_grants.contains_key(&used.lock.storage) =>
+                {
+                    now
+                }
                 // Every lock that writes the version conflicts with this one.
                 _ => used.lock.since,
             };
@@ -305,4 +325,6 @@ pub(super) struct Refined {
     /// The written tables that others have changed. For one with new indexes or constraints: the
     /// last catalog that its rows fit.
     changed_tables: BTreeMap<u32, Option<Arc<Catalog>>>,
+    /// Those of them whose events are outdated.
+    republished: BTreeMap<u32, Republish>,
 }

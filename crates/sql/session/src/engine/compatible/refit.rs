@@ -23,7 +23,7 @@ use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
 /// How many written keys are handled in one batch.
-const CHUNK: usize = 256;
+pub(super) const CHUNK: usize = 256;
 
 impl EngineSession {
     /// Between statements: adds the written rows to the indexes that a new snapshot has brought.
@@ -60,11 +60,18 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
+        // The rows may precede SET TRANSACTION READ ONLY.
+        open.workspace.set_read_only(open.begin.read_only);
         // Only the last pass reads indexes, and they have all rows by then.
         open.scope.locks.note_refit(false);
         self.refit_rows(open, &RefitPass::ALL, context, sequences)
             .await
             .map_err(as_conflict)?;
+        if !open.refined.republished.is_empty() {
+            Box::pin(self.republish(open, context, sequences))
+                .await
+                .map_err(as_conflict)?;
+        }
         for storage in open.refined.changed_tables.keys() {
             if let Some(table) = open.shared_table(*storage) {
                 open.delete_dropped_entries(table).await?;
@@ -156,7 +163,7 @@ impl TransactionState {
     }
 }
 
-fn changed_schema() -> SqlError {
+pub(super) fn changed_schema() -> SqlError {
     Refusal::Outdated
         .error()
         .detail("Another transaction has changed the schema.")
@@ -170,6 +177,8 @@ fn as_conflict(error: SqlError) -> SqlError {
             error.message
         )),
         Some("22" | "42" | "P0") => changed_schema(),
+        // The table is now published, and has no replica identity.
+        _ if error.code == state::OBJECT_NOT_IN_PREREQUISITE_STATE => changed_schema(),
         // Another writer of the row has deleted a large value that this version has kept.
         _ if error.code == state::DATA_CORRUPTED => changed_schema(),
         _ => error,

@@ -215,6 +215,10 @@ impl Trimmer {
             }
             return Err(TrimError::NothingToDo);
         };
+        assert!(
+            last < self.journal.log_end().segment,
+            "the active segment is trimmed"
+        );
         self.journal.record_epochs(&plan)?;
         let next = segment_header(&*self.files, u64::from(last) + 1)?;
         let header = Header {
@@ -323,6 +327,7 @@ impl Trimmer {
             let mut moved = Vec::with_capacity(kept.entries.len());
             for part in kept.entries.chunks(COPY_BATCH_ENTRIES) {
                 let bodies = self.journal.read_back(id, part).map_err(TrimError::Fatal)?;
+                assert_eq!(bodies.len(), part.len(), "a kept entry is not copied");
                 for ((position, from), body) in part.iter().zip(bodies) {
                     let to = file.add(&body)?;
                     moved.push(MovedEntry {

@@ -81,7 +81,11 @@ impl Journal {
         let done: Vec<PendingMessage> = state.pending.drain(..messages).collect();
         // Cuts are rare. Without one, the queued decisions need not be searched for each record.
         let has_cuts = queued(state).any(|decision| decision.undo.has_removed());
-        if let Some(last) = locations.last() {
+        if let Some((first, last)) = locations.first().zip(locations.last()) {
+            assert!(
+                (first.segment, u64::from(first.offset)) >= (state.end.segment, state.end.offset),
+                "a group has overwritten acknowledged records"
+            );
             state.end = LogEnd {
                 segment: last.segment,
                 offset: last.end(),

@@ -116,6 +116,13 @@ impl Journal {
         let before = stream.index.base().position;
         stream.trim(base, last, moved, undos);
         let position = stream.index.base().position;
+        // Segments ascend along the log, so the first entry after the copied ones stands for all.
+        let copied = moved.last().map_or(position.lsn, |entry| entry.lsn);
+        let next = stream.index.get(copied.next());
+        assert!(
+            next.is_none_or(|slot| !slot.location.is_up_to(last)),
+            "a kept entry lies in a file that is deleted"
+        );
         if position != before {
             tracing::trace!(
                 target: events::TARGET, event = "trimmed", stream = id.0, epoch = position.epoch.0, lsn = position.lsn.0

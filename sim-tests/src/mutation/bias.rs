@@ -196,6 +196,12 @@ impl Mutation {
             ),
             Self::Rule(Rule::KeyShare) => ("SQL clients that share keys, no faults", sql::sharing_keys),
             Self::Rule(Rule::VoidReserved) => ("SQL clients that set a sequence, no faults", sql::paying),
+            Self::Rule(Rule::UnlockedKey) => ("SQL clients that copy names, no faults", sql::copying_names),
+            Self::Rule(Rule::UnlockedReference) => {
+                ("SQL clients that copy children, no faults", sql::copying_children)
+            }
+            Self::Rule(Rule::MergedPrivileges) => ("SQL clients that revoke, no faults", sql::revoking),
+            Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)
             }

@@ -8,7 +8,7 @@ use rand::Rng;
 
 use super::session::{Level, Session, integer};
 use super::stored::Inspector;
-use super::{Feature, HOST, Process, Work, counters, forms, gauges, lots, seats, stock};
+use super::{Feature, HOST, Process, Work, counters, families, forms, gauges, lots, seats, stock};
 use crate::plan::{ClientHost, TableSplits};
 use crate::workload::{Connect, Connector, Phase};
 
@@ -165,7 +165,7 @@ const fn rule(work: Work) -> &'static str {
     match work {
         Work::Transfers => "SQL: the sum of all accounts is constant",
         Work::Names => "SQL: names are unique and allowed",
-        Work::Families => "SQL: every child has its parent",
+        Work::Families => families::RULE,
         Work::Counters => "SQL: every increment counts once",
         Work::Forms => "SQL: rows fit the schema",
         Work::Loads => "SQL: COPY is seen as a whole",

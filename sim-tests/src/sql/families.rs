@@ -9,7 +9,10 @@ use meridian_sql::SqlResult;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::notes::Notes;
 use super::session::{Level, Session, integer};
+
+pub(super) const RULE: &str = "SQL: every child has its parent";
 
 /// How many parents there can be.
 const PARENTS: u32 = 5;
@@ -25,7 +28,7 @@ pub(super) const NEW_TABLE: &str = "
     CREATE TABLE IF NOT EXISTS toy (parent int PRIMARY KEY REFERENCES parent ON DELETE CASCADE);
     INSERT INTO toy (SELECT id FROM parent) ON CONFLICT DO NOTHING";
 
-pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
     let parent = rng.random_range(0..PARENTS);
     let id = rng.random::<u32>();
     let new_pet = format!("INSERT INTO pet (parent) VALUES ({parent})");
@@ -35,10 +38,12 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
         // COPY outside a block locks no row and has no replay, so its commit must check again.
         4 if session.level == Level::ReadCommitted => {
             let data = format!("{id}\t{parent}\n");
-            return session
-                .load("COPY child (id, parent) FROM STDIN", &data)
-                .await
-                .map(drop);
+            session.load("COPY child (id, parent) FROM STDIN", &data).await?;
+            // A deleted parent is usually back before the auditor looks.
+            if let Some(what) = check_table(session, "child").await? {
+                notes.report(RULE, what);
+            }
+            return Ok(());
         }
         3 | 4 => format!("INSERT INTO child VALUES ({id}, {parent})"),
         5 => new_pet,
@@ -67,11 +72,15 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
     let toys = "SELECT count(*) FROM pg_class WHERE relname = 'toy'";
     let has_toys = integer(&session.run(toys).await?, 0) > 0;
     for table in ["child", "pet"].into_iter().chain(has_toys.then_some("toy")) {
-        let text = format!("SELECT count(*) FROM {table} WHERE parent NOT IN (SELECT id FROM parent)");
-        let orphans = integer(&session.run(&text).await?, 0);
-        if orphans > 0 {
-            return Ok(Some(format!("{orphans} rows of {table} have no parent")));
+        if let Some(what) = check_table(session, table).await? {
+            return Ok(Some(what));
         }
     }
     Ok(None)
+}
+
+async fn check_table(session: &mut Session, table: &str) -> SqlResult<Option<String>> {
+    let text = format!("SELECT count(*) FROM {table} WHERE parent NOT IN (SELECT id FROM parent)");
+    let orphans = integer(&session.run(&text).await?, 0);
+    Ok((orphans > 0).then(|| format!("{orphans} rows of {table} have no parent")))
 }

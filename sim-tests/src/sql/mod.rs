@@ -241,7 +241,7 @@ impl Work {
         match self {
             Self::Transfers => transfers::step(session, rng, notes).await,
             Self::Names => names::step(session, rng).await,
-            Self::Families => families::step(session, rng).await,
+            Self::Families => families::step(session, rng, notes).await,
             Self::Counters => counters::step(session, rng, notes).await,
             Self::Forms => forms::step(session, rng, notes).await,
             Self::Loads => loads::step(session, rng, notes).await,

@@ -35,9 +35,13 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
         }
         1 => {
             session.run("BEGIN").await?;
-            for (id, sign) in [(from, '-'), (to, '+')] {
-                let text = format!("UPDATE account SET balance = balance {sign} {amount} WHERE id = {id}");
-                session.run(&text).await?;
+            let updates = [(from, '-'), (to, '+')].map(|(id, sign)| {
+                format!("UPDATE account SET balance = balance {sign} {amount} WHERE id = {id}")
+            });
+            // Statements that arrive together ask another region for their locks once (R23b).
+            let is_group = session.level == Level::ReadCommitted && amount % 2 == 0;
+            for sent in updates.chunks(if is_group { 2 } else { 1 }) {
+                session.run(&sent.join("; ")).await?;
             }
             let wrong = match rng.random_bool(0.3) {
                 true => check(session).await?,

@@ -314,11 +314,19 @@ pub enum Rule {
     KeyShare,
     /// SQL: `setval` and RESTART void the values of the sequence that were reserved ahead.
     VoidReserved,
+    /// SQL: a new unique key without a lock passes a conflict only if it is free again.
+    UnlockedKey,
+    /// SQL: a reference without a lock passes a conflict only if its parent still exists.
+    UnlockedReference,
+    /// SQL: the merge of two changes of a table keeps the privileges that either has set.
+    MergedPrivileges,
+    /// R23b: the writes of rehearsed statements are undone before these run.
+    RehearsalUndone,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 137] = [
+    pub const ALL: [Self; 141] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -456,6 +464,10 @@ impl Rule {
         Self::CompatibleChange,
         Self::KeyShare,
         Self::VoidReserved,
+        Self::UnlockedKey,
+        Self::UnlockedReference,
+        Self::MergedPrivileges,
+        Self::RehearsalUndone,
     ];
 
     /// Its name on the command line.
@@ -598,6 +610,10 @@ impl Rule {
             Self::CompatibleChange => "compatible-change",
             Self::KeyShare => "key-share",
             Self::VoidReserved => "void-reserved",
+            Self::UnlockedKey => "unlocked-key",
+            Self::UnlockedReference => "unlocked-reference",
+            Self::MergedPrivileges => "merged-privileges",
+            Self::RehearsalUndone => "rehearsal-undone",
         }
     }
 }

@@ -20,6 +20,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
+use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::reads::{Sight, View};
@@ -351,7 +352,9 @@ impl Workspace {
         let sizes = self.state().sizes.clone();
         self.savepoint(SAVEPOINT.to_owned()).await?;
         let result = work.await;
-        self.roll_back_to(SAVEPOINT)?;
+        if !is_broken(Rule::RehearsalUndone) {
+            self.roll_back_to(SAVEPOINT)?;
+        }
         self.release(SAVEPOINT)?;
         self.state().sizes = sizes;
         Ok(result)

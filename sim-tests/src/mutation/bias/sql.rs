@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::plan::{Faults, Plan, Ranges, SqlClients};
-use crate::sql::Work;
+use crate::sql::{Feature, Work};
 
 /// Neither locks nor the validation by storage may hide a missing check.
 pub(super) fn large(plan: &mut Plan) {
@@ -153,13 +153,42 @@ pub(super) fn constraining(plan: &mut Plan) {
     }
 }
 
-/// Sessions with one snapshot for each transaction, which commit within milliseconds of each other.
+pub(super) fn copying_names(plan: &mut Plan) {
+    racing(plan, SqlClients::waiting(&[Work::Names]));
+}
+
+pub(super) fn copying_children(plan: &mut Plan) {
+    racing(plan, SqlClients::waiting(&[Work::Families]));
+    // Few deletions of a parent succeed, and fewer of them meet a COPY.
+    plan.chaos = Duration::from_secs(20);
+}
+
+pub(super) fn revoking(plan: &mut Plan) {
+    let clients = SqlClients {
+        feature: Some(Feature::Roles),
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
+/// Statements form groups only in the seeds with several regions.
+pub(super) fn transferring(plan: &mut Plan) {
+    racing(plan, SqlClients::waiting(&[Work::Transfers]));
+}
+
+/// Sessions with one snapshot for each transaction.
 fn optimistic(plan: &mut Plan, work: Work) {
-    plan.make_quiet(SqlClients {
+    let clients = SqlClients {
         nodes: 4,
         read_committed: Vec::new(),
         ..SqlClients::waiting(&[work])
-    });
+    };
+    racing(plan, clients);
+}
+
+/// No faults, and sessions that commit within milliseconds of each other.
+fn racing(plan: &mut Plan, clients: SqlClients) {
+    plan.make_quiet(clients);
     (plan.latency, plan.lead_ms) = ((Duration::ZERO, Duration::from_millis(2)), Some(0));
     plan.clock_bound = Duration::from_micros(500);
     plan.think = Duration::from_millis(30);

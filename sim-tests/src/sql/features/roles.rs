@@ -9,6 +9,7 @@
 //! ```
 //! With faults, a node may miss the announcement of a revoke until its next poll succeeds.
 
+use futures::future::join;
 use meridian_sql::error::state;
 use meridian_types::mutation::PATHS;
 use rand::Rng;
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 
 use super::{PAUSE, Verdict, ensure, expect_refusal, session};
 use crate::sql::Process;
+use crate::sql::session::{Level, NO_REPLAY};
 
 pub(super) const SETUP: &str = "
     CREATE TABLE secret (id int PRIMARY KEY); INSERT INTO secret VALUES (1);
@@ -36,7 +38,13 @@ pub(super) async fn run(process: &Process) -> Verdict {
         ensure(process, &mut owner, &grant, &[state::DUPLICATE_OBJECT]).await;
         let begin = if is_quiet && rng.random() { "BEGIN; " } else { "" };
         ensure(process, &mut reader, &format!("{begin}{READ}"), &[]).await;
-        ensure(process, &mut owner, &format!("REVOKE {right} FROM {role}"), &[]).await;
+        let text = format!("REVOKE {right} FROM {role}");
+        let revoke = ensure(process, &mut owner, &text, &[]);
+        if is_quiet && !is_member {
+            during_comment(process, round, revoke).await;
+        } else {
+            revoke.await;
+        }
         if is_member && !is_quiet {
             reader.hang_up();
         }
@@ -45,4 +53,17 @@ pub(super) async fn run(process: &Process) -> Verdict {
         sleep(2 * PAUSE).await;
     }
     Ok(())
+}
+
+/// Runs `work` during another change of the table, whose commit must merge the two descriptors.
+async fn during_comment(process: &Process, round: usize, work: impl Future<Output = ()>) {
+    let mut author = session(process, "author", round);
+    author.level = Level::ReadCommitted;
+    let begin = format!("BEGIN; {NO_REPLAY}; COMMENT ON TABLE secret IS 'round {round}'");
+    ensure(process, &mut author, &begin, &[]).await;
+    let commit = async {
+        sleep(PAUSE).await;
+        ensure(process, &mut author, "COMMIT", &[]).await;
+    };
+    join(work, commit).await;
 }

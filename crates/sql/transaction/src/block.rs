@@ -95,7 +95,10 @@ impl BlockWriter {
         }
         self.keys += 1;
         match &mut self.bounds {
-            Some((_, last)) => *last = key,
+            Some((_, last)) => {
+                assert!(*last < key, "the keys of a block are out of order");
+                *last = key;
+            }
             None => self.bounds = Some((key.clone(), key)),
         }
         let bytes = self.entries.len();

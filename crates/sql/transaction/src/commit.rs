@@ -475,6 +475,11 @@ impl Commit {
             }
         }
         if let Some(staged) = &self.partitioned.staged {
+            let leases = &self.partitioned.leases;
+            assert!(
+                leases.iter().any(|lease| lease.number == staged.layer.number),
+                "a published layer stays marked as garbage"
+            );
             let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
             writes.push(write(keys::layers(), Some(encode_list(&layers))));
             let fence = fence_value(staged.layer.number, None);

@@ -66,6 +66,11 @@ impl Chunks {
         key: Bytes,
         value: Option<Bytes>,
     ) -> SqlResult<()> {
+        assert_eq!(
+            keys::storage(&key),
+            Some(lease.number),
+            "a load commits a key outside its lease"
+        );
         if self.next.len() >= self.chunk_keys || self.next_bytes >= CHUNK_BYTES {
             self.send().await?;
         }

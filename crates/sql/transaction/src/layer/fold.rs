@@ -133,6 +133,12 @@ async fn fold_blocks(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<Atomi
         });
     }
     pipeline.finish().await?;
+    let total: u64 = directory.iter().map(|info| info.keys as u64).sum();
+    assert_eq!(
+        done.load(Relaxed),
+        total,
+        "a layer is removed before all its keys are in their tables"
+    );
     persist(&**shared.store(), |txn| remove(txn, layer)).await
 }
 

@@ -1,5 +1,7 @@
 //! Prepared point queries need no transaction, and give the same results.
 
+mod ranges;
+
 use futures::future::join;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
@@ -89,43 +91,4 @@ async fn lookups_never_mix_two_snapshots() {
         }
     };
     join(reads, writes).await;
-}
-
-#[tokio::test]
-async fn short_ranges_give_the_results_of_a_transaction() {
-    let server = Server::open().await;
-    let client = server.connect().await;
-    rows(&client, TABLES).await;
-    for query in [
-        "n::text FROM a WHERE id BETWEEN $1 AND $1 + 3",
-        "n::text FROM a WHERE code BETWEEN $1 AND $1 + 3 AND c > 0",
-        "concat(n) FROM a WHERE code BETWEEN $1 AND $1 + 3 ORDER BY code DESC",
-        "code::text FROM a WHERE code BETWEEN $1 AND 3",
-        // The result outgrows a batch.
-        "repeat('x', id * 30000) FROM a WHERE id BETWEEN $1 AND $1 + 3",
-    ] {
-        let statement = client.prepare(&format!("SELECT {query}")).await.unwrap();
-        for id in 0..6 {
-            rows(&client, "BEGIN").await;
-            let expected = texts(&client, &statement, id).await;
-            rows(&client, "COMMIT").await;
-            assert_eq!(texts(&client, &statement, id).await, expected, "{query}, {id}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn short_ranges_follow_the_schema_and_report_errors() {
-    let server = Server::open().await;
-    let (client, other) = (server.connect().await, server.connect().await);
-    rows(&client, TABLES).await;
-    let query = "SELECT (6 / c)::text FROM b WHERE id BETWEEN $1 AND $1 + 1";
-    let statement = client.prepare(query).await.unwrap();
-    for _ in 0..2 {
-        assert_eq!(texts(&client, &statement, 2).await, ["3", "2"]);
-    }
-    rows(&other, "TRUNCATE b; INSERT INTO b VALUES (3, 1, 0), (4, 0, 0)").await;
-    assert_eq!(texts(&client, &statement, 2).await, ["6"]);
-    let error = client.query(&statement, &[&3]).await.unwrap_err();
-    assert_eq!(error.code(), Some(&SqlState::DIVISION_BY_ZERO));
 }

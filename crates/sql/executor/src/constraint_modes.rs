@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_sql_ir::catalog::Catalog;
+use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_types::Oid;
 
 use super::{CheckKind, PendingCheck};
@@ -32,10 +32,14 @@ impl ConstraintModes {
             return false;
         }
         let (table, constraint) = check.id;
-        let initially = catalog
+        catalog
             .table(table)
-            .and_then(|table| table.initially_deferred(constraint));
-        initially.is_some_and(|initially| {
+            .is_some_and(|table| self.is_deferred(table, constraint))
+    }
+
+    /// Whether a constraint is deferred at present.
+    pub(crate) fn is_deferred(&self, table: &Table, constraint: Oid) -> bool {
+        table.initially_deferred(constraint).is_some_and(|initially| {
             self.named
                 .get(&constraint)
                 .copied()

@@ -24,6 +24,8 @@
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
 //! PREFIX 'n' 2                            the guard key of the catalog: deleted when a permanent object changes
 //! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
+//! PREFIX 'n' 3 oid                        never written: locked to depend on an object, or to drop it
+//! PREFIX 'n' 4 kind name 0 oids           never written: locked to give an object this name
 //! PREFIX 's' oid                          the last value of a sequence
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
 //! PREFIX 's' oid 'r'                      its last restart
@@ -262,6 +264,21 @@ pub fn catalog_change(slot: u32) -> Bytes {
 /// Deleted with each new version of the catalog, unless only temporary objects have changed.
 pub fn catalog_guard() -> Bytes {
     key(b'n', &[2]).into()
+}
+
+/// A key that is only locked: by those who add a dependent to an object, or drop or rename it.
+pub fn dependency(oid: Oid) -> Bytes {
+    key(b'n', &[3, oid.0]).into()
+}
+
+/// The same for a name that an object gets. `scope`: its schema, and a routine's input types.
+pub(super) fn object_name(kind: u8, name: &str, scope: &[Oid]) -> Bytes {
+    let mut key = key(b'n', &[4]);
+    key.put_u8(kind);
+    key.put_slice(name.as_bytes());
+    key.put_u8(0);
+    key.extend(scope.iter().flat_map(|oid| oid.0.to_be_bytes()));
+    key.into()
 }
 
 /// Whether even unrelated schema changes write this key: the version, the guard or the change log.

@@ -18,6 +18,7 @@
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
 mod fields;
+mod locks;
 mod needs;
 mod objects;
 mod tables;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::Oid;
 
+pub use self::locks::ObjectLocks;
 use self::needs::{needs, passes_domain_change, still_serves};
 use self::objects::{combine, is_defined_alike};
 use super::owned::Owned;

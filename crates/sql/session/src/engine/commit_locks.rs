@@ -6,6 +6,7 @@
 //! A schema change that writes all keys that it would lock first tries a *cautious* commit, which
 //! passes only if nobody holds them. That saves a round trip.
 
+mod objects;
 mod turn;
 
 use std::cmp::Reverse;
@@ -16,6 +17,7 @@ use meridian_sql_executor::{
     PendingSequences, SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event,
 };
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::expr::Env;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
@@ -23,6 +25,7 @@ use meridian_types::{Key, KeyRange, Lock, LockMode};
 
 use self::turn::is_turn;
 pub(super) use self::turn::take_for_change;
+use super::Engine;
 use super::conflict_queue::deadlock_as_conflict;
 use super::lock_table::lock_target;
 use super::locks::new_parents;
@@ -163,7 +166,12 @@ impl TransactionState {
 
     /// READ COMMITTED: waits for the locks of the schema changes of a statement.
     /// `is_concurrent`: the statement has CONCURRENTLY, so new writers must not wait with it.
-    pub(super) async fn lock_changed_tables(&self, context: &Context, is_concurrent: bool) -> SqlResult<()> {
+    pub(super) async fn lock_changed_tables(
+        &self,
+        engine: &Engine,
+        env: &Env,
+        is_concurrent: bool,
+    ) -> SqlResult<()> {
         let noted = self.scope.locks.take_schema_locks();
         let sequences = self.shared_sequences(&noted);
         // It may hold a descriptor already, beside the transaction that it is about to wait for.
@@ -193,7 +201,10 @@ impl TransactionState {
             self.strong_mode(storage).is_none()
                 && !locks.contains(&table_lock(storage, LockMode::AccessExclusive))
         };
-        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
+        let mut users = PendingSequences::against_users(&self.before, &sequences, has_writers);
+        if let Some(session) = self.session.get() {
+            users.extend(PendingSequences::against_listed_users(session, &self.before, &sequences).await?);
+        }
         let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
             locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));
@@ -204,11 +215,12 @@ impl TransactionState {
         if users.is_empty() {
             locks.append(&mut turns);
         }
-        let _shown = context.backend.show_wait(WaitEvent::Relation);
+        let locks = self.with_object_locks(locks, &env.catalog);
+        let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
-        let waiting = Waiting::of(context);
+        let waiting = Waiting::of(&env.context);
         let grant = self
-            .take_with_index_ids(locks, watched, waiting, is_concurrent)
+            .take_watching_catalog(engine, locks, watched, waiting, is_concurrent)
             .await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);

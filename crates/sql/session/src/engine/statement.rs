@@ -382,7 +382,7 @@ impl EngineSession {
             && open.take_nested_changes()
         {
             if open.is_read_committed() {
-                Box::pin(open.lock_changed_tables(&frame.env.context, false)).await?;
+                Box::pin(open.lock_changed_tables(&self.engine, &frame.env, false)).await?;
             }
             if self.block.is_explicit() {
                 Box::pin(self.engine.note_discards(open)).await?;

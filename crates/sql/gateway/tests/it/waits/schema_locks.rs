@@ -62,9 +62,9 @@ async fn schema_changes_wait_for_table_locks_under_read_committed() {
     cross(
         Sessions::read_committed().await,
         if std::env::var("POSTGRES").is_ok() {
-            "Xp"
+            "Xpr"
         } else {
-            "Xm"
+            "Xmr"
         },
     )
     .await;

@@ -577,7 +577,8 @@ pub fn row_turn(object: Oid, row: &str) -> Bytes {
     turn_for(object.0, b'r', row.as_bytes())
 }
 
-/// The lock that reserves an id for an index that is not committed yet. Nobody waits for it.
+/// The lock that reserves an id for an index that is not committed yet. Nobody waits for that.
+/// On the id of a committed index, it orders the transactions that rebuild the index.
 pub fn index_reservation(storage: u32, id: u32) -> meridian_types::Lock {
     meridian_types::Lock {
         key: meridian_types::Key(turn_for(storage, b'i', &id.to_be_bytes())),

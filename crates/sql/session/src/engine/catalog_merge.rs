@@ -9,6 +9,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
 use super::transaction::TransactionState;
@@ -66,6 +67,14 @@ impl TransactionState {
                     let mark = keys::dropped_index(new.storage, index.id);
                     self.workspace
                         .check_key_since(mark, self.workspace.first_snapshot());
+                }
+                // Or that index has an id that this transaction has used and given up.
+                for index in &new.indexes {
+                    let mark = keys::dropped_index(new.storage, index.id);
+                    if self.workspace.usage(&mark).await?.is_written {
+                        let what = "Another transaction has changed the indexes of the table.";
+                        return Err(Refusal::Outdated.error().detail(what));
+                    }
                 }
             }
             let descriptor = catalog::encode_descriptor(object)?;

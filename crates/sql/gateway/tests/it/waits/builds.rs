@@ -162,3 +162,25 @@ async fn a_reindex_in_a_block_holds_up_writers_but_no_weak_lock_or_grant() {
     sessions.run(script).await;
     sessions.verify().await;
 }
+
+#[tokio::test]
+async fn a_reindex_waits_only_for_another_of_the_same_index() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE INDEX i ON t (n)
+        b: BEGIN; CREATE INDEX j ON t (n, u)
+        a: BEGIN; REINDEX TABLE t
+        c: COMMENT ON CONSTRAINT t_u_key ON t IS 'kept'
+        b: COMMIT
+        c: REINDEX INDEX j
+        b: BEGIN
+        b: REINDEX INDEX i => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT
+        c: SELECT obj_description(oid, 'pg_constraint') FROM pg_constraint WHERE conname = 't_u_key' => kept
+        c: SELECT count(*) FROM pg_index WHERE indrelid = 't'::regclass AND indisvalid => 4
+        c: SELECT id FROM t WHERE n = 20 => 2";
+    sessions.run(script).await;
+    sessions.verify().await;
+}

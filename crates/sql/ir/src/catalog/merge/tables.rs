@@ -2,8 +2,8 @@
 //!
 //! *Labels* are privileges, the names and hints of indexes, and the comments on indexes,
 //! constraints, triggers and policies: all that changes without a lock against other changes. They
-//! commute with every change that keeps what they label. New indexes commute with other changes of
-//! the secondary indexes, if their ids differ.
+//! commute with every change that keeps what they label. New and rebuilt indexes commute with
+//! changes of the other secondary indexes, if their ids differ.
 
 use meridian_sql_types::Oid;
 
@@ -14,22 +14,22 @@ use crate::catalog::{Index, PartComment, Table};
 impl Table {
     /// Whether `new` differs at most in its labels.
     pub fn is_relabelled_as(&self, new: &Self) -> bool {
-        self.indexes.len() == new.indexes.len() && self.is_extended_by(new)
+        self.added_indexes(new).next().is_none() && self.is_extended_by(new)
     }
 
-    /// The same, but `new` may also have further indexes that replace none.
+    /// The same, but `new` may also have further or rebuilt indexes.
     pub fn is_extended_by(&self, new: &Self) -> bool {
-        let kept = new.indexes.iter().take(self.indexes.len());
+        let is_kept = |(old, new): (&Index, &Index)| unlabelled(&old.with_entries_of(new)) == unlabelled(new);
         without_parts(self) == without_parts(new)
-            && kept.map(unlabelled).eq(self.indexes.iter().map(unlabelled))
-            && self.added_indexes(new).all(|index| index.replaces.is_none())
+            && self.indexes.len() <= new.indexes.len()
+            && self.indexes.iter().zip(&new.indexes).all(is_kept)
     }
 
-    /// The indexes that only `new` has.
+    /// The indexes whose entries only `new` has: new and rebuilt ones.
     pub fn added_indexes<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = &'a Index> {
         new.indexes
             .iter()
-            .filter(move |index| index_in(self, index.oid).is_none())
+            .filter(move |index| index_in(self, index.oid).is_none_or(|old| old.id != index.id))
     }
 }
 
@@ -112,6 +112,17 @@ mod tests {
             .push(Index::new(Oid(oid), format!("i{oid}"), id, Vec::new()));
         table.next_index = table.next_index.max(id + 1);
         table
+    }
+
+    #[test]
+    fn a_rebuilt_index_needs_its_own_id_and_no_other_rebuild() {
+        let rows = with_index(&Table::default(), 10, 1);
+        let (base, ours) = (with_index(&rows, 11, 2), with_index(&rows, 11, 3));
+        let (theirs, both) = (with_index(&base, 12, 4), Some(with_index(&ours, 12, 4)));
+        assert_eq!(combine(&base, &ours, &theirs), both);
+        assert_eq!(combine(&base, &theirs, &ours), both);
+        assert_eq!(combine(&base, &ours, &with_index(&base, 12, 3)), None);
+        assert_eq!(combine(&base, &ours, &with_index(&rows, 11, 4)), None);
     }
 
     /// Only a lost lock lets the refused ones meet.

@@ -13,8 +13,8 @@ use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 use crate::engine::transaction::TransactionState;
 
 impl TransactionState {
-    /// The transactions that only add indexes to a table share its turn. One that leaves the table
-    /// as it is, like ALTER DOMAIN, needs none.
+    /// The transactions that only add or rebuild indexes of a table share its turn. One that leaves
+    /// the table as it is, like ALTER DOMAIN, needs none.
     pub(super) fn turn_mode(&self, table: Oid) -> Option<LockMode> {
         match self.before.table(table).zip(self.catalog.table(table)) {
             Some((old, new)) if old.is_relabelled_as(new) => None,
@@ -52,8 +52,16 @@ impl TransactionState {
             return Vec::new();
         };
         let mut turns = Vec::new();
-        for index in old.indexes.iter().filter(|index| !new.indexes.contains(index)) {
-            turns.extend(self.part_turn(table, index.oid));
+        for index in &old.indexes {
+            let kept = new.indexes.iter().find(|kept| kept.oid == index.oid);
+            if kept.is_none_or(|kept| index.with_entries_of(kept) != *kept) {
+                turns.extend(self.part_turn(table, index.oid));
+            }
+            // A rebuild commutes with the labels of its index, so it has a turn of its own.
+            let mut added = old.added_indexes(new);
+            if added.any(|added| added.oid == index.oid || added.replaces == Some(index.id)) {
+                turns.push(keys::index_reservation(old.storage, index.id));
+            }
         }
         for index in &new.indexes {
             if old.indexes.iter().all(|known| known.name != index.name) {

@@ -49,6 +49,8 @@ struct State {
     /// Whether a savepoint precedes the last refit.
     is_refit_undoable: bool,
     read: BTreeSet<u32>,
+    /// Those of them that it has read only to build indexes and to validate constraints.
+    validated: BTreeSet<u32>,
     /// How many referenced rows the validation of foreign keys has had checked one by one.
     parents: usize,
 }
@@ -372,7 +374,26 @@ impl Locks {
     pub fn note_read(&self, number: u32) {
         let mut state = self.0.lock();
         state.read.insert(number);
+        state.validated.remove(&number);
         state.rely_on_indexes(number);
+    }
+
+    /// The objects that it has read for more than indexes and constraints.
+    pub fn queried_objects(&self) -> BTreeSet<u32> {
+        let state = self.0.lock();
+        &state.read - &state.validated
+    }
+
+    /// After a statement that has read only for indexes and constraints. `queried`: the
+    /// [`Self::queried_objects`] before it.
+    pub fn note_validation(&self, queried: &BTreeSet<u32>) {
+        let mut state = self.0.lock();
+        state.validated = &state.read - queried;
+    }
+
+    /// Whether it has read a table, but cannot have copied its rows.
+    pub fn has_only_validated(&self, storage: u32) -> bool {
+        self.0.lock().validated.contains(&storage)
     }
 
     /// Whether the transaction has read this object, also before a rollback to a savepoint:

@@ -3,8 +3,11 @@
 //! New indexes and constraints can be applied to them afterwards, by a *refit*. Any difference that
 //! is not named here does not fit.
 
-use super::{Catalog, Column, ForeignKey, Index, Table};
+use meridian_sql_types::{Oid, Type};
+
+use super::{Catalog, Column, ForeignKey, Index, Object, Table};
 use crate::acl::Acl;
+use crate::events::Republish;
 
 /// What a transaction has done to the rows of a table.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,6 +29,21 @@ pub enum Compatibility {
     NeedsRefit,
     /// Its statements have to run again.
     Incompatible,
+}
+
+impl Column {
+    /// Whether the cast is binary-coercible: every stored value is the same value of that type.
+    pub fn keeps_values_as(&self, to: Type) -> bool {
+        let from = self.ty;
+        let is_wider = to.modifier < 0 || (0..=to.modifier).contains(&from.modifier);
+        // The typmod of a numeric has the precision above the 16 bits of the scale.
+        let has_same_scale = (from.modifier ^ to.modifier) & 0xffff == 0;
+        match (from.oid, to.oid) {
+            (Oid::VARCHAR | Oid::TEXT, Oid::VARCHAR | Oid::TEXT) => is_wider,
+            (Oid::NUMERIC, Oid::NUMERIC) => to.modifier < 0 || is_wider && has_same_scale,
+            _ => from == to,
+        }
+    }
 }
 
 impl Table {
@@ -88,7 +106,13 @@ impl Catalog {
             return Compatibility::Incompatible;
         };
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
-        if (old.storage, old.schema, &old.name) != (new.storage, new.schema, &new.name)
+        // Rows that were meant for a name belong in the table that has it now.
+        let has_successor = old.name != new.name
+            && later
+                .objects_in(old.schema)
+                .any(|other| other.as_table().is_some_and(|other| other.name == old.name));
+        if (old.storage, old.schema) != (new.storage, new.schema)
+            || has_successor
             || old
                 .indexes
                 .iter()
@@ -99,13 +123,12 @@ impl Catalog {
         let is_new = |key: &ForeignKey| self.references_to(old.oid).all(|(_, known)| known.oid != key.oid);
         let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
+        let republish = Republish::between((self, old), (later, new));
+        let publications =
+            |catalog: &Self| Vec::from_iter(catalog.publications_of(old).iter().map(|found| found.oid));
+        let has_same_events = republish == Republish::Needless && publications(self) == publications(later);
         let fits = |writes: TableWrites| {
-            // Row events describe the columns, and a subscriber must not get an older list later.
-            let described =
-                |table: &Table| (table.columns.len(), table.identity_index().map(Index::column_ids));
-            let has_same_events = self.publishes_like(later, old)
-                && (self.publications_of(old).is_empty() || described(old) == described(new));
-            has_same_events
+            republish != Republish::Impossible
                 && self.has_same_types(later, old)
                 && (is_alike || can_refit(old.for_writers(), new.for_writers(), writes))
         };
@@ -120,7 +143,7 @@ impl Catalog {
             Compatibility::Incompatible
         } else if writes.is_some_and(needs_refit) {
             Compatibility::NeedsRefit
-        } else if is_alike && !has_new_children && builds(old) == builds(new) {
+        } else if is_alike && has_same_events && !has_new_children && builds(old) == builds(new) {
             Compatibility::Unchanged
         } else {
             Compatibility::Compatible
@@ -132,7 +155,13 @@ impl Catalog {
         self.object(table.oid).is_some_and(|object| {
             let nested = self.nested_types(object.used_types()).into_iter();
             let mut holders = nested.filter_map(|ty| self.type_holder(ty));
-            holders.all(|oid| self.object(oid) == later.object(oid))
+            holders.all(
+                |oid| match [self, later].map(|catalog| catalog.object(oid).map(|found| &**found)) {
+                    // Rows hold only ordinals, and no label is ever removed.
+                    [Some(Object::Enum(_)), Some(Object::Enum(_))] => true,
+                    [old, new] => old == new,
+                },
+            )
         })
     }
 }
@@ -146,7 +175,10 @@ fn has_new_rules(old: &Table, new: &Table) -> bool {
     new.indexes
         .iter()
         .any(|index| old.indexes.iter().all(|known| known.id != index.id))
-        || new.checks.iter().any(|check| !old.checks.contains(check))
+        || new
+            .checks
+            .iter()
+            .any(|check| old.checks.iter().all(|known| known.oid != check.oid))
         || new.foreign_keys.iter().any(|key| !old.foreign_keys.contains(key))
         || new
             .columns
@@ -157,7 +189,9 @@ fn has_new_rules(old: &Table, new: &Table) -> bool {
 /// Whether the entries that were written for an index suit its later descriptor. If a builder has
 /// written one of their unique keys meanwhile, that is a conflict of its own.
 fn has_same_entries(old: &Index, new: &Index) -> bool {
-    let reverted = Index {
+    // Under one id, the text of an expression changes only with the names in it.
+    let mut reverted = Index {
+        predicate: old.predicate.clone(),
         oid: old.oid,
         is_building: old.is_building,
         replaces: old.replaces,
@@ -165,6 +199,9 @@ fn has_same_entries(old: &Index, new: &Index) -> bool {
         is_primary: old.is_primary,
         ..new.clone()
     };
+    for (key, known) in reverted.columns.iter_mut().zip(&old.columns) {
+        key.expression.clone_from(&known.expression);
+    }
     reverted == *old && old.is_exclusion() == new.is_exclusion()
 }
 
@@ -178,6 +215,7 @@ fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
     let columns_fit = old.columns.iter().all(|column| new.column(column.id).is_some())
         && new.columns.iter().all(|column| column_fits(&old, column, writes));
     let rest = |table: Table| Table {
+        name: String::new(),
         columns: Vec::new(),
         next_column: 0,
         indexes: Vec::new(),
@@ -190,27 +228,35 @@ fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
 }
 
 fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
+    // Values that were meant for a name belong in the column that has it now.
+    if table
+        .columns
+        .iter()
+        .any(|old| old.name == new.name && old.id != new.id)
+    {
+        return false;
+    }
     let Some(old) = table.column(new.id) else {
         // Like all older rows, the written ones have the column's missing value.
         let needs_value = new.generated.is_some() || new.domain.is_some();
         return !(needs_value && writes.stores_rows);
     };
     let reverted = Column {
+        name: old.name.clone(),
+        ty: old.ty,
         not_null: old.not_null,
         default: old.default.clone(),
         storage: old.storage,
         compression: old.compression,
         ..new.clone()
     };
-    reverted == *old
+    reverted == *old && old.keeps_values_as(new.ty)
 }
 
 #[cfg(test)]
 mod tests {
-    use meridian_sql_types::Oid;
-
     use super::*;
-    use crate::catalog::{IndexColumn, Object, PUBLIC};
+    use crate::catalog::{IndexColumn, PUBLIC};
 
     #[test]
     fn an_insert_passes_the_end_of_a_build() {

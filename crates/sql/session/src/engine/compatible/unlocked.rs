@@ -12,7 +12,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::{Context, SqlResult};
-use meridian_types::mutation::PATHS;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
 use super::backfill::{own_value, row_key};
@@ -64,7 +64,7 @@ impl Engine {
             return Ok(());
         }
         tracing::trace!(target: PATHS, path = "unlocked-rechecked");
-        if taken.is_none() {
+        if taken.is_none() || is_broken(Rule::UnlockedKey) {
             open.workspace
                 .set_floor(key.clone(), open.workspace.snapshot().unwrap_or_default());
         } else if !open.scope.premises.lock().handles_duplicates {
@@ -113,6 +113,9 @@ impl Engine {
         let guards = keys::guard(&rows_of(parent).0);
         open.workspace
             .remove_checks(&(guards.clone(), keys::prefix_end(&guards)));
+        if is_broken(Rule::UnlockedReference) {
+            return Ok(());
+        }
         let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit follows, and validates the guards.

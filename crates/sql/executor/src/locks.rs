@@ -241,10 +241,11 @@ impl ExecutionContext {
 
     /// Locks a table for writing, and those that its foreign keys read at the statement's end.
     pub async fn lock_with_parents(&self, table: &Table, env: &Env) -> SqlResult<()> {
+        let is_deferred = |key| self.transaction.constraints.lock().is_deferred(table, key);
         let others = table
             .foreign_keys
             .iter()
-            .filter(|key| key.to != table.oid && !key.is_deferred && is_enforced(table, key, env));
+            .filter(|key| key.to != table.oid && !is_deferred(key.oid) && is_enforced(table, key, env));
         let parents: BTreeSet<u32> = others
             .filter_map(|key| env.catalog.table(key.to))
             .map(|parent| parent.storage)

@@ -117,13 +117,15 @@ async fn copy_locks_no_parent_that_it_does_not_check() {
     let mut sessions = Sessions::read_committed().await;
     let script = "
         a: CREATE TABLE part (id int PRIMARY KEY, whole int REFERENCES t DEFERRABLE INITIALLY DEFERRED)
+        a: CREATE TABLE piece (id int PRIMARY KEY, whole int CONSTRAINT late REFERENCES t DEFERRABLE)
         c: BEGIN; LOCK t IN EXCLUSIVE MODE";
     sessions.run(script).await;
-    for (table, role) in [("part", "origin"), ("child", "replica")] {
+    for (table, role) in [("part", "origin"), ("piece", "origin"), ("child", "replica")] {
         let script = format!(
             "
             a: BEGIN; LOCK {table}
-            b: BEGIN; SET LOCAL lock_timeout = '1min'; SET LOCAL session_replication_role = {role}"
+            b: BEGIN; SET LOCAL lock_timeout = '1min'; SET LOCAL session_replication_role = {role}
+            b: SET CONSTRAINTS late DEFERRED"
         );
         sessions.run(&script).await;
         assert_eq!(copy_until_commit(&sessions, table, rows(1, "1")).await, "1");

@@ -321,6 +321,18 @@ async fn privileges_and_comments_of_a_view_pass_each_other() {
     read_committed(script).await;
 }
 
+#[tokio::test]
+async fn comments_on_a_view_and_on_its_trigger_pass_each_other() {
+    let script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'
+        a: CREATE VIEW v AS TABLE t; CREATE TRIGGER g INSTEAD OF INSERT ON v FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON VIEW v IS 'kept'
+        b: COMMENT ON TRIGGER g ON v IS 'kept'
+        a: COMMIT
+        c: SELECT count(*) FROM pg_description WHERE description = 'kept' => 2";
+    read_committed(script).await;
+}
+
 /// PostgreSQL waits too, but then fails.
 #[tokio::test]
 async fn a_revoke_waits_for_an_open_grant() {

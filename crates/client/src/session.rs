@@ -33,7 +33,7 @@ use meridian_rpc::v1::{
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::{Timestamp, TxnId, Write, limits};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -245,7 +245,7 @@ impl Session {
     /// A lower bound of the snapshot of every later transaction of this session that writes. It
     /// must be recent: of a start older than ten minutes, the cluster cannot say *aborted*.
     pub(crate) fn lower_bound(&self) -> Timestamp {
-        Timestamp(self.hello.now.max(self.shared.lock().newest_start))
+        Timestamp(self.hello.now.max(self.shared.state.lock().newest_start))
     }
 
     /// A new transaction id (UUID version 7). Its time is the server's at the greeting plus what
@@ -259,7 +259,7 @@ impl Session {
 
     /// The number of a new transaction within this session.
     pub(crate) fn new_txn_number(&self) -> u64 {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.last_txn += 1;
         state.last_txn
     }
@@ -291,7 +291,7 @@ impl Session {
 
     /// How long the oldest unanswered operation has been waiting.
     pub(crate) fn silent_for(&self) -> Duration {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let oldest = state.pending.values().find_map(|op| op.sent);
         oldest.map_or(Duration::ZERO, |sent| sent.elapsed())
     }
@@ -402,7 +402,7 @@ impl Session {
 
     /// Drops all further replies to this operation.
     pub(crate) fn forget(&self, id: u64) {
-        self.shared.lock().pending.remove(&id);
+        self.shared.state.lock().pending.remove(&id);
     }
 
     async fn send(
@@ -433,7 +433,7 @@ impl Session {
     ) -> Result<u64, Failure> {
         let now = Instant::now();
         let left = |deadline: Instant| millis(deadline.saturating_duration_since(now)).max(1);
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         if let Some(why) = &state.lost {
             return Err(Failure::Lost(why.clone()));
         }
@@ -475,10 +475,6 @@ impl Session {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock()
-    }
-
     /// Passes a reply to the call that waits for it. A reply without a waiting call is dropped.
     fn dispatch(&self, reply: SessionReply) {
         let answer = match reply.reply {
@@ -489,7 +485,7 @@ impl Shared {
                 "the server sent an unknown kind of reply",
             ))),
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Ok(Reply::Began(BeginResponse { token, .. }) | Reply::Executed(ExecuteResponse { token, .. })) =
             &answer
             && let Some(token) = token
@@ -521,7 +517,7 @@ impl Shared {
     /// The stream has ended: fails all pending operations.
     fn lose(&self, why: String, slots: &Slots) {
         let pending = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.lost.get_or_insert_with(|| why.clone());
             std::mem::take(&mut state.pending)
         };
@@ -537,7 +533,7 @@ impl Shared {
     }
 
     fn failure(&self) -> Failure {
-        let why = self.lock().lost.clone();
+        let why = self.state.lock().lost.clone();
         Failure::Lost(why.unwrap_or_else(|| "the connection is closing".to_owned()))
     }
 }
@@ -563,7 +559,7 @@ impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         // Delivering the reply has removed the operation.
         if !self.answer.is_terminated() {
-            self.shared.lock().pending.remove(&self.id);
+            self.shared.state.lock().pending.remove(&self.id);
         }
     }
 }

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -75,7 +75,7 @@ pub(crate) struct Slot(Arc<Slots>);
 impl Drop for Slot {
     fn drop(&mut self) {
         let (next, expired) = {
-            let mut queue = self.0.lock();
+            let mut queue = self.0.queue.lock();
             let now = Instant::now();
             let expired = queue.take_expired(now, self.0.patience);
             let next = queue.take_next(now, self.0.patience / 2);
@@ -209,13 +209,9 @@ impl Slots {
         self.patience
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
-    }
-
     /// A slot, if one is free.
     pub(crate) fn try_take(self: &Arc<Self>) -> Option<Slot> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         queue.free = queue.free.checked_sub(1)?;
         Some(Slot(self.clone()))
     }
@@ -238,7 +234,7 @@ impl Slots {
     /// Refuses all waiters, and every operation that comes later.
     pub(crate) fn close(&self) {
         let waiting = {
-            let mut queue = self.lock();
+            let mut queue = self.queue.lock();
             queue.is_closed = true;
             [
                 std::mem::take(&mut queue.beginning),
@@ -252,7 +248,7 @@ impl Slots {
 
     /// Takes a free slot or joins the queue.
     fn arrive(self: &Arc<Self>, purpose: Purpose) -> Result<Arrival, NoSlot> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         if queue.is_closed {
             return Err(NoSlot::Closed);
         }
@@ -317,7 +313,7 @@ impl Drop for Ticket {
         if self.is_answered {
             return;
         }
-        let waiter = self.slots.lock().waiters(self.purpose).remove(&self.number);
+        let waiter = self.slots.queue.lock().waiters(self.purpose).remove(&self.number);
         drop(waiter);
     }
 }

@@ -24,7 +24,7 @@ use futures::stream::FuturesUnordered;
 use meridian_rpc::Env;
 use meridian_rpc::network::links::{Fitness, Route};
 use meridian_types::{Member, Members, NodeName, RangeMap, Role, StreamId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::Rng;
 use tokio::time::{Instant, sleep_until};
 
@@ -70,14 +70,6 @@ impl Detector {
             is_probing,
             configured,
         })
-    }
-
-    fn peers(&self) -> MutexGuard<'_, Peers> {
-        self.peers.lock()
-    }
-
-    fn outliers(&self) -> MutexGuard<'_, Outliers> {
-        self.outliers.lock()
     }
 
     fn map(&self) -> Arc<RangeMap> {
@@ -153,8 +145,8 @@ impl Detector {
                 return node;
             };
             let relays = map.journal.voters(StreamId::META).unwrap_or(&self.founders);
-            let route = self.peers().route(&node);
-            let usual = self.outliers().usual_without(&node).unwrap_or_default();
+            let route = self.peers.lock().route(&node);
+            let usual = self.outliers.lock().usual_without(&node).unwrap_or_default();
             let finding = probe::examine(&self.env, &node, &route, relays, usual).await;
             self.measure(member, &finding, overslept);
             self.publish(&node, finding);
@@ -165,7 +157,7 @@ impl Detector {
     }
 
     fn measure(&self, peer: &Member, finding: &Finding, overslept: Duration) {
-        let mut outliers = self.outliers();
+        let mut outliers = self.outliers.lock();
         let Finding::Direct(answer, timing) = finding else {
             self.env.network.activity().note();
             outliers.note_silence(&peer.name);
@@ -187,9 +179,9 @@ impl Detector {
     /// join later, and its probes then assume a direct route.
     fn forget(&self, node: &NodeName) {
         let links = self.env.network.links();
-        let route = self.peers().route(node);
-        self.peers().remove(node);
-        self.outliers().remove(node);
+        let route = self.peers.lock().route(node);
+        self.peers.lock().remove(node);
+        self.outliers.lock().remove(node);
         links.set_fitness(node, Fitness::Steady);
         if route != Route::Direct {
             links.reroute(node, Route::Direct);
@@ -199,10 +191,11 @@ impl Detector {
     fn publish(&self, node: &NodeName, finding: Finding) {
         let map = self.map();
         let decision = self
-            .peers()
+            .peers
+            .lock()
             .note(node, finding, &self.groups(&map), Instant::now());
-        let fitness = self.outliers().fitness(node).max(decision.fitness);
-        let mut own_fitness = self.outliers().own_fitness();
+        let fitness = self.outliers.lock().fitness(node).max(decision.fitness);
+        let mut own_fitness = self.outliers.lock().own_fitness();
         // A journal node does its work without calling others.
         if self.roles != [Role::Journal] {
             own_fitness = own_fitness.max(decision.own_fitness);

@@ -13,7 +13,7 @@ use meridian_rpc::locks::{CONFIRMING, UNAWAITED};
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{KeyRange, Lock, LockerId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -105,40 +105,36 @@ impl Holder {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(crate) fn holds(&self, lock: &Lock) -> bool {
-        self.lock().held.contains_key(lock)
+        self.state.lock().held.contains_key(lock)
     }
 
     pub(super) fn is_promised(&self, lock: &Lock) -> bool {
-        self.lock().promises.has(lock)
+        self.state.lock().promises.has(lock)
     }
 
     pub(super) fn is_certain(&self) -> bool {
-        self.lock().promises.is_certain(Instant::now())
+        self.state.lock().promises.is_certain(Instant::now())
     }
 
     pub(crate) fn holds_any(&self) -> bool {
-        !self.lock().held.is_empty()
+        !self.state.lock().held.is_empty()
     }
 
     /// To be taken before a commit is sent. `None` while a renewal is under way.
     pub(crate) fn mark(&self) -> Option<RenewalMark> {
-        self.lock().mark()
+        self.state.lock().mark()
     }
 
     /// A commit that takes another route may overtake an unawaited request, so a release must
     /// follow it.
     pub(super) fn note_unawaited(&self) {
-        self.lock().is_renewing = true;
+        self.state.lock().is_renewing = true;
     }
 
     /// Forgets the locks that a commit has ended, unless a renewal may have taken them again.
     pub(crate) fn forget(&self, keys: &KeyRange, before_commit: RenewalMark) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.mark() == Some(before_commit) {
             state.held.retain(|lock, _| !keys.contains(lock.key.as_ref()));
             state.on_removed();
@@ -148,7 +144,7 @@ impl Holder {
     /// Waits until a request for these locks may be sent. Returns those that are not held.
     pub(super) async fn prepare_request(&self, locks: &[Lock]) -> Vec<Lock> {
         let _order = self.order.lock().await;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_new = |lock: &&Lock| !state.held.contains_key(lock);
         let new: Vec<Lock> = locks.iter().filter(is_new).cloned().collect();
         for lock in &new {
@@ -165,7 +161,7 @@ impl Holder {
         is_firm: bool,
         promised_at: Option<Instant>,
     ) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for lock in locks {
             *state.held.entry(lock.clone()).or_default() |= is_firm;
             if let Some(at) = promised_at {
@@ -180,7 +176,7 @@ impl Holder {
 
     /// Marks locks for the next release, whether they are held or only were asked for.
     pub(super) fn abandon(&self, locks: impl IntoIterator<Item = Lock>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for lock in locks {
             state.held.remove(&lock);
             state.abandoned.insert(lock);
@@ -194,14 +190,14 @@ impl Holder {
     }
 
     pub(super) fn abandon_all(&self) {
-        let held = std::mem::take(&mut self.lock().held);
+        let held = std::mem::take(&mut self.state.lock().held);
         self.abandon(held.into_keys());
-        self.lock().promises = Promises::default();
+        self.state.lock().promises = Promises::default();
     }
 
     /// Without a runtime, the locks end with their lease.
     pub(super) fn release_in_background(self: &Arc<Self>) {
-        if !self.lock().abandoned.is_empty()
+        if !self.state.lock().abandoned.is_empty()
             && let Ok(runtime) = Handle::try_current()
         {
             let holder = self.clone();
@@ -219,7 +215,7 @@ impl Holder {
     /// follows in the background: after the next renewal, or when the locker is dropped.
     pub(super) async fn release_unawaited(&self, locks: Option<&[Lock]>) {
         let (unconfirmed, held) = {
-            let state = self.lock();
+            let state = self.state.lock();
             (state.abandoned.len(), state.held.len())
         };
         match locks {
@@ -237,7 +233,7 @@ impl Holder {
         let Ok(_order) = timeout_at(deadline, self.order.lock()).await else {
             return;
         };
-        let locks: Vec<Lock> = self.lock().abandoned.iter().cloned().collect();
+        let locks: Vec<Lock> = self.state.lock().abandoned.iter().cloned().collect();
         for part in parts(&locks) {
             let request = v1::LockRequest {
                 wanted,
@@ -248,7 +244,7 @@ impl Holder {
                 Err(failure) => !error_of(failure).1,
             };
             if is_settled {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 for lock in part {
                     state.abandoned.remove(lock);
                 }
@@ -261,7 +257,7 @@ impl Holder {
             sleep_until(due).await;
             let began = Instant::now();
             let is_done = self.renew(Renewed::All).await;
-            self.lock().is_renewing &= !is_done;
+            self.state.lock().is_renewing &= !is_done;
             due = began + if is_done { RENEW_EVERY } else { RETRY_AFTER };
             self.release_in_background();
         }
@@ -269,8 +265,8 @@ impl Holder {
 
     /// Whether it has held its promised locks without a gap.
     pub(super) async fn confirm(&self) -> bool {
-        let is_broken = || self.lock().promises.detect_loss(Instant::now());
-        while !is_broken() && !self.lock().promises.is_empty() && !self.renew(Renewed::Promised).await {
+        let is_broken = || self.state.lock().promises.detect_loss(Instant::now());
+        while !is_broken() && !self.state.lock().promises.is_empty() && !self.renew(Renewed::Promised).await {
             sleep(RETRY_AFTER).await;
         }
         !is_broken()
@@ -294,10 +290,10 @@ impl Holder {
         let asked_at = Instant::now();
         let deadline = asked_at + RENEWAL_TIMEOUT;
         let [yielding, firm] = match renewed {
-            Renewed::All => self.lock().begin_renewal(),
+            Renewed::All => self.state.lock().begin_renewal(),
             Renewed::Promised => Default::default(),
         };
-        let promised = self.lock().promises.locks();
+        let promised = self.state.lock().promises.locks();
         let mut calls = Vec::new();
         for (locks, is_firm, wanted) in [
             (&promised, true, CONFIRMING),
@@ -320,7 +316,8 @@ impl Holder {
             if answer.status() != Status::Done {
                 is_done = false;
             } else if wanted == CONFIRMING {
-                self.lock()
+                self.state
+                    .lock()
                     .promises
                     .on_answer(part, &answer.taken, asked_at, Instant::now());
             }
@@ -354,7 +351,7 @@ impl Holder {
     }
 
     async fn session(&self, action: Action, deadline: Instant) -> Result<Arc<Session>, Failure> {
-        let last = self.lock().session.upgrade();
+        let last = self.state.lock().session.upgrade();
         let is_usable = |session: &Arc<Session>| {
             !session.is_lost() && (action == Action::Release || !session.is_closing())
         };
@@ -362,13 +359,13 @@ impl Holder {
             return Ok(session);
         }
         let session = self.client.pool.session(deadline).await.map_err(Failure::Kv)?;
-        self.lock().session = Arc::downgrade(&session);
+        self.state.lock().session = Arc::downgrade(&session);
         Ok(session)
     }
 
     /// Lets the next request choose its session again, after a call has failed in this one.
     pub(super) fn leave_session(&self) {
-        self.lock().session = Weak::new();
+        self.state.lock().session = Weak::new();
     }
 }
 

@@ -10,7 +10,7 @@ use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{PinRequest, PinResponse};
 use meridian_types::{KeyRange, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::Rng;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -66,13 +66,9 @@ impl Keeper {
         }
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock()
-    }
-
     /// Returns the number with which the transaction is removed.
     pub(super) fn add(&self, client: &Arc<Inner>, transaction: Weak<Shared>) -> u64 {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         open.next_id += 1;
         let id = open.next_id;
         open.transactions.insert(id, transaction);
@@ -84,7 +80,7 @@ impl Keeper {
     }
 
     pub(super) fn remove(&self, id: u64) {
-        self.open().transactions.remove(&id);
+        self.open.lock().transactions.remove(&id);
     }
 
     /// Learns the cluster's age for pins. `is_due`: a new snapshot has that age already.
@@ -104,7 +100,7 @@ impl Keeper {
             let pause = self.pin_after().map_or(INTERVAL, |age| INTERVAL.min(age / 2));
             let _ = timeout(pause, self.wake.notified()).await;
             let is_pinned = self.tend(client).await;
-            let mut open = self.open();
+            let mut open = self.open.lock();
             open.is_running = is_pinned || !open.transactions.is_empty();
             if !open.is_running {
                 return;
@@ -141,7 +137,7 @@ impl Keeper {
 
     /// Suspends what is due. Returns the oldest snapshot that needs a pin, and keys that it reads.
     fn visit_all(&self, horizon: Timestamp) -> Option<(Timestamp, Option<KeyRange>)> {
-        let all: Vec<Weak<Shared>> = self.open().transactions.values().cloned().collect();
+        let all: Vec<Weak<Shared>> = self.open.lock().transactions.values().cloned().collect();
         let pin_after = self.pin_after();
         let to_pin = all.iter().filter_map(Weak::upgrade).filter_map(|shared| {
             let mut state = shared.lock();

@@ -30,7 +30,7 @@ fn refused(slot: Option<Result<Slot, NoSlot>>) -> Option<NoSlot> {
 
 /// All slots are free and no operation waits.
 fn assert_idle(slots: &Slots, count: usize) {
-    let queue = slots.lock();
+    let queue = slots.queue.lock();
     assert_eq!(
         (queue.free, queue.beginning.len(), queue.continuing.len()),
         (count, 0, 0),
@@ -202,7 +202,7 @@ async fn an_operation_waits_no_longer_than_its_deadline() {
         assert_eq!(slot.err(), Some(NoSlot::Deadline));
         assert!(began.elapsed() < ms(75));
     }
-    let queue = slots.lock();
+    let queue = slots.queue.lock();
     assert_eq!((queue.beginning.len(), queue.continuing.len()), (0, 0));
 }
 
@@ -227,7 +227,7 @@ async fn an_operation_that_is_dropped_leaves_the_queue_and_returns_its_slot() {
     let slot = held(fourth.as_mut().now_or_never());
     // It never began to wait.
     drop(take());
-    assert_eq!(slots.lock().free, 0);
+    assert_eq!(slots.queue.lock().free, 0);
     drop(slot);
     assert_idle(&slots, 1);
 }

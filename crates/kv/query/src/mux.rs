@@ -201,13 +201,9 @@ impl<R> Waiters<R> {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, WaitersInner<R>> {
-        self.inner.lock()
-    }
-
     /// Adds a call, unless the connection has ended.
     fn add(&self, id: u64, waiter: Waiter<R>) -> Result<(), CallError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(why) = &inner.broken {
             return Err(CallError::NotSent(why.clone()));
         }
@@ -221,8 +217,8 @@ impl<R> Waiters<R> {
 
     /// Fails the calls to `node` at their deadlines, until the connection ends.
     async fn enforce_deadlines(self: Arc<Self>, node: String) {
-        while self.lock().broken.is_none() {
-            let next_check = self.lock().expire(Instant::now(), &node);
+        while self.inner.lock().broken.is_none() {
+            let next_check = self.inner.lock().expire(Instant::now(), &node);
             match next_check {
                 Some(check) => {
                     let _ = tokio::time::timeout_at(check, self.changed.notified()).await;
@@ -235,7 +231,7 @@ impl<R> Waiters<R> {
     /// Marks requests as sent. Removes those whose calls have ended or are overdue.
     fn mark_sent<T>(&self, batch: &mut Vec<T>, id: impl Fn(&T) -> u64) {
         let now = Instant::now();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         batch.retain(|request| match inner.calls.get_mut(&id(request)) {
             Some(waiter) if now < waiter.deadline => {
                 waiter.sent = true;
@@ -247,7 +243,7 @@ impl<R> Waiters<R> {
 
     /// Delivers replies. Drops those whose caller is gone.
     fn answer(&self, replies: Vec<(u64, R)>, is_answer: fn(&R) -> bool) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.answered = true;
         for (id, reply) in replies {
             if is_answer(&reply) {
@@ -262,7 +258,7 @@ impl<R> Waiters<R> {
 
     /// Fails every call. Returns whether the connection ever answered.
     fn fail(&self, why: &str) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.broken = Some(why.to_owned());
         self.changed.notify_one();
         for (_, waiter) in std::mem::take(&mut inner.calls) {
@@ -285,7 +281,7 @@ struct RemoveOnDrop<'a, R> {
 
 impl<R> Drop for RemoveOnDrop<'_, R> {
     fn drop(&mut self) {
-        self.waiters.lock().calls.remove(&self.id);
+        self.waiters.inner.lock().calls.remove(&self.id);
     }
 }
 
@@ -443,7 +439,7 @@ impl<P: Protocol> Mux<P> {
             state.connection = None;
             // Reconnect soon if the connection worked, and with exponential backoff if it never
             // did.
-            if waiters.lock().answered {
+            if waiters.inner.lock().answered {
                 state.backoff = None;
             }
             let pause = state.backoff.get_or_insert_with(|| self.retry.backoff()).next();

@@ -178,10 +178,6 @@ impl Txn {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, TxnState> {
-        self.state.lock()
-    }
-
     /// Starts to measure an operation.
     pub(crate) fn span(&self, kind: v1::hop::Kind) -> Span {
         Span::new(self.recorder.get(), kind)
@@ -213,18 +209,18 @@ impl Txn {
         CommitToken {
             txn: self.id,
             start: self.start.get().copied().unwrap_or(self.begun_at),
-            home: self.lock().home,
+            home: self.state.lock().home,
         }
     }
 
     /// Records that the owner has given it the turn to run again.
     pub(crate) fn note_turn(&self) {
-        self.lock().has_turn = true;
+        self.state.lock().has_turn = true;
     }
 
     /// Whether its client should run it again immediately.
     pub(crate) fn has_turn(&self) -> bool {
-        self.lock().has_turn
+        self.state.lock().has_turn
     }
 
     /// The number of the next commit attempt.
@@ -245,13 +241,13 @@ impl Txn {
 
     /// Sets the stream that will record the commit.
     pub(crate) fn set_home(&self, home: StreamId) {
-        self.lock().home = Some(home);
+        self.state.lock().home = Some(home);
     }
 
     /// Marks an operation as in progress until the guard is dropped. Refused if the transaction is
     /// not open.
     pub(crate) fn enter(self: &Arc<Self>) -> KvResult<OperationGuard> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.check(&state)?;
         state.busy += 1;
         Ok(OperationGuard { txn: self.clone() })
@@ -259,12 +255,12 @@ impl Txn {
 
     /// Whether the transaction is neither committing nor ended.
     pub(crate) fn is_open(&self) -> bool {
-        self.lock().phase == Phase::Open
+        self.state.lock().phase == Phase::Open
     }
 
     /// Fails if the transaction has ended or can only be rolled back.
     pub(crate) fn check_open(&self) -> KvResult<()> {
-        self.check(&self.lock())
+        self.check(&self.state.lock())
     }
 
     fn check(&self, state: &TxnState) -> KvResult<()> {
@@ -334,7 +330,7 @@ impl Txn {
     }
 
     fn change(&self, change: impl FnOnce(&mut TxnState) -> KvResult<()>) -> KvResult<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.check(&state)?;
         if self.options.read_only {
             return Err(KvError::ReadOnly);
@@ -346,7 +342,7 @@ impl Txn {
     /// Remembers that an unanswered write failed. The next read or the commit reports the first
     /// such error, and the transaction can then only be rolled back.
     pub(crate) fn poison(&self, error: KvError) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.phase == Phase::Open && state.write_error.is_none() {
             tracing::debug!(txn = %self.id, %error, "an unanswered write failed");
             state.write_error = Some(error);
@@ -355,7 +351,7 @@ impl Txn {
 
     /// An empty reservation for the memory of one of its operations.
     pub(crate) fn reserve(&self) -> Reservation {
-        self.lock().held.another()
+        self.state.lock().held.another()
     }
 
     /// Deletes these keys atomically.
@@ -393,7 +389,7 @@ impl Txn {
 
     /// Requests the commit. `carried`: writes that follow the buffered ones.
     pub(crate) fn begin_commit(&self, carried: Vec<Write>) -> KvResult<CommitStart> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.phase {
             Phase::Committing => return Ok(CommitStart::Waits),
             Phase::Ended => return Ok(CommitStart::Waits),
@@ -432,7 +428,7 @@ impl Txn {
     /// Rolls the transaction back. Idempotent. Fails if the commit was
     /// requested.
     pub(crate) fn rollback(&self) -> KvResult<()> {
-        let state = self.lock();
+        let state = self.state.lock();
         match state.phase {
             Phase::Open => {
                 let why = "its client requested it".to_owned();
@@ -447,7 +443,7 @@ impl Txn {
 
     /// Rolls the transaction back if it is open.
     pub(crate) fn abort(&self, why: &str) {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.phase == Phase::Open {
             self.end_locked(state, Err(KvError::Aborted { why: why.to_owned() }));
         }
@@ -455,7 +451,7 @@ impl Txn {
 
     /// Ends the transaction and releases its memory. Only the first call has an effect.
     pub(crate) fn end(&self, ending: Ending) {
-        self.end_locked(self.lock(), ending);
+        self.end_locked(self.state.lock(), ending);
     }
 
     /// A rollback keeps the lock under which it has found the transaction open. Otherwise another
@@ -503,7 +499,7 @@ impl Txn {
     pub(crate) fn reap(&self, max_age: Duration) {
         let now = Instant::now();
         let why = {
-            let state = self.lock();
+            let state = self.state.lock();
             let idle = now.duration_since(state.last_used);
             if state.phase != Phase::Open {
                 return;
@@ -572,7 +568,7 @@ pub(crate) struct OperationGuard {
 
 impl Drop for OperationGuard {
     fn drop(&mut self) {
-        let mut state = self.txn.lock();
+        let mut state = self.txn.state.lock();
         state.busy -= 1;
         state.last_used = Instant::now();
     }

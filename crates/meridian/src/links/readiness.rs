@@ -24,7 +24,7 @@ impl Detector {
     pub(super) fn obstacle(&self, role: Role) -> Option<&'static str> {
         let own = &self.env.node;
         let has_failed = self.env.network.links().has_failed(own);
-        let is_unproven = || !self.peers().has_heard_journal(&self.groups(&self.map()));
+        let is_unproven = || !self.peers.lock().has_heard_journal(&self.groups(&self.map()));
         match role {
             Role::Journal | Role::Archive => None,
             _ if self.is_probing && !has_failed && is_unproven() => {
@@ -39,7 +39,7 @@ impl Detector {
                     if query.name == *own {
                         !has_failed
                     } else {
-                        self.peers().can_serve(&query.name)
+                        self.peers.lock().can_serve(&query.name)
                     }
                 };
                 // A node that joins may know no query processor yet.
@@ -75,8 +75,8 @@ impl Service for Observed {
         {
             obstacle.clone_into(&mut status.state);
         }
-        let mut faults = self.detector.outliers().faults();
-        faults.extend(self.detector.peers().faults());
+        let mut faults = self.detector.outliers.lock().faults();
+        faults.extend(self.detector.peers.lock().faults());
         status.figures.extend(faults.into_iter().map(|fault| (fault, 1)));
         status
     }

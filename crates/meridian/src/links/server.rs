@@ -62,7 +62,8 @@ impl LinkServer {
                 fitness: env.network.links().fitness(&env.node),
                 report: self
                     .detector
-                    .outliers()
+                    .outliers
+                    .lock()
                     .report_to(&caller.unwrap_or_default().into()),
                 now: Some(env.clock.now()),
             };

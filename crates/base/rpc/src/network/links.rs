@@ -11,7 +11,7 @@ use futures::FutureExt;
 use http::{HeaderValue, Request, Response};
 use http_body::{Body as HttpBody, Frame};
 use meridian_types::NodeName;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -102,13 +102,9 @@ impl Links {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeName, Link>> {
-        self.called.lock()
-    }
-
     /// The route of a call, and the token that ends it.
     pub(super) fn for_call(&self, node: &NodeName, path: &str) -> (Route, CancellationToken) {
-        let mut called = self.lock();
+        let mut called = self.called.lock();
         let link = called.entry(node.clone()).or_default();
         let stop = if RESUMABLE.contains(&path) {
             &link.outdated
@@ -119,18 +115,23 @@ impl Links {
     }
 
     pub(super) fn outdated(&self, node: &NodeName) -> CancellationToken {
-        self.lock().entry(node.clone()).or_default().outdated.clone()
+        self.called
+            .lock()
+            .entry(node.clone())
+            .or_default()
+            .outdated
+            .clone()
     }
 
     /// The nodes that this one has called.
     pub fn called(&self) -> Vec<NodeName> {
-        self.lock().keys().cloned().collect()
+        self.called.lock().keys().cloned().collect()
     }
 
     /// Ends the open calls to the node as a broken connection would. New ones take this route.
     pub fn reroute(&self, node: &NodeName, route: Route) {
         let link = Link::new(route, CancellationToken::new());
-        let before = self.lock().insert(node.clone(), link);
+        let before = self.called.lock().insert(node.clone(), link);
         if let Some(before) = before {
             before.calls.cancel();
         }
@@ -138,7 +139,7 @@ impl Links {
 
     /// New calls to the node take this route. Open ones go on, unless they are resumable.
     pub fn redirect(&self, node: &NodeName, route: Route) {
-        let mut called = self.lock();
+        let mut called = self.called.lock();
         let link = called.entry(node.clone()).or_default();
         let next = Link::new(route, link.calls.clone());
         let before = std::mem::replace(link, next);

@@ -49,7 +49,7 @@ impl Txn {
         }
         let _busy = self.enter()?;
         let span = self.span(v1::hop::Kind::Get);
-        let snapshot = self.lock().snapshots.for_read(self.start.get());
+        let snapshot = self.state.lock().snapshots.for_read(self.start.get());
         let at = self
             .start(&snapshot, processor, KeyRange::all, deadline, &span)
             .await?;

@@ -42,7 +42,7 @@ impl Txn {
         }
         Ok(IssuedChange {
             busy: self.enter()?,
-            snapshot: self.lock().snapshots.for_read(self.start.get()),
+            snapshot: self.state.lock().snapshots.for_read(self.start.get()),
             since: Timestamp(request.since),
             keys: request.keys,
             ranges,

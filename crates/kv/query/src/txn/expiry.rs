@@ -14,7 +14,7 @@ use crate::trace::Span;
 impl Txn {
     /// The snapshot for a read of records. It counts as a read, so the commit is not blind.
     pub(crate) async fn fix_snapshot(&self, processor: &Processor, deadline: Instant) -> KvResult<Timestamp> {
-        let snapshot = self.lock().snapshots.for_read(self.start.get());
+        let snapshot = self.state.lock().snapshots.for_read(self.start.get());
         let span = Span::default();
         self.start(&snapshot, processor, KeyRange::all, deadline, &span)
             .await
@@ -22,12 +22,12 @@ impl Txn {
 
     /// Its buffered write of a key.
     pub(crate) fn own_write(&self, key: &Key) -> Option<Buffered> {
-        self.lock().buffer.get(key.as_ref())
+        self.state.lock().buffer.get(key.as_ref())
     }
 
     /// Its buffered writes in a range.
     pub(crate) fn own_writes(&self, range: &KeyRange) -> Vec<(Key, Buffered)> {
-        self.lock().buffer.slice(range)
+        self.state.lock().buffer.slice(range)
     }
 
     /// Buffers all of these writes, or none.

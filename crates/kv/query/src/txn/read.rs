@@ -58,7 +58,7 @@ impl Txn {
         let checked = self.checks_reads(for_update)?;
         let busy = self.enter()?;
         let span = self.span(v1::hop::Kind::Get);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let own: Vec<Option<Buffered>> = keys
             .iter()
             .map(|key| state.buffer.get(key).filter(|_| !is_broken(Rule::OwnWrites)))
@@ -102,7 +102,7 @@ impl Txn {
         let rows = spec.row_range().filter(|_| may_look_up);
         let rows = rows.map(|rows| self.rights.scan(rows)).transpose()?;
         let (own, deleted, snapshot) = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             self.check(&state)?;
             state.last_used = Instant::now();
             spec.ranges().for_each(|range| state.repeatable.on_range(range));
@@ -119,7 +119,7 @@ impl Txn {
 
     /// Adds keys to those checked at commit.
     pub(crate) fn note_read(&self, range: KeyRange) -> KvResult<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.check(&state)?;
         state.reads.add(range)?;
         state.account(0)
@@ -128,7 +128,7 @@ impl Txn {
     /// A read issued before the commit may be answered while the commit runs, but not after a
     /// rollback.
     fn check_not_ended(&self) -> KvResult<()> {
-        match self.lock().phase {
+        match self.state.lock().phase {
             Phase::Open | Phase::Committing => Ok(()),
             Phase::Ended => Err(self.ended_error()),
         }

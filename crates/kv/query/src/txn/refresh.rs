@@ -74,7 +74,7 @@ impl Txn {
         if !request.only_before_reads {
             self.check_is_engine(processor, "refresh", ClusterVersion::LOCKS)?;
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.check(&state)?;
         let snapshots = &mut state.snapshots;
         if !(request.only_before_reads && snapshots.is_used) {

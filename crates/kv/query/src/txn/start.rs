@@ -25,7 +25,7 @@ impl Txn {
 
     /// The last snapshot, or a lower bound of it if it is not fixed.
     pub(super) fn last_start(&self) -> Timestamp {
-        let state = self.lock();
+        let state = self.state.lock();
         let fixed = self.cell(state.snapshots.current()).get().or(self.start.get());
         fixed.copied().unwrap_or(self.begun_at)
     }
@@ -60,7 +60,7 @@ impl Txn {
     pub(crate) fn adopt_start(&self, start: Timestamp) {
         if self.start.set(start).is_ok() {
             // A refresh leaves only a snapshot that was read.
-            self.lock().snapshots.for_read(Some(&start));
+            self.state.lock().snapshots.for_read(Some(&start));
             log_first_start(self.id, start, false);
         }
     }
@@ -99,7 +99,7 @@ impl Txn {
 
     /// Whether a snapshot was fixed or refreshed. Reads fix it even if they find only own writes.
     pub(crate) fn has_started(&self) -> bool {
-        self.start.get().is_some() || self.lock().snapshots.is_refreshed()
+        self.start.get().is_some() || self.state.lock().snapshots.is_refreshed()
     }
 
     /// Chooses `now.latest` (R1), or the snapshot that a read-only transaction asked for. Waits

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Lock, LockOutcome, LockRequest};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Hop, Locker};
 use crate::catalog::keys;
@@ -89,10 +89,6 @@ impl<'a> LockWatch<'a> {
         Self { observer, state }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Makes the request. `timeout_ms`: when the caller gives up; 0: never.
     pub fn lock<'b>(
         &'b self,
@@ -131,7 +127,7 @@ impl<'a> LockWatch<'a> {
     fn add(&self, key: Bytes, waited: Duration) {
         let Some(observer) = self.observer else { return };
         let micros = i64::try_from(waited.as_micros()).unwrap_or(i64::MAX);
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         let mut began = std::mem::replace(&mut state.reported_at, observer.now());
         if let Some(other) = state.wait.take_if(|wait| wait.key.as_ref() != Some(&key)) {
             began = other.began.saturating_add(other.micros);
@@ -142,7 +138,7 @@ impl<'a> LockWatch<'a> {
     }
 
     fn answered(&self, is_deadlock: bool) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.is_answered = true;
         if is_deadlock {
             let unreported = Wait::since(state.reported_at, None);
@@ -152,7 +148,7 @@ impl<'a> LockWatch<'a> {
 
     /// All of its time counts as a wait for this key, unless an owner has named another.
     pub fn blame(&self, key: Option<Bytes>) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.wait.get_or_insert(Wait::since(state.reported_at, key));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::stack::with_stack;
 
@@ -35,12 +35,8 @@ impl Evictable {
 pub(crate) struct EvictionQueue(Mutex<VecDeque<Weak<Evictable>>>);
 
 impl EvictionQueue {
-    fn entries(&self) -> MutexGuard<'_, VecDeque<Weak<Evictable>>> {
-        self.0.lock()
-    }
-
     pub(super) fn push(&self, value: &Arc<Evictable>) {
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         if entries.len() == entries.capacity() {
             entries.retain(|entry| entry.strong_count() > 0);
             // With as many free places as live entries, this sweep takes amortized constant time.
@@ -53,9 +49,9 @@ impl EvictionQueue {
     /// Evicts values while `is_scarce` holds. No lock is held while one is dropped.
     #[cold]
     pub(super) fn evict_while(&self, is_scarce: impl Fn() -> bool) {
-        let mut second_chances = self.entries().len();
+        let mut second_chances = self.0.lock().len();
         while is_scarce() {
-            let Some(oldest) = self.entries().pop_front() else {
+            let Some(oldest) = self.0.lock().pop_front() else {
                 return;
             };
             let Some(oldest) = oldest.upgrade() else { continue };

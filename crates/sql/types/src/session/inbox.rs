@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::error::state;
 use crate::{SqlError, SqlResult};
@@ -63,37 +63,33 @@ impl State {
 }
 
 impl Inbox {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
-    }
-
     /// The channels, in the order in which the session began to listen.
     pub fn channels(&self) -> Vec<String> {
-        let mut channels = Vec::from_iter(self.state().channels.clone());
+        let mut channels = Vec::from_iter(self.0.lock().channels.clone());
         channels.sort_unstable_by_key(|(_, number)| *number);
         channels.into_iter().map(|(channel, _)| channel).collect()
     }
 
     /// How many channels there are.
     pub fn channel_count(&self) -> usize {
-        self.state().channels.len()
+        self.0.lock().channels.len()
     }
 
     /// Whether this is one of them.
     pub fn has_channel(&self, channel: &str) -> bool {
-        self.state().channels.contains_key(channel)
+        self.0.lock().channels.contains_key(channel)
     }
 
     /// Adds a channel, unless it has it.
     pub fn listen(&self, channel: &str) {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         state.listens += 1;
         state.channels.entry(channel.to_owned()).or_insert(state.listens);
     }
 
     /// Removes a channel.
     pub fn unlisten(&self, channel: &str) {
-        self.state().channels.remove(channel);
+        self.0.lock().channels.remove(channel);
     }
 
     /// Drops the notifications of channels that it does not have.
@@ -103,14 +99,14 @@ impl Inbox {
             waiting,
             bytes,
             ..
-        } = &mut *self.state();
+        } = &mut *self.0.lock();
         waiting.retain(|notification| channels.contains_key(&notification.channel));
         *bytes = waiting.iter().map(|notification| notification.bytes()).sum();
     }
 
     /// Adds a notification. If there is no room, all are lost.
     pub fn push(&self, notification: &Arc<Notification>) {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         if state.loss.is_some() {
             return;
         }
@@ -126,24 +122,24 @@ impl Inbox {
     /// Notifications were missed before they got here.
     pub fn miss(&self) {
         let detail = "This node could not read them in time.";
-        self.state().lose(lost(state::CONNECTION_FAILURE).detail(detail));
+        self.0.lock().lose(lost(state::CONNECTION_FAILURE).detail(detail));
     }
 
     /// The share of its room that is taken.
     pub fn usage(&self) -> f64 {
-        self.state().bytes as f64 / INBOX_BYTES as f64
+        self.0.lock().bytes as f64 / INBOX_BYTES as f64
     }
 
     /// Takes the waiting notifications.
     pub fn take(&self) -> VecDeque<Arc<Notification>> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         state.bytes = 0;
         std::mem::take(&mut state.waiting)
     }
 
     /// Ready when notifications wait, and with an error when some are lost.
     pub fn poll_arrival(&self, waker: &Waker) -> Poll<SqlResult<()>> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         match &state.loss {
             Some(error) => Poll::Ready(Err(error.clone())),
             None if !state.waiting.is_empty() => Poll::Ready(Ok(())),

@@ -119,15 +119,10 @@ impl FjallStore {
     /// Opens or creates the store in `dir`. Uses `cache_bytes` of memory for blocks and up to half
     /// as much for filters, plus the memtables of `TABLE_BYTES` each, and two of the write buffer.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self> {
-        Self::open_with(dir, cache_bytes, BufferLimits::default())
+        Self::open_within(dir, &Budget::new(cache_bytes), BufferLimits::default())
     }
 
-    /// Like [`Self::open`], with these limits of the write buffer.
-    pub fn open_with(dir: &Path, cache_bytes: u64, limits: BufferLimits) -> Result<Self> {
-        Self::open_within(dir, &Budget::new(cache_bytes), limits)
-    }
-
-    /// Like [`Self::open_with`], with memory that other stores use too.
+    /// Like [`Self::open`], with memory that other stores use too, and limits of the write buffer.
     pub(super) fn open_within(dir: &Path, budget: &Budget, limits: BufferLimits) -> Result<Self> {
         let opened = without_panic(dir, || {
             let path = dir.join(DIRECTORY);
@@ -172,7 +167,7 @@ impl FjallStore {
             unflushed_records: 64,
             ..FilterLimits::beside(cache_bytes)
         };
-        let opened = FjallTree::open_with(&path, cache_bytes, 0, superseded, filters);
+        let opened = FjallTree::open_within(&path, &Budget::new(cache_bytes), 0, superseded, filters);
         let mut tree = opened.map_err(|error| FjallTree::fault(&error).error(dir, &error))?;
         tree.mode = Mode::Stepped;
         Self::buffered(dir, tree, BufferLimits::flushed_every(u32::MAX.into()))
@@ -231,17 +226,7 @@ impl FjallTree {
         Self::open_within(path, budget, workers, Arc::new(superseded), filters)
     }
 
-    pub(super) fn open_with(
-        path: &Path,
-        cache_bytes: u64,
-        workers: usize,
-        superseded: Arc<Superseded>,
-        filters: FilterLimits,
-    ) -> fjall::Result<Self> {
-        Self::open_within(path, &Budget::new(cache_bytes), workers, superseded, filters)
-    }
-
-    fn open_within(
+    pub(super) fn open_within(
         path: &Path,
         budget: &Budget,
         workers: usize,

@@ -16,7 +16,14 @@ impl FjallStore {
     pub(in crate::store) fn open_eager(dir: &Path) -> Result<Self> {
         let path = dir.join(DIRECTORY);
         let superseded = Arc::new(Superseded::eager(&path.join(SUPERSEDED)));
-        let tree = FjallTree::open_with(&path, 1 << 20, WORKERS, superseded, FilterLimits::eager()).unwrap();
+        let tree = FjallTree::open_within(
+            &path,
+            &Budget::new(1 << 20),
+            WORKERS,
+            superseded,
+            FilterLimits::eager(),
+        )
+        .unwrap();
         Self::buffered(dir, tree, BufferLimits::default())
     }
 

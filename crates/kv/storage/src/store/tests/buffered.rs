@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::*;
+use crate::store::budget::Budget;
 use crate::store::buffered::Buffered;
 use crate::store::tree::{Fault, Tree};
 
@@ -15,7 +16,7 @@ fn open(dir: &tempfile::TempDir, table_bytes: usize, interval: Duration) -> Fjal
         table_bytes,
         interval,
     };
-    FjallStore::open_with(dir.path(), CACHE_BYTES, limits).unwrap()
+    FjallStore::open_within(dir.path(), &Budget::new(CACHE_BYTES), limits).unwrap()
 }
 
 /// After the metadata. Every third one is too long to lie in a node of the table.

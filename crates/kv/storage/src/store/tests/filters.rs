@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use fjall::{AbstractTree, Slice};
 
 use super::*;
+use crate::store::budget::Budget;
 use crate::store::filters::{FilterLimits, KeyFilters};
 use crate::store::fjall_store::FjallTree;
 use crate::store::superseded::Superseded;
@@ -19,7 +20,7 @@ type Place = (u8, u64);
 /// search reads its files.
 fn open(dir: &Path, limits: FilterLimits) -> FjallTree {
     let superseded = Arc::new(Superseded::new(&dir.join("superseded")));
-    FjallTree::open_with(dir, 0, 0, superseded, limits).unwrap()
+    FjallTree::open_within(dir, &Budget::new(0), 0, superseded, limits).unwrap()
 }
 
 /// Each key is a prefix of the next.

@@ -323,6 +323,12 @@ impl Catalogue {
         all.map(|removal| (removal.name.as_str(), Timestamp(removal.time)))
     }
 
+    /// When a user of this name was last removed.
+    pub fn last_removal(&self, user: &str) -> Option<Timestamp> {
+        self.removals()
+            .find_map(|(name, time)| (name == user).then_some(time))
+    }
+
     /// The names of all users and roles.
     fn names(&self) -> BTreeSet<&str> {
         let roles = self.record.roles.iter().map(|role| &role.name);

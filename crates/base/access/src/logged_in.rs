@@ -69,7 +69,7 @@ impl LoggedIn {
             access: access.clone(),
             rights: Rights::new(access, Some(user.clone()), address.to_string().into()),
             user,
-            removed: last_removal(catalogue, name),
+            removed: catalogue.last_removal(name),
         }
     }
 
@@ -78,7 +78,7 @@ impl LoggedIn {
     pub fn account(&self) -> KvResult<Arc<Account>> {
         let (catalogue, name) = (self.access.catalogue()?, &*self.user.name);
         let account = catalogue.current_account(name, self.user.password_version)?;
-        if last_removal(&catalogue, name) > self.removed {
+        if catalogue.last_removal(name) > self.removed {
             return Err(KvError::unauthenticated(format!("the user {name} was removed")));
         }
         if self.user.password_version.is_some() && account.verifier_at(self.access.now()).is_none() {
@@ -115,9 +115,4 @@ impl LoggedIn {
     pub fn record(&self, action: &str) {
         self.rights.audit("admin", action);
     }
-}
-
-fn last_removal(catalogue: &Catalogue, user: &str) -> Option<Timestamp> {
-    let mut all = catalogue.removals();
-    all.find_map(|(name, time)| (name == user).then_some(time))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use meridian_access::{Access, Catalogue};
+use meridian_access::Access;
 use meridian_sql::error::state;
 use meridian_sql::roles::{Login, Verifier};
 use meridian_sql::{SqlError, SqlResult};
@@ -37,7 +37,7 @@ impl UserLogin {
             access: access.clone(),
             user: user.to_owned(),
             verifier: Mutex::new(verifier),
-            removed: last_removal(&catalogue, user),
+            removed: catalogue.last_removal(user),
         };
         login.check().map(|()| login)
     }
@@ -47,7 +47,7 @@ impl Login for UserLogin {
     fn check(&self) -> SqlResult<()> {
         let (catalogue, user) = (self.access.catalogue().map_err(not_ready)?, &self.user);
         let account = catalogue.account(user);
-        let Some(account) = account.filter(|_| last_removal(&catalogue, user) <= self.removed) else {
+        let Some(account) = account.filter(|_| catalogue.last_removal(user) <= self.removed) else {
             return Err(refusal(format!("role \"{user}\" does not exist any more")));
         };
         let verifier = self.verifier.lock();
@@ -81,11 +81,6 @@ impl Login for UserLogin {
             }
         })
     }
-}
-
-fn last_removal(catalogue: &Catalogue, user: &str) -> Option<Timestamp> {
-    let mut all = catalogue.removals();
-    all.find_map(|(name, time)| (name == user).then_some(time))
 }
 
 fn refusal(what: String) -> SqlError {

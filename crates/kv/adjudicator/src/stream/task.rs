@@ -216,7 +216,7 @@ impl Task {
             is_accepted = handover.transferred() => Event::Transferred(is_accepted),
             Ok(()) = map.changed() => Event::Map,
             () = slowness_changed => Event::Slowness,
-            () = elapsed(timer) => Event::Timer,
+            () = finished(timer) => Event::Timer,
             Some(question) = inbox.questions.recv() => Event::Question(question),
             Some(message) = inbox.peer_messages.recv(), if !is_awaited => Event::Peer(message),
             result = idle_owner.next_result() => Event::CallResult(result),
@@ -491,16 +491,9 @@ impl Task {
     }
 }
 
-async fn finished<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
+async fn finished<F: Future + Unpin>(work: &mut Option<F>) -> F::Output {
     match work {
         Some(work) => work.await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn elapsed(timer: &mut Option<Pin<Box<Sleep>>>) {
-    match timer {
-        Some(timer) => timer.await,
         None => std::future::pending().await,
     }
 }

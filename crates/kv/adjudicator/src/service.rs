@@ -13,6 +13,7 @@ use meridian_rpc::batch::Batches;
 use meridian_rpc::carry;
 use meridian_rpc::direct::Messages;
 use meridian_rpc::error::KvError;
+use meridian_rpc::figure;
 use meridian_rpc::guard::caller_region;
 use meridian_rpc::internal::adjudicator_server::{Adjudicator, AdjudicatorServer};
 use meridian_rpc::internal::closures_server::{Closures, ClosuresServer};
@@ -377,7 +378,10 @@ impl Service for AdjudicatorService {
             None => "ready".to_owned(),
         };
         let ahead_ms = ahead.map_or(0, |left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
-        let figures = [("queued_requests", queued as u64), ("log_ahead_ms", ahead_ms)];
+        let figures = [
+            (figure::QUEUED_REQUESTS, queued as u64),
+            ("log_ahead_ms", ahead_ms),
+        ];
         ServiceStatus {
             role: ROLE.to_owned(),
             state,

@@ -127,13 +127,13 @@ impl Figures {
     /// The counters that the status shows, by name.
     pub(crate) fn by_name(&self) -> HashMap<String, u64> {
         [
-            ("transactions_begun", &self.begun),
-            ("refused_overloaded", &self.refused),
-            ("sessions", &self.sessions),
-            ("keys_expired", &self.keys_expired),
-            ("leases_expired", &self.leases_expired),
+            (figure::TRANSACTIONS_BEGUN, &self.begun),
+            (figure::REFUSED_OVERLOADED, &self.refused),
+            (figure::SESSIONS, &self.sessions),
+            (figure::KEYS_EXPIRED, &self.keys_expired),
+            (figure::LEASES_EXPIRED, &self.leases_expired),
             (figure::COMMITS, &self.committed),
-            ("commits_told_by_journal", &self.early),
+            (figure::COMMITS_TOLD_BY_JOURNAL, &self.early),
             (figure::CONFLICTS, &self.conflicts),
             (figure::COMMITS_UNKNOWN, &self.unknown),
             (figure::COMMITS_FAILED, &self.failed),

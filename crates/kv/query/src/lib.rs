@@ -64,6 +64,7 @@ mod watch;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use meridian_rpc::figure;
 use meridian_rpc::handle::MAX_NODE_BYTES;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::v1::ServiceStatus;
@@ -195,16 +196,16 @@ impl Service for QueryService {
     fn status(&self) -> ServiceStatus {
         let mut figures = self.processor.figures.by_name();
         figures.insert(
-            "transactions_open".to_owned(),
+            figure::TRANSACTIONS_OPEN.to_owned(),
             self.processor.registry.open() as u64,
         );
         let sessions = self.processor.open_sessions();
-        figures.insert("sessions_open".to_owned(), sessions as u64);
+        figures.insert(figure::SESSIONS_OPEN.to_owned(), sessions as u64);
         figures.insert(
-            "watches_open".to_owned(),
+            figure::WATCHES_OPEN.to_owned(),
             self.processor.feed.open_watches() as u64,
         );
-        figures.insert("bytes_held".to_owned(), self.processor.budget.used() as u64);
+        figures.insert(figure::BYTES_HELD.to_owned(), self.processor.budget.used() as u64);
         figures.extend(self.processor.storage().figures());
         let state = match self.processor.check_ready() {
             Ok(()) => "ready".to_owned(),

@@ -109,8 +109,8 @@ impl StorageNodes {
     pub(crate) fn figures(&self) -> [(String, u64); 3] {
         let counters = [
             (figure::READS, &self.reads.answered),
-            ("hedges_won", &self.hedging.won),
-            ("hedges_lost", &self.hedging.lost),
+            (figure::HEDGES_WON, &self.hedging.won),
+            (figure::HEDGES_LOST, &self.hedging.lost),
         ];
         counters.map(|(name, counter)| (name.to_owned(), counter.load(Ordering::Relaxed)))
     }

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use meridian_rpc::figure;
+
 /// Counters since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
@@ -30,16 +32,16 @@ impl Figures {
     /// All counters by name.
     pub(crate) fn by_name(&self) -> HashMap<String, u64> {
         [
-            ("requests_served", &self.requests_served),
-            ("sessions_served", &self.sessions_served),
-            ("refused_overloaded", &self.refused_overloaded),
-            ("refused_draining", &self.refused_draining),
-            ("answers_broken", &*self.answers_broken),
-            ("shards_under_replicated", &self.shards_under_replicated),
-            ("replicas_added", &self.replicas_added),
-            ("journal_groups_sound", &self.journal_groups[0]),
-            ("journal_groups_at_risk", &self.journal_groups[1]),
-            ("journal_groups_lost", &self.journal_groups[2]),
+            (figure::REQUESTS_SERVED, &self.requests_served),
+            (figure::SESSIONS_SERVED, &self.sessions_served),
+            (figure::REFUSED_OVERLOADED, &self.refused_overloaded),
+            (figure::REFUSED_DRAINING, &self.refused_draining),
+            (figure::ANSWERS_BROKEN, &*self.answers_broken),
+            (figure::SHARDS_UNDER_REPLICATED, &self.shards_under_replicated),
+            (figure::REPLICAS_ADDED, &self.replicas_added),
+            (figure::JOURNAL_GROUPS_SOUND, &self.journal_groups[0]),
+            (figure::JOURNAL_GROUPS_AT_RISK, &self.journal_groups[1]),
+            (figure::JOURNAL_GROUPS_LOST, &self.journal_groups[2]),
         ]
         .into_iter()
         .map(|(name, counter)| (name.to_owned(), counter.load(Ordering::Relaxed)))

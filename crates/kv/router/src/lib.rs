@@ -128,10 +128,10 @@ impl Service for RouterService {
         let mut figures = router.figures.by_name();
         let sessions = router.backends.sessions();
         figures.extend(sessions.map(|(node, sessions)| (format!("sessions_at_{node}"), sessions as u64)));
-        figures.insert("sessions".to_owned(), router.open_sessions() as u64);
-        figures.insert("requests".to_owned(), router.open_requests() as u64);
+        figures.insert(figure::SESSIONS.to_owned(), router.open_sessions() as u64);
+        figures.insert(figure::REQUESTS.to_owned(), router.open_requests() as u64);
         figures.insert(
-            "query_processors_ready".to_owned(),
+            figure::QUERY_PROCESSORS_READY.to_owned(),
             router.backends.ready() as u64,
         );
         figures.insert(

@@ -19,22 +19,22 @@ type Totals = BTreeMap<&'static str, u64>;
 /// Adds the monotonic counters of a replica.
 pub(crate) fn add_counters(figures: &Figures, totals: &mut Totals) {
     let counters = [
-        ("entries_applied", &figures.entries_applied),
-        ("versions_applied", &figures.versions_applied),
-        ("versions_dropped", &figures.versions_dropped),
-        ("feeds_opened", &figures.feeds_opened),
-        ("feed_bytes", &figures.feed_bytes),
-        ("closes_asked", &figures.closes_asked),
+        (figure::ENTRIES_APPLIED, &figures.entries_applied),
+        (figure::VERSIONS_APPLIED, &figures.versions_applied),
+        (figure::VERSIONS_DROPPED, &figures.versions_dropped),
+        (figure::FEEDS_OPENED, &figures.feeds_opened),
+        (figure::FEED_BYTES, &figures.feed_bytes),
+        (figure::CLOSES_ASKED, &figures.closes_asked),
         (figure::READS, &figures.reads),
-        ("reads_waited", &figures.reads_waited),
-        ("reads_refused", &figures.reads_refused),
-        ("reads_timed_out", &figures.reads_timed_out),
-        ("checkpoints_written", &figures.checkpoints_written),
+        (figure::READS_WAITED, &figures.reads_waited),
+        (figure::READS_REFUSED, &figures.reads_refused),
+        (figure::READS_TIMED_OUT, &figures.reads_timed_out),
+        (figure::CHECKPOINTS_WRITTEN, &figures.checkpoints_written),
         ("checkpoint_written_bytes", &figures.checkpoint_written_bytes),
-        ("checkpoints_failed", &figures.checkpoints_failed),
-        ("fills", &figures.fills),
-        ("newest_hits", &figures.lookups.hits),
-        ("newest_misses", &figures.lookups.misses),
+        (figure::CHECKPOINTS_FAILED, &figures.checkpoints_failed),
+        (figure::FILLS, &figures.fills),
+        (figure::NEWEST_HITS, &figures.lookups.hits),
+        (figure::NEWEST_MISSES, &figures.lookups.misses),
     ];
     for (name, counter) in counters {
         *totals.entry(name).or_default() += load(counter);
@@ -133,8 +133,8 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         .for_each(|shared| add_counters(&shared.figures, &mut totals));
     *totals.entry(figure::READS).or_default() += load(&common.other_requests);
     totals.extend([
-        ("disk_bytes", load(&common.disk_bytes)),
-        ("checkpoint_bytes", all(|of| &of.checkpoint_bytes).sum()),
+        (figure::DISK_BYTES, load(&common.disk_bytes)),
+        (figure::CHECKPOINT_BYTES, all(|of| &of.checkpoint_bytes).sum()),
         (
             figure::CHECKPOINT_BEGUN,
             lowest_needed(|of| &of.checkpoint_begun).unwrap_or(now.0),
@@ -151,17 +151,20 @@ fn figures(node: &Node, table: &Table, now: Timestamp) -> Totals {
         (figure::KEPT_CHECKPOINTS, load(&node.disk.kept_checkpoints)),
         ("cache_bytes", config.cache_bytes),
         ("newest_cache_bytes", config.newest_cache_bytes),
-        ("reads_open", common.reads_open.load(Ordering::Relaxed) as u64),
         (
-            "read_bytes_open",
+            figure::READS_OPEN,
+            common.reads_open.load(Ordering::Relaxed) as u64,
+        ),
+        (
+            figure::READ_BYTES_OPEN,
             common.read_bytes_open.load(Ordering::Relaxed) as u64,
         ),
         (figure::REPLICAS_READY, count(Slot::is_ready)),
         (
-            "replicas_starting",
+            figure::REPLICAS_STARTING,
             count(|slot| !slot.is_ready() && !slot.has_failed()),
         ),
-        ("replicas_failed", count(Slot::has_failed)),
+        (figure::REPLICAS_FAILED, count(Slot::has_failed)),
     ]);
     let room = load(&common.room_bytes);
     totals.extend((room < u64::MAX).then_some((figure::REPLICA_ROOM_BYTES, room)));

@@ -11,157 +11,118 @@ use metrics_exporter_prometheus::BuildError;
 use super::{Labels, sql};
 use crate::logging;
 
-/// The figures of the services' status that are published as metrics, with their label values.
-static FIGURES: &[(&str, &str, &Family, &[&str])] = &[
-    ("router", "requests_served", &names::ROUTER_REQUESTS, &[]),
-    ("router", "sessions_served", &names::ROUTER_SESSIONS, &[]),
+/// The figures of a service's status that are published as metrics, with their label values.
+type Published = &'static [(&'static str, &'static Family, &'static [&'static str])];
+
+static ROUTER: Published = &[
+    (figure::REQUESTS_SERVED, &names::ROUTER_REQUESTS, &[]),
+    (figure::SESSIONS_SERVED, &names::ROUTER_SESSIONS, &[]),
     (
-        "router",
-        "refused_overloaded",
+        figure::REFUSED_OVERLOADED,
         &names::ROUTER_REFUSED,
         &["overloaded"],
     ),
+    (figure::REFUSED_DRAINING, &names::ROUTER_REFUSED, &["draining"]),
+    (figure::ANSWERS_BROKEN, &names::ROUTER_BROKEN, &[]),
     (
-        "router",
-        "refused_draining",
-        &names::ROUTER_REFUSED,
-        &["draining"],
-    ),
-    ("router", "answers_broken", &names::ROUTER_BROKEN, &[]),
-    (
-        "router",
-        "shards_under_replicated",
+        figure::SHARDS_UNDER_REPLICATED,
         &names::ROUTER_UNDER_REPLICATED,
         &[],
     ),
-    ("router", "replicas_added", &names::ROUTER_REPLICAS_ADDED, &[]),
-    ("router", "requests", &names::ROUTER_OPEN_REQUESTS, &[]),
-    ("router", "sessions", &names::ROUTER_OPEN_SESSIONS, &[]),
-    ("router", "query_processors_ready", &names::ROUTER_READY, &[]),
+    (figure::REPLICAS_ADDED, &names::ROUTER_REPLICAS_ADDED, &[]),
+    (figure::REQUESTS, &names::ROUTER_OPEN_REQUESTS, &[]),
+    (figure::SESSIONS, &names::ROUTER_OPEN_SESSIONS, &[]),
+    (figure::QUERY_PROCESSORS_READY, &names::ROUTER_READY, &[]),
     (
-        "router",
-        "journal_groups_sound",
+        figure::JOURNAL_GROUPS_SOUND,
         &names::ROUTER_JOURNAL_GROUPS,
         &["sound"],
     ),
     (
-        "router",
-        "journal_groups_at_risk",
+        figure::JOURNAL_GROUPS_AT_RISK,
         &names::ROUTER_JOURNAL_GROUPS,
         &["at_risk"],
     ),
     (
-        "router",
-        "journal_groups_lost",
+        figure::JOURNAL_GROUPS_LOST,
         &names::ROUTER_JOURNAL_GROUPS,
         &["lost"],
     ),
-    ("query", "transactions_begun", &names::QUERY_BEGUN, &[]),
-    ("query", "transactions_open", &names::QUERY_OPEN, &[]),
-    ("query", "sessions", &names::QUERY_SESSIONS, &[]),
-    ("query", "sessions_open", &names::QUERY_OPEN_SESSIONS, &[]),
-    ("query", "watches_open", &names::QUERY_OPEN_WATCHES, &[]),
-    ("query", "bytes_held", &names::QUERY_BUFFERED, &[]),
-    ("query", "refused_overloaded", &names::QUERY_REFUSED, &[]),
-    ("query", figure::COMMITS, &names::QUERY_COMMITS, &[]),
-    ("query", "commits_told_by_journal", &names::QUERY_TOLD_EARLY, &[]),
-    ("query", "keys_expired", &names::QUERY_EXPIRED, &["key"]),
-    ("query", "leases_expired", &names::QUERY_EXPIRED, &["lease"]),
-    ("query", "hedges_won", &names::QUERY_HEDGES, &["won"]),
-    ("query", "hedges_lost", &names::QUERY_HEDGES, &["lost"]),
-    ("sql", "garbage_failing_s", &names::SQL_FAILING, &["garbage"]),
-    ("sql", "indexes_failing_s", &names::SQL_FAILING, &["indexes"]),
-    ("sql", "layers_failing_s", &names::SQL_FAILING, &["layers"]),
-    ("sql", "locks_failing_s", &names::SQL_FAILING, &["locks"]),
-    ("sql", "removals_failing_s", &names::SQL_FAILING, &["removals"]),
-    ("sql", "roles_failing_s", &names::SQL_FAILING, &["roles"]),
-    ("sql", "slots_failing_s", &names::SQL_FAILING, &["slots"]),
+];
+static QUERY: Published = &[
+    (figure::TRANSACTIONS_BEGUN, &names::QUERY_BEGUN, &[]),
+    (figure::TRANSACTIONS_OPEN, &names::QUERY_OPEN, &[]),
+    (figure::SESSIONS, &names::QUERY_SESSIONS, &[]),
+    (figure::SESSIONS_OPEN, &names::QUERY_OPEN_SESSIONS, &[]),
+    (figure::WATCHES_OPEN, &names::QUERY_OPEN_WATCHES, &[]),
+    (figure::BYTES_HELD, &names::QUERY_BUFFERED, &[]),
+    (figure::REFUSED_OVERLOADED, &names::QUERY_REFUSED, &[]),
+    (figure::COMMITS, &names::QUERY_COMMITS, &[]),
+    (figure::COMMITS_TOLD_BY_JOURNAL, &names::QUERY_TOLD_EARLY, &[]),
+    (figure::KEYS_EXPIRED, &names::QUERY_EXPIRED, &["key"]),
+    (figure::LEASES_EXPIRED, &names::QUERY_EXPIRED, &["lease"]),
+    (figure::HEDGES_WON, &names::QUERY_HEDGES, &["won"]),
+    (figure::HEDGES_LOST, &names::QUERY_HEDGES, &["lost"]),
+];
+static ADJUDICATOR: Published = &[(figure::QUEUED_REQUESTS, &names::ADJUDICATOR_QUEUE, &[])];
+static JOURNAL: Published = &[
+    (figure::LOST_COMMITS_ALARMS, &names::JOURNAL_LOST_COMMITS, &[]),
+    (figure::WAITING_MESSAGES, &names::JOURNAL_WAITING, &[]),
+    (figure::APPEND_CONNECTIONS, &names::JOURNAL_CONNECTIONS, &[]),
+    (figure::LOG_BYTES, &names::JOURNAL_LOG, &[]),
+    (figure::SLOT_HELD_BYTES, &names::JOURNAL_SLOT_HELD, &[]),
+    (figure::SLOT_HOLD_BYTES, &names::JOURNAL_SLOT_LIMIT, &[]),
+    (figure::SLOTS_UNREPORTED_S, &names::JOURNAL_SLOTS_UNREPORTED, &[]),
+    (figure::LOST_SLOTS, &names::JOURNAL_SLOTS_LOST, &[]),
+    (figure::TAIL_BYTES, &names::JOURNAL_TAIL, &[]),
+];
+static STORAGE: Published = &[
+    (figure::ENTRIES_APPLIED, &names::STORAGE_ENTRIES, &[]),
+    (figure::VERSIONS_APPLIED, &names::STORAGE_VERSIONS, &[]),
+    (figure::VERSIONS_DROPPED, &names::STORAGE_DROPPED, &[]),
+    (figure::READS, &names::STORAGE_READS, &[]),
+    (figure::READS_WAITED, &names::STORAGE_WAITED, &[]),
+    (figure::READS_REFUSED, &names::STORAGE_REFUSED, &[]),
+    (figure::READS_TIMED_OUT, &names::STORAGE_TIMED_OUT, &[]),
+    (figure::READS_OPEN, &names::STORAGE_OPEN, &[]),
+    (figure::READ_BYTES_OPEN, &names::STORAGE_OPEN_BYTES, &[]),
+    (figure::CLOSES_ASKED, &names::STORAGE_CLOSES, &[]),
+    (figure::FEEDS_OPENED, &names::STORAGE_FEEDS, &[]),
+    (figure::FEED_BYTES, &names::STORAGE_FEED_BYTES, &[]),
+    (figure::DISK_BYTES, &names::STORAGE_BYTES, &[]),
     (
-        "sql",
-        "statistics_failing_s",
-        &names::SQL_FAILING,
-        &["statistics"],
-    ),
-    ("adjudicator", "queued_requests", &names::ADJUDICATOR_QUEUE, &[]),
-    (
-        "journal",
-        "lost_commits_alarms",
-        &names::JOURNAL_LOST_COMMITS,
-        &[],
-    ),
-    ("journal", "waiting_messages", &names::JOURNAL_WAITING, &[]),
-    ("journal", "append_connections", &names::JOURNAL_CONNECTIONS, &[]),
-    ("journal", figure::LOG_BYTES, &names::JOURNAL_LOG, &[]),
-    ("journal", "slot_held_bytes", &names::JOURNAL_SLOT_HELD, &[]),
-    (
-        "journal",
-        figure::SLOT_HOLD_BYTES,
-        &names::JOURNAL_SLOT_LIMIT,
-        &[],
-    ),
-    (
-        "journal",
-        figure::SLOTS_UNREPORTED_S,
-        &names::JOURNAL_SLOTS_UNREPORTED,
-        &[],
-    ),
-    ("journal", "lost_slots", &names::JOURNAL_SLOTS_LOST, &[]),
-    ("journal", "tail_bytes", &names::JOURNAL_TAIL, &[]),
-    ("storage", "entries_applied", &names::STORAGE_ENTRIES, &[]),
-    ("storage", "versions_applied", &names::STORAGE_VERSIONS, &[]),
-    ("storage", "versions_dropped", &names::STORAGE_DROPPED, &[]),
-    ("storage", figure::READS, &names::STORAGE_READS, &[]),
-    ("storage", "reads_waited", &names::STORAGE_WAITED, &[]),
-    ("storage", "reads_refused", &names::STORAGE_REFUSED, &[]),
-    ("storage", "reads_timed_out", &names::STORAGE_TIMED_OUT, &[]),
-    ("storage", "reads_open", &names::STORAGE_OPEN, &[]),
-    ("storage", "read_bytes_open", &names::STORAGE_OPEN_BYTES, &[]),
-    ("storage", "closes_asked", &names::STORAGE_CLOSES, &[]),
-    ("storage", "feeds_opened", &names::STORAGE_FEEDS, &[]),
-    ("storage", "feed_bytes", &names::STORAGE_FEED_BYTES, &[]),
-    ("storage", "disk_bytes", &names::STORAGE_BYTES, &[]),
-    (
-        "storage",
-        "checkpoints_written",
+        figure::CHECKPOINTS_WRITTEN,
         &names::STORAGE_CHECKPOINTS,
         &["written"],
     ),
     (
-        "storage",
-        "checkpoints_failed",
+        figure::CHECKPOINTS_FAILED,
         &names::STORAGE_CHECKPOINTS,
         &["failed"],
     ),
-    (
-        "storage",
-        "checkpoint_bytes",
-        &names::STORAGE_CHECKPOINT_BYTES,
-        &[],
-    ),
-    ("storage", figure::KEPT_CHECKPOINTS, &names::STORAGE_KEPT, &[]),
-    ("storage", "fills", &names::STORAGE_FILLS, &[]),
-    (
-        "storage",
-        figure::REPLICAS_READY,
-        &names::STORAGE_REPLICAS,
-        &["ready"],
-    ),
-    (
-        "storage",
-        "replicas_starting",
-        &names::STORAGE_REPLICAS,
-        &["starting"],
-    ),
-    (
-        "storage",
-        "replicas_failed",
-        &names::STORAGE_REPLICAS,
-        &["failed"],
-    ),
-    ("storage", "newest_hits", &names::STORAGE_HITS, &[]),
-    ("storage", "newest_misses", &names::STORAGE_MISSES, &[]),
-    ("archive", figure::FAULTS, &names::ARCHIVE_FAULTS, &[]),
-    ("archive", figure::WRITING, &names::ARCHIVE_WRITING, &[]),
+    (figure::CHECKPOINT_BYTES, &names::STORAGE_CHECKPOINT_BYTES, &[]),
+    (figure::KEPT_CHECKPOINTS, &names::STORAGE_KEPT, &[]),
+    (figure::FILLS, &names::STORAGE_FILLS, &[]),
+    (figure::REPLICAS_READY, &names::STORAGE_REPLICAS, &["ready"]),
+    (figure::REPLICAS_STARTING, &names::STORAGE_REPLICAS, &["starting"]),
+    (figure::REPLICAS_FAILED, &names::STORAGE_REPLICAS, &["failed"]),
+    (figure::NEWEST_HITS, &names::STORAGE_HITS, &[]),
+    (figure::NEWEST_MISSES, &names::STORAGE_MISSES, &[]),
+];
+static ARCHIVE: Published = &[
+    (figure::FAULTS, &names::ARCHIVE_FAULTS, &[]),
+    (figure::WRITING, &names::ARCHIVE_WRITING, &[]),
+];
+/// The tasks of a SQL node whose failures are published.
+const SQL_TASKS: &[&str] = &[
+    "garbage",
+    "indexes",
+    "layers",
+    "locks",
+    "removals",
+    "roles",
+    "slots",
+    "statistics",
 ];
 
 /// The status in the text format of Prometheus.
@@ -241,12 +202,25 @@ fn record(status: &NodeStatus) {
 }
 
 fn record_figures(service: &ServiceStatus) {
-    for (_, figure, family, values) in FIGURES.iter().filter(|(role, ..)| *role == service.role) {
-        set(
-            family,
-            values,
-            service.figures.get(*figure).copied().unwrap_or_default(),
-        );
+    let value = |name: &str| service.figures.get(name).copied().unwrap_or_default();
+    let published = match service.role.as_str() {
+        "router" => ROUTER,
+        "query" => QUERY,
+        "adjudicator" => ADJUDICATOR,
+        "journal" => JOURNAL,
+        "storage" => STORAGE,
+        "archive" => ARCHIVE,
+        "sql" => {
+            for &task in SQL_TASKS {
+                let failing_s = value(&format!("{task}{}", figure::FAILING_S));
+                set(&names::SQL_FAILING, &[task], failing_s);
+            }
+            return;
+        }
+        _ => return,
+    };
+    for &(name, family, labels) in published {
+        set(family, labels, value(name));
     }
 }
 

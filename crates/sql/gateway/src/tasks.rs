@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use meridian_postgres::scheduler::Scheduler;
 use meridian_rpc::commit_observer::observe;
+use meridian_rpc::figure::FAILING_S;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Engines, SlotHold};
 use meridian_sql::jobs::{Commits, Job, Kind};
@@ -133,7 +134,7 @@ impl Tasks {
         let mut figures = BTreeMap::new();
         for job in self.engines.jobs().all() {
             if let Some(task) = job.kind.task() {
-                let longest = figures.entry(format!("{task}_failing_s")).or_default();
+                let longest = figures.entry(format!("{task}{FAILING_S}")).or_default();
                 *longest = job.failing_for().as_secs().max(*longest);
             }
         }

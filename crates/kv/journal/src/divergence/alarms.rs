@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use meridian_rpc::figure;
 use meridian_rpc::internal::LostCommitsAlarm;
 use meridian_rpc::lost_commits::FIGURE_PREFIX;
 
@@ -77,7 +78,7 @@ impl Alarms {
             *figures
                 .entry(format!("{FIGURE_PREFIX}{}", alarm.node))
                 .or_default() += alarm.commits;
-            *figures.entry("lost_commits_alarms".to_owned()).or_default() += 1;
+            *figures.entry(figure::LOST_COMMITS_ALARMS.to_owned()).or_default() += 1;
         }
         figures
     }

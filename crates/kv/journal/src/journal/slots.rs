@@ -87,8 +87,8 @@ impl SlotHolds {
         let most = self.held_bytes.values().copied().max().unwrap_or(0);
         let mut figures = vec![
             (figure::SLOT_HOLD_BYTES.to_owned(), limit_bytes),
-            ("slot_held_bytes".to_owned(), most),
-            ("lost_slots".to_owned(), lost.clone().count() as u64),
+            (figure::SLOT_HELD_BYTES.to_owned(), most),
+            (figure::LOST_SLOTS.to_owned(), lost.clone().count() as u64),
         ];
         let held = self.held_bytes.iter();
         figures.extend(held.map(|(name, bytes)| (format!("{}{name}", figure::SLOT_HELD_BYTES_OF), *bytes)));

@@ -157,10 +157,13 @@ impl Journal {
         let is_rejoining = held.any(|(id, stream)| stream.log.is_rejoining().is_some() && is_held(*id));
         let tail_bytes: usize = state.streams.values().map(|stream| stream.tail.bytes()).sum();
         let figures = BTreeMap::from([
-            ("tail_bytes".to_owned(), tail_bytes as u64),
+            (figure::TAIL_BYTES.to_owned(), tail_bytes as u64),
             ("groups".to_owned(), state.figures.groups),
             ("records".to_owned(), state.figures.records),
-            ("append_connections".to_owned(), state.connections.len() as u64),
+            (
+                figure::APPEND_CONNECTIONS.to_owned(),
+                state.connections.len() as u64,
+            ),
             (figure::LOG_BYTES.to_owned(), state.figures.log_bytes),
             (figure::REPLACED_BYTES.to_owned(), state.figures.replaced_bytes),
             (
@@ -171,7 +174,7 @@ impl Journal {
                 figure::SLOTS_UNREPORTED_S.to_owned(),
                 self.slots_unreported_s(&state),
             ),
-            ("waiting_messages".to_owned(), state.pending.len() as u64),
+            (figure::WAITING_MESSAGES.to_owned(), state.pending.len() as u64),
         ]);
         let counted = state
             .checkpoints

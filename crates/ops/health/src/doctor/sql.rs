@@ -1,6 +1,7 @@
 //! Findings about the nodes that serve SQL.
 
 use meridian_client::proto::NodeStatus;
+use meridian_rpc::figure::FAILING_S;
 
 use super::{Findings, Severity};
 use crate::status::services;
@@ -11,7 +12,7 @@ const FAILING_SECONDS: u64 = 600;
 pub(super) fn examine(found: &mut Findings, nodes: &[NodeStatus]) {
     for (node, service) in services(nodes).filter(|(_, service)| service.role == "sql") {
         for (figure, seconds) in &service.figures {
-            if let Some(task) = figure.strip_suffix("_failing_s")
+            if let Some(task) = figure.strip_suffix(FAILING_S)
                 && *seconds > FAILING_SECONDS
             {
                 let what = format!(

@@ -119,16 +119,6 @@ fn count_nodes(expr: &Expr) -> usize {
     nodes
 }
 
-fn has_volatile(expr: &Expr) -> bool {
-    let mut found = false;
-    visit_deep(expr, &mut |node| found |= node.is_volatile_node());
-    found
-}
-
-fn has_subquery(expr: &Expr) -> bool {
-    expr.any(&mut |node| matches!(node.kind, Kind::Subquery(_)))
-}
-
 /// The argument for which a node of a body stands.
 fn argument<'e>(node: &Expr, args: &'e [Expr]) -> Option<&'e Expr> {
     match node.kind {

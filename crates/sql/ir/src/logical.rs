@@ -23,7 +23,7 @@ use meridian_sql_types::{Oid, Type};
 pub use modify::{CheckOption, ConflictUpdate, Modify, OnConflict, Operation, PolicyStage, TableRules};
 pub use modify::{MergeAction, MergeClause, TransitionTables};
 pub use subquery::{Subquery, SubqueryKind};
-pub use walk::{ColumnSet, free_columns, visit_deep, visit_deep_mut};
+pub use walk::{ColumnSet, free_columns, has_subquery, is_volatile, visit_deep, visit_deep_mut};
 pub use window::{Bound, Exclude, Frame, FrameUnit, WindowCall};
 
 use crate::catalog::Table;

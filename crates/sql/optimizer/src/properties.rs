@@ -2,18 +2,12 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Comparison;
-use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns, visit_deep};
+use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns};
+pub(crate) use meridian_sql_ir::logical::{has_subquery, is_volatile};
 use meridian_sql_types::Oid;
 
 /// From narrow to wide.
 const INTEGERS: [Oid; 3] = [Oid::INT2, Oid::INT4, Oid::INT8];
-
-/// Whether it matters how often an expression is evaluated.
-pub(crate) fn is_volatile(expr: &Expr) -> bool {
-    let mut found = false;
-    visit_deep(expr, &mut |node| found |= node.is_volatile_node());
-    found
-}
 
 /// Whether a plan calls a volatile function.
 pub(crate) fn calls_volatile(plan: &Plan) -> bool {
@@ -32,10 +26,6 @@ pub(crate) fn contains(plan: &Plan, test: &dyn Fn(&Plan) -> bool) -> bool {
     let mut found = false;
     plan.visit(&mut |plan| found |= test(plan));
     found
-}
-
-pub(crate) fn has_subquery(expr: &Expr) -> bool {
-    expr.any(&mut |node| matches!(node.kind, Kind::Subquery(_)))
 }
 
 /// Whether a lowered expression has the same value for all rows of its operator.

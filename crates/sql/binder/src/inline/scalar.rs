@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::{Callee, Expr, Kind};
-use meridian_sql_ir::logical::Plan;
+use meridian_sql_ir::logical::{Plan, has_subquery, is_volatile};
 
 use super::body::{Body, is_candidate};
-use super::{Inliner, argument, count_nodes, has_subquery, has_volatile, substitute};
+use super::{Inliner, argument, count_nodes, substitute};
 
 /// The size of an inlined call with its arguments. It bounds the height of the tree, which is
 /// dropped by recursion.
@@ -85,7 +85,7 @@ fn inlined_size(body: &Expr, args: &[Expr], is_strict: bool) -> Option<usize> {
             _ => size <= MAX_COPIED_NODES && !arg.can_wait(),
         };
         let is_captured = has_own_operand && has_free_operand(arg);
-        if !is_allowed || is_captured || has_volatile(arg) {
+        if !is_allowed || is_captured || is_volatile(arg) {
             return None;
         }
         nodes += uses * size;

@@ -2,11 +2,11 @@
 
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
-use meridian_sql_ir::logical::{FunctionCall, Plan};
+use meridian_sql_ir::logical::{FunctionCall, Plan, has_subquery, is_volatile};
 use meridian_sql_types::Oid;
 
 use super::body::{Body, is_candidate};
-use super::{Inliner, argument, count_nodes, has_subquery, has_volatile, substitute};
+use super::{Inliner, argument, count_nodes, substitute};
 
 /// The size of an inlined query with its arguments. It bounds the height of the plan, which is
 /// dropped by recursion.
@@ -52,7 +52,7 @@ impl Inliner<'_, '_> {
             || routine.is_strict
             || routine.volatility == Volatility::Volatile
             || self.open.contains(&routine.oid)
-            || args.iter().any(|arg| has_volatile(arg) || has_subquery(arg))
+            || args.iter().any(|arg| is_volatile(arg) || has_subquery(arg))
         {
             return None;
         }

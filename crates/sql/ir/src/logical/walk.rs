@@ -347,3 +347,15 @@ pub fn visit_deep_mut(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
         change(node);
     });
 }
+
+/// Whether it matters how often an expression is evaluated.
+pub fn is_volatile(expr: &Expr) -> bool {
+    let mut found = false;
+    visit_deep(expr, &mut |node| found |= node.is_volatile_node());
+    found
+}
+
+/// Whether an expression that is not yet lowered contains a subquery.
+pub fn has_subquery(expr: &Expr) -> bool {
+    expr.any(&mut |node| matches!(node.kind, Kind::Subquery(_)))
+}

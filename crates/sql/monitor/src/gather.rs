@@ -10,12 +10,12 @@ use meridian_sql_executor::{ExecutionContext, StatisticsSnapshot, WaitingFunctio
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
-use meridian_sql_types::peers::Peer;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
 use super::{Envelope, Monitor, Question};
+use crate::peers::Peer;
 
 pub(super) static FUNCTIONS: &[WaitingFunction] = &[WaitingFunction {
     descriptor: declare("pg_stat_clear_snapshot", &[], Oid::VOID),

@@ -6,11 +6,11 @@ use meridian_sql_ir::system::{MERIDIAN, Relation};
 use meridian_sql_jobs::Status;
 use meridian_sql_pg_catalog::declare::relation;
 use meridian_sql_types::Datum;
-use meridian_sql_types::peers::Peer;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
+use crate::peers::Peer;
 
 /// Asks a node for its jobs.
 #[derive(Serialize, Deserialize)]

@@ -18,6 +18,7 @@
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `jobs` | `meridian.jobs` |
 //! | `nodes` | `meridian.sql_nodes` |
+//! | `peers` | how a node reaches the others |
 //! | `replication` | `pg_stat_replication` |
 //! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
 //! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
@@ -39,6 +40,7 @@ mod gather;
 mod jobs;
 mod metrics;
 mod nodes;
+pub mod peers;
 mod pids;
 mod replication;
 mod sessions;
@@ -59,7 +61,6 @@ use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
 use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
-use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use meridian_sql_types::{SqlError, SqlResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,7 @@ use self::announcements::{Announcement, Announcements};
 use self::contention_stats::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
 use self::metrics::Metrics;
+use self::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use self::statement_table::StatementTable;
 
 /// The name and the region of a node that is not told them.

@@ -3,11 +3,11 @@
 use meridian_sql_ir::system::{MERIDIAN, Relation};
 use meridian_sql_pg_catalog::declare::relation;
 use meridian_sql_types::Datum;
-use meridian_sql_types::peers::Peer;
 use serde::{Deserialize, Serialize};
 
 use super::metrics::Totals;
 use super::{Answers, Monitor, Question, ask};
+use crate::peers::Peer;
 
 /// Asks a node about itself.
 #[derive(Serialize, Deserialize)]

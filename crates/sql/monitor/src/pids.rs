@@ -11,10 +11,10 @@
 use std::sync::atomic::Ordering;
 
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::peers::Peer;
 use meridian_sql_types::random;
 
 use super::Monitor;
+use crate::peers::Peer;
 
 const COUNTER_BITS: u32 = 21;
 const PID_BITS: u32 = 31;

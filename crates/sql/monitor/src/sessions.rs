@@ -8,7 +8,6 @@ use meridian_sql_parser::{Options, without_passwords};
 use meridian_sql_pg_catalog::declare::{NULL, relation};
 use meridian_sql_types::backends::{Backend, QUERY_BYTES, Ssl, WaitEvent};
 use meridian_sql_types::context::backend_pid;
-use meridian_sql_types::peers::Peer;
 use meridian_sql_types::roles::READ_ALL_STATS;
 use meridian_sql_types::session::TransactionStatus;
 use meridian_sql_types::types::text;
@@ -16,6 +15,7 @@ use meridian_sql_types::{Datum, Oid};
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Monitor, Question, ask};
+use crate::peers::Peer;
 
 /// Asks a node for its sessions.
 #[derive(Serialize, Deserialize)]

@@ -10,7 +10,6 @@ use meridian_sql_ir::privileges::refusal;
 use meridian_sql_ir::store::yield_now;
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
-use meridian_sql_types::peers::Peer;
 use meridian_sql_types::roles::{Roles, SIGNAL_BACKEND};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::gather::Asker;
 use super::nodes::Status;
 use super::{Answers, Monitor, Question, ask};
+use crate::peers::Peer;
 
 /// How often `pg_terminate_backend` polls whether the session has ended.
 const POLL_MS: i64 = 50;

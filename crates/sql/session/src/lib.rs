@@ -33,12 +33,12 @@ pub use meridian_sql_ir::{
     catalog, events, expr, function, liveness, logical, plan, privileges, pushdown, store,
 };
 pub use meridian_sql_jobs as jobs;
-pub use meridian_sql_monitor::figure;
+pub use meridian_sql_monitor::{figure, peers};
 pub use meridian_sql_optimizer as planner;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{
-    Context, Datum, Oid, SqlError, SqlResult, Type, conninfo, context, encoding, error, memory, peers,
-    publisher, roles, session, settings, types, value,
+    Context, Datum, Oid, SqlError, SqlResult, Type, conninfo, context, encoding, error, memory, publisher,
+    roles, session, settings, types, value,
 };
 
 pub use self::builtins::builtins;

@@ -14,7 +14,6 @@ pub mod keywords;
 pub mod limits;
 pub mod memory;
 pub mod missing;
-pub mod peers;
 pub mod progress;
 pub mod publisher;
 pub mod random;

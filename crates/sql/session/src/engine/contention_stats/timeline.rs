@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use meridian_sql_types::peers::Peer;
+use meridian_sql_monitor::peers::Peer;
 use meridian_sql_types::session::Hop;
 
 /// Further steps before the successful attempt are left out.

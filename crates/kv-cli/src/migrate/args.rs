@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use meridian_postgres::client::Environment;
-use meridian_sql_types::conninfo::{Conninfo, SslMode};
+use meridian_sql_publisher::conninfo::{Conninfo, SslMode};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::failure::Failure;

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use meridian_sql_types::conninfo::Conninfo;
+use meridian_sql_publisher::conninfo::Conninfo;
 use tokio::process::Command;
 
 use super::check::Finding;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use meridian_postgres::client::Connection;
-use meridian_sql_types::conninfo::Conninfo;
-use meridian_sql_types::publisher::Publisher;
+use meridian_sql_publisher::Publisher;
+use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::failure::{Code, Failure};

@@ -12,8 +12,8 @@ use kv_cli::migrate::follow::{Health, MAX_FAILURES};
 use kv_cli::migrate::relations::{Kind, Relation};
 use kv_cli::migrate::state::{Phase, State};
 use meridian_postgres::client::Environment;
+use meridian_sql_publisher::conninfo::{Conninfo, SslMode};
 use meridian_sql_types::SqlError;
-use meridian_sql_types::conninfo::{Conninfo, SslMode};
 
 fn addresses(words: &[&str], variables: &[(&str, &str)], credentials: &Credentials) -> Addresses {
     let cli = Cli::try_parse_from(["kv-cli", "migrate"].iter().chain(words)).unwrap();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use meridian::embedded::{Cluster, Options};
 use meridian_postgres::client::Connection;
-use meridian_sql_types::conninfo::Conninfo;
-use meridian_sql_types::publisher::Publisher;
+use meridian_sql_publisher::Publisher;
+use meridian_sql_publisher::conninfo::Conninfo;
 use tokio::time::{sleep, timeout};
 
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);

@@ -35,10 +35,12 @@ pub use meridian_sql_ir::{
 pub use meridian_sql_jobs as jobs;
 pub use meridian_sql_monitor::{figure, peers};
 pub use meridian_sql_optimizer as planner;
+pub use meridian_sql_publisher as publisher;
+pub use meridian_sql_publisher::conninfo;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{
-    Context, Datum, Oid, SqlError, SqlResult, Type, conninfo, context, encoding, error, memory, publisher,
-    roles, session, settings, types, value,
+    Context, Datum, Oid, SqlError, SqlResult, Type, context, encoding, error, memory, roles, session,
+    settings, types, value,
 };
 
 pub use self::builtins::builtins;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use meridian_sql_types::conninfo::{Conninfo, SslMode};
+use meridian_sql_publisher::conninfo::{Conninfo, SslMode};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::refused;

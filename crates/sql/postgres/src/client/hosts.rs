@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use meridian_sql_publisher::Publisher;
+use meridian_sql_publisher::conninfo::{Conninfo, SslMode};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::conninfo::{Conninfo, SslMode};
-use meridian_sql_types::publisher::Publisher;
 use tokio::time::timeout;
 
 use super::transport::{self, Encryption};

@@ -1,7 +1,7 @@
 //! Logs in, by no weaker method than `channel_binding` and `require_auth` allow.
 
 use fallible_iterator::FallibleIterator;
-use meridian_sql_types::conninfo::Conninfo;
+use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_tls::postgres::Handshake;
 use postgres_protocol::authentication::md5_hash;

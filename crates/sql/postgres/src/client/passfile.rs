@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::conninfo::Conninfo;
 
 use super::environment::SOCKET_DIRECTORIES;
 use super::refused;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use meridian_sql_publisher::conninfo::{Conninfo, SslMode};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::conninfo::{Conninfo, SslMode};
 use meridian_tls::postgres::{Authorities, Handshake, Settings};
 use postgres_protocol::message::frontend;
 use socket2::SockRef;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use meridian_postgres::Limits;
 use meridian_postgres::client::Connection;
-use meridian_sql_types::conninfo::Conninfo;
+use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_tls::issue::{Authority, Issued, Validity};
 use meridian_tls::{NodeFiles, NodeTls};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

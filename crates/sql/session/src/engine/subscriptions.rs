@@ -38,8 +38,8 @@ use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::is_vacant;
 use meridian_sql_ir::records::{encode, load_range, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction, read_range};
+use meridian_sql_publisher::Subscriber;
 use meridian_sql_types::error::state;
-use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::{Engine, Engines};

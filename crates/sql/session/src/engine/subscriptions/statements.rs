@@ -9,10 +9,10 @@ use meridian_sql_ir::records::{encode, load};
 use meridian_sql_parser::ast::{
     Ident, MemberChange, Parameter, Role, SubscriptionAction, SubscriptionChange, SubscriptionStatement,
 };
+use meridian_sql_publisher::Subscriber;
+use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_replication::subscriber::source::Source;
-use meridian_sql_types::conninfo::Conninfo;
 use meridian_sql_types::error::state;
-use meridian_sql_types::publisher::Subscriber;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::types::opaque::lsn::lsn_text;

@@ -1,7 +1,8 @@
 //! The parameters of libpq 18, and the values that each takes.
 
+use meridian_sql_types::{SqlError, SqlResult};
+
 use super::malformed;
-use crate::{SqlError, SqlResult};
 
 /// The methods that `require_auth` can name.
 const METHODS: &str = "password md5 gss sspi scram-sha-256 oauth none";

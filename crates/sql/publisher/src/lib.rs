@@ -1,12 +1,19 @@
 //! What subscriptions need of their process: connections to publishers, and a key for passwords.
+//!
+//! The wire protocol implements [`Publisher`] and the engine calls it. Neither imports the other.
+//!
+//! This crate is an internal part of Meridian, whose interface may change in any release.
+#![forbid(unsafe_code)]
+
+pub mod conninfo;
 
 use std::fmt::Debug;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use meridian_sql_types::SqlResult;
 
-use crate::SqlResult;
-use crate::conninfo::Conninfo;
+use self::conninfo::Conninfo;
 
 /// The rows of a result, as text.
 pub type TextRows = Vec<Vec<Option<String>>>;

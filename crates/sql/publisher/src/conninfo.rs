@@ -7,8 +7,9 @@ mod parameters;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use meridian_sql_types::{SqlError, SqlResult};
+
 use self::parameters::PARAMETERS;
-use crate::{SqlError, SqlResult};
 
 const DEFAULT_PORT: u16 = 5432;
 const MAX_HOSTS: usize = 100;

@@ -11,6 +11,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `announcements` | tells all nodes that privileges have changed |
+//! | `backends` | the list of the node's sessions |
 //! | `counts`, `sizes` | `pg_stat_database`, `pg_stat_all_tables`, `pg_relation_size`, … |
 //! | `database` | what the monitor needs of the engine of a database |
 //! | `metrics`, `figure` | the counters of the node, and their names in its status |
@@ -30,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 pub mod announcements;
+pub mod backends;
 mod call_counters;
 mod contention;
 pub mod contention_stats;
@@ -59,13 +61,13 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
-use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::announcements::{Announcement, Announcements};
+use self::backends::Backends;
 use self::contention_stats::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
 use self::metrics::Metrics;

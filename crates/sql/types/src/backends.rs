@@ -1,17 +1,14 @@
-//! The sessions of the clients of one process, for `pg_stat_activity`, and the signals that others
-//! can send them.
+//! What a session shows in `pg_stat_activity`, and the signals that others can send it.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use futures::task::AtomicWaker;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-use crate::context::backend_pid;
 use crate::error::state;
 use crate::session::{TransactionStatus, WalSender};
 use crate::settings::Settings;
@@ -22,37 +19,9 @@ pub const QUERY_BYTES: usize = 1_023;
 const APPLICATION_NAME: &str = "application_name";
 const TRACK_ACTIVITIES: &str = "track_activities";
 
-/// Those of all databases, by their pids and ids.
-#[derive(Debug, Default)]
-pub struct Backends(Mutex<BTreeMap<(i32, u64), Weak<Backend>>>);
-
-impl Backends {
-    /// The listed sessions.
-    pub fn all(&self) -> Vec<Arc<Backend>> {
-        self.0.lock().values().filter_map(Weak::upgrade).collect()
-    }
-
-    /// Those with this pid.
-    pub fn with_pid(&self, pid: i32) -> Vec<Arc<Backend>> {
-        let all = self.0.lock();
-        let found = all.range((pid, 0)..=(pid, u64::MAX));
-        found.filter_map(|(_, backend)| backend.upgrade()).collect()
-    }
-
-    /// The one with this id.
-    pub fn get(&self, session: u64) -> Option<Arc<Backend>> {
-        self.0.lock().get(&key(session)).and_then(Weak::upgrade)
-    }
-}
-
-fn key(session: u64) -> (i32, u64) {
-    (backend_pid(session), session)
-}
-
 /// One session, as the others see it.
 #[derive(Default)]
 pub struct Backend {
-    all: Arc<Backends>,
     state: Mutex<BackendState>,
     /// A [`WaitEvent`], or 0.
     wait_event: AtomicU8,
@@ -182,15 +151,6 @@ impl Drop for ShownWait<'_> {
     }
 }
 
-/// Keeps a session listed.
-pub struct Listed(Arc<Backends>, u64);
-
-impl Drop for Listed {
-    fn drop(&mut self) {
-        self.0.0.lock().remove(&key(self.1));
-    }
-}
-
 impl std::fmt::Debug for Backend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Backend")
@@ -209,19 +169,10 @@ impl BackendState {
 }
 
 impl Backend {
-    /// One that is not among these sessions yet.
-    pub fn new(all: Arc<Backends>) -> Self {
-        Self {
-            all,
-            ..Self::default()
-        }
-    }
-
-    /// Shows a new session to the others.
-    pub fn list(context: &Context, database_oid: Oid) -> Listed {
-        let (own, session) = (&context.backend, context.session_id);
+    /// Notes that the session begins.
+    pub fn open(&self, context: &Context, database_oid: Oid) {
         let mut state = BackendState {
-            session,
+            session: context.session_id,
             database_oid,
             database: context.database.clone(),
             user: context.login_user().to_owned(),
@@ -232,9 +183,7 @@ impl Backend {
             ..BackendState::default()
         };
         state.copy_settings(context);
-        *own.state.lock() = state;
-        own.all.0.lock().insert(key(session), Arc::downgrade(own));
-        Listed(own.all.clone(), session)
+        *self.state.lock() = state;
     }
 
     /// Notes how its client is connected.

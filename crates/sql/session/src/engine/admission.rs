@@ -12,7 +12,6 @@ use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::privileges::{Privilege, Protected};
 use meridian_sql_ir::store::{Begin, Scan, Transaction, read_all};
-use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -140,7 +139,7 @@ impl Engine {
         self.jobs.sessions.wake();
         session._counted = Some(counted);
         session.context.tally.connect(session.context.statement_time);
-        session._listed = Some(Backend::list(&session.context, database.oid()));
+        session._listed = Some(self.monitor.backends.list(&session.context, database.oid()));
         Ok(session)
     }
 

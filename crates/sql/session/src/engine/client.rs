@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_sql_executor::{SequenceState, SessionLocks};
 use meridian_sql_ir::catalog::{Catalog, Database};
-use meridian_sql_types::backends::Listed;
+use meridian_sql_monitor::backends::Listed;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{Notice, Portal, Prepared};

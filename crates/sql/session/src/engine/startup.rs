@@ -1,11 +1,9 @@
 //! The settings with which a session begins.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
-use meridian_sql_types::backends::Backend;
 use meridian_sql_types::context::Clock;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Roles;
@@ -69,7 +67,6 @@ pub(super) fn initial_context(
     let mut context = Context {
         session_id,
         progress: engine.presence.sessions.add(session_id, user),
-        backend: Arc::new(Backend::new(engine.monitor.backends.clone())),
         tally: engine.statistics.tally.session(session_id),
         user: user.to_owned(),
         client_address: address.to_owned(),

@@ -71,7 +71,7 @@ async fn open_transactions_take_different_numbers() {
 
 #[tokio::test]
 async fn reservations_of_numbers_become_rarer() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let (sql, store) = (server.connect().await, server.store());
     assert_eq!(answer(&sql, "CREATE TABLE t (n int)").await, "");
     let schemas = Vec::from_iter((0..60).map(|number| format!("CREATE SCHEMA s{number}"))).join("; ");

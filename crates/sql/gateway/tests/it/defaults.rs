@@ -1,10 +1,6 @@
 //! The settings with which sessions begin, in a cluster without users.
 
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Options, budget, serve};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio_util::sync::CancellationToken;
 
 use crate::nodes::answer;
 use crate::server::Server;
@@ -13,28 +9,9 @@ const LEVEL: &str = "SHOW default_transaction_isolation";
 const LISTED: &str =
     "SELECT setting, reset_val, source FROM pg_settings WHERE name = 'default_transaction_isolation'";
 
-/// A node of this cluster with these defaults.
-pub async fn node(cluster: &FakeCluster, settings: &[(&str, &str)]) -> Server {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-    let settings = settings
-        .iter()
-        .map(|(name, value)| (name.to_string(), value.to_string()));
-    let options = Options::within(budget(None)).settings(settings);
-    tokio::spawn(serve(
-        options,
-        socket,
-        cluster.client_with(Builder::default().changes_tables()),
-        None,
-        None,
-        stop.clone(),
-    ));
-    Server::at(address, cluster.clone(), stop)
-}
-
 #[tokio::test]
 async fn read_committed_changes_the_default_level_unless_that_is_set() {
-    let server = node(&FakeCluster::new(), &[]).await;
+    let server = Server::open().await;
     let client = server.connect().await;
     for (text, level) in [
         ("", "repeatable read"),
@@ -80,8 +57,7 @@ async fn read_committed_changes_the_default_level_unless_that_is_set() {
 
 #[tokio::test]
 async fn every_level_sets_read_committed_for_the_next_connection_to_any_node() {
-    let cluster = FakeCluster::new();
-    let (first, second) = (node(&cluster, &[]).await, node(&cluster, &[]).await);
+    let [first, second] = Server::open_two().await;
     let admin = first.connect().await;
     for (target, value, level) in [
         ("ROLE ALL", "on", "read committed"),
@@ -113,11 +89,7 @@ async fn every_level_sets_read_committed_for_the_next_connection_to_any_node() {
 
 #[tokio::test]
 async fn the_defaults_of_a_node_yield_to_all_others() {
-    let server = node(
-        &FakeCluster::new(),
-        &[("meridian.read_committed", "on"), ("lock_timeout", "5s")],
-    )
-    .await;
+    let server = Server::with_settings(&[("meridian.read_committed", "on"), ("lock_timeout", "5s")]).await;
     let timeout = "SELECT setting, source FROM pg_settings WHERE name = 'lock_timeout'";
     server
         .connect()
@@ -142,8 +114,7 @@ async fn the_defaults_of_a_node_yield_to_all_others() {
 
 #[tokio::test]
 async fn simultaneous_changes_of_a_role_are_all_kept() {
-    let cluster = FakeCluster::new();
-    let nodes = [node(&cluster, &[]).await, node(&cluster, &[]).await];
+    let nodes = Server::open_two().await;
     let changes = nodes.iter().cycle().zip(0..6).map(async |(node, number)| {
         let text = format!("ALTER ROLE me SET app.n{number} = 1");
         node.connect().await.batch_execute(&text).await.unwrap();

@@ -37,6 +37,8 @@ pub struct Layout {
     pub pushdown: &'static str,
     /// The tables among so many first objects are cut, in their rows and in one more index.
     pub cut_objects: u32,
+    /// Further defaults of the SQL nodes.
+    pub settings: &'static [(&'static str, &'static str)],
 }
 
 impl Layout {
@@ -46,6 +48,7 @@ impl Layout {
         has_users: false,
         pushdown: "always",
         cut_objects: 4,
+        settings: &[],
     };
     pub const TWO_NODES: Self = Self {
         regions: 2,
@@ -78,6 +81,9 @@ impl Layout {
             .listen(any_port)
             .postgres(any_port)
             .sql_setting("meridian.pushdown", self.pushdown);
+        for (name, value) in self.settings {
+            options = options.sql_setting(*name, *value);
+        }
         if self.regions > 1 {
             options = options
                 .regions(self.regions)

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use meridian_client::fake::FakeCluster;
-
-use crate::defaults::node;
 use crate::nodes::Nodes;
+use crate::server::Server;
 
 #[tokio::test]
 async fn values_follow_the_calls_on_all_nodes() {
@@ -30,8 +28,7 @@ async fn values_follow_the_calls_on_all_nodes() {
 async fn contending_calls_keep_their_order_and_never_fail() {
     const SESSIONS: usize = 12;
     const CALLS: usize = 40;
-    let cluster = FakeCluster::new();
-    let (first, second) = (node(&cluster, &[]).await, node(&cluster, &[]).await);
+    let [first, second] = Server::open_two().await;
     let setup = "CREATE SEQUENCE s; ALTER DATABASE meridian SET meridian.ordered_sequences = on";
     first.connect().await.batch_execute(setup).await.unwrap();
 

@@ -1,11 +1,9 @@
 //! Users who log in, and what GRANT lets them do.
 
-use meridian_client::fake::FakeCluster;
 use meridian_client::proto::permission::Action;
 use meridian_client::proto::{Grant, NewPassword, NewUser, Permission, grant};
-use meridian_client::{AccessChange, Builder, password_verifier};
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use tokio_util::sync::CancellationToken;
+use meridian_client::{AccessChange, password_verifier};
+use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::embedded::{Embedded, Layout};
 
@@ -318,22 +316,9 @@ async fn changes_of_users_apply_to_open_sessions() {
 
 #[tokio::test]
 async fn keys_of_other_programs_are_left_alone() {
-    let cluster = FakeCluster::new();
-    let other = cluster.client();
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = socket.local_addr().unwrap().port();
-    let shutdown = CancellationToken::new();
-    tokio::spawn(meridian_sql_gateway::serve(
-        Default::default(),
-        socket,
-        cluster.client_with(Builder::default().changes_tables()),
-        None,
-        None,
-        shutdown.clone(),
-    ));
-    let config = format!("host=127.0.0.1 port={port} user=me dbname=meridian");
-    let (client, connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let cluster = Embedded::start(Layout::ONE_NODE).await;
+    let other = cluster.store();
+    let client = cluster.connect(0, "me").await;
     for key in [&b"\xffS"[..], b"\xffSa/1", b"\xffSecret", b"\xffSz"] {
         let key = meridian_client::Key::from(key);
         other.put(key.clone(), "mine").await.unwrap();
@@ -349,5 +334,4 @@ async fn keys_of_other_programs_are_left_alone() {
         .await
         .unwrap();
     assert_eq!(run(&client, "CREATE TABLE t (id int)").await, "");
-    shutdown.cancel();
 }

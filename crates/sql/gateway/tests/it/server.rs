@@ -31,6 +31,16 @@ impl Server {
         server
     }
 
+    /// Like [`Self::open`], with these defaults in the node's configuration.
+    pub async fn with_settings(settings: &'static [(&'static str, &'static str)]) -> Self {
+        let layout = Layout {
+            settings,
+            ..Layout::ONE_NODE
+        };
+        let [server] = Self::nodes(layout).await;
+        server
+    }
+
     /// The two SQL nodes of a new embedded cluster.
     pub async fn open_two() -> [Self; 2] {
         Self::nodes(Layout::TWO_NODES).await

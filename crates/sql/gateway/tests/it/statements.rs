@@ -4,11 +4,8 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
-use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Options, budget, serve};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_util::sync::CancellationToken;
 
 use crate::peers::{Pair, connect_with_notices};
 use crate::server::{Server, code, error, rows};
@@ -270,11 +267,7 @@ async fn every_user_may_set_what_earlier_releases_accepted() {
 
 #[tokio::test]
 async fn the_configuration_limits_the_entries() {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let stop = CancellationToken::new();
-    let server = Server::at(socket.local_addr().unwrap(), FakeCluster::new(), stop.clone());
-    let options = Options::within(budget(None)).settings([("pg_stat_statements.max".into(), "3".into())]);
-    tokio::spawn(serve(options, socket, server.store(), None, None, stop));
+    let server = Server::with_settings(&[("pg_stat_statements.max", "3")]).await;
     let client = server.connect().await;
     run(
         &client,

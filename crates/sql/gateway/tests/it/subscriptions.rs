@@ -3,7 +3,6 @@
 mod owners;
 mod publisher;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -53,31 +52,27 @@ fn store(cluster: &FakeCluster) -> Arc<ClientStore> {
     Arc::new(ClientStore::new(client))
 }
 
-/// A further node of the cluster, which runs subscriptions.
-async fn subscribing(cluster: &FakeCluster) -> Server {
-    let key_file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/subscriptions/key.txt");
-    subscribing_with(cluster, Some(key_file.into())).await
-}
-
-async fn subscribing_with(cluster: &FakeCluster, key_file: Option<PathBuf>) -> Server {
+/// A node that runs subscriptions without a key file, which an embedded cluster always has.
+async fn node_without_key() -> Server {
+    let cluster = FakeCluster::new();
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
     let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
     tokio::spawn(meridian_sql_gateway::serve(
-        options.subscriptions("one".to_owned(), key_file),
+        options.subscriptions("one".to_owned(), None),
         socket,
         cluster.client_with(Builder::default().changes_tables()),
         None,
         None,
         stop.clone(),
     ));
-    Server::at(address, cluster.clone(), stop)
+    Server::at(address, cluster, stop)
 }
 
 #[tokio::test]
 async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
-    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
-    let node = subscribing(server.fake()).await;
+    let publisher = Publisher::start().await;
+    let [node, server] = Server::open_two().await;
     let (admin, other) = (node.connect().await, server.connect().await);
     rows(&admin, TABLES).await;
     let triggers = "ALTER TABLE p ADD FOREIGN KEY (id) REFERENCES t;
@@ -111,7 +106,8 @@ async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
     assert_eq!(answer(&other, POSITION).await, "1/0");
     server.verify().await;
 
-    let txn = store(server.fake()).begin(Begin::default()).await.unwrap();
+    let store = ClientStore::new(server.store());
+    let txn = store.begin(Begin::default()).await.unwrap();
     let range = (Bytes::from_static(keys::PREFIX), keys::prefix_end(keys::PREFIX));
     for (_, value) in read_range(&*txn, range).await.unwrap() {
         assert!(!String::from_utf8_lossy(&value).contains(PASSWORD));
@@ -124,7 +120,7 @@ async fn tables_are_copied_and_then_follow_what_postgresql_has_sent() {
 #[tokio::test]
 async fn an_error_stops_before_its_transaction_which_can_be_skipped() {
     let publisher = Publisher::start().await;
-    let node = subscribing(&FakeCluster::new()).await;
+    let node = Server::open().await;
     let admin = node.connect().await;
     rows(&admin, TABLES).await;
     rows(&admin, "INSERT INTO t VALUES (1, 0, repeat('x', 100000))").await;
@@ -165,7 +161,7 @@ async fn an_error_stops_before_its_transaction_which_can_be_skipped() {
 #[tokio::test]
 async fn a_full_replica_identity_finds_rows_through_any_index() {
     let publisher = Publisher::start().await;
-    let node = subscribing(&FakeCluster::new()).await;
+    let node = Server::open().await;
     let admin = node.connect().await;
     rows(&admin, TABLES).await;
     rows(&admin, "CREATE INDEX ON f (a DESC)").await;
@@ -181,7 +177,7 @@ async fn a_full_replica_identity_finds_rows_through_any_index() {
 #[tokio::test]
 async fn a_full_replica_identity_tells_apart_rows_that_differ_in_padding() {
     let publisher = Publisher::start().await;
-    let node = subscribing(&FakeCluster::new()).await;
+    let node = Server::open().await;
     let admin = node.connect().await;
     rows(
         &admin,
@@ -412,7 +408,7 @@ async fn a_restored_cluster_leaves_the_slot_to_the_original() {
 
 #[tokio::test]
 async fn a_password_is_refused_without_a_key_file() {
-    let node = subscribing_with(&FakeCluster::new(), None).await;
+    let node = node_without_key().await;
     let client = node.connect().await;
     let create =
         |to: &str| format!("CREATE SUBSCRIPTION s CONNECTION '{to}' PUBLICATION p WITH (connect = false)");
@@ -424,7 +420,7 @@ async fn a_password_is_refused_without_a_key_file() {
 
 #[tokio::test]
 async fn statements_are_checked_and_transactional() {
-    let node = subscribing(&FakeCluster::new()).await;
+    let node = Server::open().await;
     let (client, other) = (node.connect().await, node.connect().await);
     let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1 password=s3cret' PUBLICATION p";
     let script = format!(

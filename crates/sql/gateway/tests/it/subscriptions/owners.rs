@@ -1,11 +1,9 @@
 //! A subscription writes each table as its owner, in a security-restricted operation.
 
-use meridian_client::fake::FakeCluster;
-
 use super::publisher::Publisher;
-use super::{TABLES, eventually, subscribing};
+use super::{TABLES, eventually};
 use crate::nodes::answer;
-use crate::server::rows;
+use crate::server::{Server, rows};
 
 /// `note` logs its user, and each way out that was not refused. The predefined role stands for an
 /// ordinary user, because all other names are superusers here.
@@ -37,7 +35,7 @@ const CODE: &str = "
 #[tokio::test]
 async fn the_code_of_a_table_runs_as_its_owner() {
     let publisher = Publisher::start().await;
-    let node = subscribing(&FakeCluster::new()).await;
+    let node = Server::open().await;
     let admin = node.connect().await;
     for statements in [TABLES, CODE, &publisher.subscription("copy_data")] {
         rows(&admin, statements).await;

@@ -40,10 +40,10 @@ async fn a_session_of_another_node_is_described() {
     assert!(!own.contains("NULL"), "{own}");
     let script = format!(
         "SELECT pid, client_port {VICTIM} => {own}
-        SELECT node, region, state, wait_event, backend_type {VICTIM} => b|south|idle|ClientRead|client backend
+        SELECT node, region, state, wait_event, backend_type {VICTIM} => sql-b|b|idle|ClientRead|client backend
         SELECT count(*) {VICTIM} AND query_id IN (SELECT queryid FROM pg_stat_statements) => 1
         SELECT count(*), bool_or(ssl) FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) => 2|f
-        SELECT node, is_local, answered, sessions FROM meridian.sql_nodes => a|t|t|1 b|f|t|1
+        SELECT node, is_local, answered, sessions FROM meridian.sql_nodes => sql-a|t|t|1 sql-b|f|t|1
         SHOW track_activity_query_size => 1kB"
     );
     expect(&admin, &script).await;
@@ -145,7 +145,7 @@ async fn termination_with_a_timeout_returns_when_the_session_is_gone() {
 
 #[tokio::test]
 async fn a_silent_node_gives_partial_answers_with_one_warning() {
-    let pair = Pair::open().await;
+    let pair = Pair::over_fake().await;
     let ((admin, notices), other) = (connect_with_notices(&pair.a).await, victim(&pair).await);
     let pid = answer(&other, "SELECT pg_backend_pid()").await;
     let count = admin
@@ -251,11 +251,11 @@ async fn a_user_may_have_a_schema_and_tables_with_the_names_of_the_views() {
         SELECT to_regclass('meridian.sessions'), count(*) FROM meridian.sessions => NULL|1
         CREATE TABLE meridian.sessions (node text); INSERT INTO meridian.sessions VALUES ('mine')
         SELECT node FROM meridian.sessions => mine
-        SELECT node FROM pg_meridian.sessions => a
-        SELECT node FROM v => a
+        SELECT node FROM pg_meridian.sessions => sql-a
+        SELECT node FROM v => sql-a
         SELECT pg_get_viewdef('v'::regclass) LIKE '%FROM pg_meridian.sessions%' => t
         SELECT count(*) FROM meridian.sql_nodes => 2
         DROP SCHEMA meridian CASCADE
-        BEGIN; DECLARE c CURSOR FOR SELECT node FROM v; FETCH ALL FROM c; COMMIT => a";
+        BEGIN; DECLARE c CURSOR FOR SELECT node FROM v; FETCH ALL FROM c; COMMIT => sql-a";
     expect(&pair.a.connect().await, script).await;
 }

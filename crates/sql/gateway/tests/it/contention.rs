@@ -22,7 +22,15 @@ struct Sessions {
 
 impl Sessions {
     async fn open(settings: &str) -> Self {
-        let pair = Pair::open().await;
+        Self::on(Pair::open().await, settings).await
+    }
+
+    /// For exact traces: a store in memory adds no steps of its own.
+    async fn over_fake(settings: &str) -> Self {
+        Self::on(Pair::over_fake().await, settings).await
+    }
+
+    async fn on(pair: Pair, settings: &str) -> Self {
         expect(&pair.a.connect().await, "CREATE DATABASE shop", "").await;
         let sessions = Self {
             a: pair.a.try_connect("shop").await.unwrap(),
@@ -291,7 +299,7 @@ async fn no_function_of_a_user_stands_in_for_one_of_pg_meridian() {
 
 #[tokio::test]
 async fn the_last_commit_that_wrote_is_traced_on_request() {
-    let sessions = Sessions::open("").await;
+    let sessions = Sessions::over_fake("").await;
     let Sessions { a, b, .. } = &sessions;
     let update = "UPDATE t SET n = n * 2 WHERE id = 1";
     expect(a, update, "").await;
@@ -322,7 +330,7 @@ async fn the_last_commit_that_wrote_is_traced_on_request() {
 
 #[tokio::test]
 async fn the_trace_of_an_autocommit_statement_shows_its_wait() {
-    let sessions = Sessions::read_committed().await;
+    let sessions = Sessions::over_fake("SET meridian.read_committed = on").await;
     expect(&sessions.b, "SET meridian.trace_commits = on", "").await;
     expect(&sessions.a, "BEGIN; UPDATE t SET n = 1 WHERE id = 1", "").await;
     let answers = sessions.while_b_waits("UPDATE t SET n = n * 2 WHERE id = 1 RETURNING n", "COMMIT");

@@ -10,7 +10,6 @@ use tokio_postgres::Client;
 
 use crate::nodes::answer;
 use crate::peers::Pair;
-use crate::server::Server;
 use crate::waits::script::connect;
 
 /// What the scripts look at.
@@ -30,32 +29,22 @@ struct Sessions {
 }
 
 enum Servers {
-    Embedded { _nodes: [Server; 2] },
-    Fake(Pair),
+    Meridian(Pair),
     PostgreSql,
 }
 
 impl Sessions {
     async fn open() -> Self {
-        let pair = Pair::open().await;
+        Self::on(Pair::open().await).await
+    }
+
+    async fn on(pair: Pair) -> Self {
         let (a, b) = (pair.a.connect().await, pair.b.connect().await);
         a.batch_execute(VIEWS).await.unwrap();
         Self {
             a,
             b,
-            servers: Servers::Fake(pair),
-        }
-    }
-
-    async fn embedded() -> Self {
-        let nodes = Server::open_two().await;
-        let a = nodes[0].connect().await;
-        let b = nodes[1].connect().await;
-        a.batch_execute(VIEWS).await.unwrap();
-        Self {
-            a,
-            b,
-            servers: Servers::Embedded { _nodes: nodes },
+            servers: Servers::Meridian(pair),
         }
     }
 
@@ -74,8 +63,8 @@ impl Sessions {
     }
 
     fn pair(&self) -> &Pair {
-        let Servers::Fake(pair) = &self.servers else {
-            panic!("only Sessions::open has a pair")
+        let Servers::Meridian(pair) = &self.servers else {
+            panic!("PostgreSQL has no pair of nodes")
         };
         pair
     }
@@ -99,7 +88,7 @@ impl Sessions {
 async fn like_postgresql(script: &str) {
     let sessions = match std::env::var("POSTGRES") {
         Ok(server) => Sessions::of_postgresql(&server).await,
-        Err(_) => Sessions::embedded().await,
+        Err(_) => Sessions::open().await,
     };
     sessions.run(script).await;
 }

@@ -1,4 +1,4 @@
-//! SQL nodes over one store in memory, which ask each other without a network.
+//! Two SQL nodes that ask each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,15 +48,22 @@ impl Peers for Node {
     }
 }
 
-/// The node `a` in the region `north`, and `b` in `south`.
 pub struct Pair {
     pub a: Server,
     pub b: Server,
-    network: Arc<Network>,
+    network: Option<Arc<Network>>,
 }
 
 impl Pair {
+    /// The nodes `sql-a` and `sql-b` of an embedded cluster, in the regions `a` and `b`.
     pub async fn open() -> Self {
+        let [a, b] = Server::open_two().await;
+        Self { a, b, network: None }
+    }
+
+    /// The node `a` in the region `north`, and `b` in `south`, over one store in memory. A test can
+    /// [silence](Self::silence) them without cutting them off from the store.
+    pub async fn over_fake() -> Self {
         let cluster = FakeCluster::new();
         let network = Arc::new(Network {
             responders: ["a", "b"].map(|name| (name, Responder::default())).into(),
@@ -65,13 +72,14 @@ impl Pair {
         Self {
             a: start("a", &cluster, &network).await,
             b: start("b", &cluster, &network).await,
-            network,
+            network: Some(network),
         }
     }
 
     /// Whether the other node gets no answers from this one. It still serves its clients.
     pub fn silence(&self, name: &str, is_silent: bool) {
-        let mut silent = self.network.silent.lock();
+        let network = self.network.as_ref().expect("use Pair::over_fake");
+        let mut silent = network.silent.lock();
         match is_silent {
             true => silent.insert(name.to_owned()),
             false => silent.remove(name),

@@ -4,7 +4,7 @@ use tokio_postgres::NoTls;
 
 use super::Sessions;
 use crate::nodes::answer;
-use crate::waits::script::eventually;
+use crate::waits::script::{WAITS_APART, eventually};
 
 #[tokio::test]
 async fn transactions_are_counted_as_the_client_sees_them() {
@@ -125,6 +125,7 @@ async fn a_deadlock_is_counted_once() {
             "1",
         )
         .await;
+        tokio::time::sleep(WAITS_APART).await;
         sessions.run(script).await;
     };
     tokio::join!(sessions.run("a: SELECT pg_advisory_lock(2)"), second);

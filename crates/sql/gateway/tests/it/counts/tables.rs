@@ -7,7 +7,7 @@ use futures::SinkExt;
 use tokio_postgres::Client;
 
 use super::{Sessions, like_postgresql};
-use crate::peers::connect_with_notices;
+use crate::peers::{Pair, connect_with_notices};
 use crate::server::rows;
 use crate::waits::script::eventually;
 
@@ -230,7 +230,7 @@ async fn a_rewritten_table_keeps_its_rows() {
 
 #[tokio::test]
 async fn a_silent_node_is_left_out_with_a_warning() {
-    let sessions = Sessions::open().await;
+    let sessions = Sessions::on(Pair::over_fake().await).await;
     let script = "\na: SELECT sum(other) FROM t\nb: SELECT sum(other) FROM t";
     sessions.run(&format!("{FILLED}{script}")).await;
     let (client, notices) = connect_with_notices(&sessions.pair().a).await;

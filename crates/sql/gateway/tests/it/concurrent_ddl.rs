@@ -86,7 +86,7 @@ async fn reservations_of_numbers_become_rarer() {
 
 #[tokio::test]
 async fn the_keys_of_sql_stay_free_until_the_first_table_is_committed() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let (sql, store) = (server.connect().await, server.store());
     let foreign = Key::from(&b"\xffSx"[..]);
     store.put(foreign.clone(), "of a program").await.unwrap();

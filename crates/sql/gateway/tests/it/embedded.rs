@@ -197,7 +197,7 @@ impl Embedded {
         panic!("the users stay unavailable");
     }
 
-    /// A key-value client. The router lets it read the keys of tables, but not write them.
+    /// A key-value client. Its transactions may change tables: see [`overwrite`].
     pub fn store(&self) -> meridian_client::Client {
         let mut builder = Builder::default().endpoint(self.cluster.address().unwrap().to_string());
         if let Some(directory) = self.cluster.certificates() {
@@ -231,6 +231,12 @@ impl Embedded {
         tokio::spawn(connection);
         Ok(client)
     }
+}
+
+/// Writes a key of SQL. Once a table exists, only a transaction may do so, and `Client::put` fails.
+pub async fn overwrite(store: &meridian_client::Client, key: &Key, value: &[u8]) {
+    let written = store.transact(|txn| async move { txn.put(key.clone(), value.to_vec()).await });
+    written.await.unwrap();
 }
 
 /// The cuts are placed before the tables exist, so they must follow the numbering of tables.

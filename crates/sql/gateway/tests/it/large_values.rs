@@ -9,6 +9,7 @@ use meridian_sql::catalog::keys;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::embedded::overwrite;
 use crate::nodes::answer;
 use crate::server::{Server, error, rows};
 
@@ -77,13 +78,13 @@ async fn every_kind_of_query_reads_them() {
 
 #[tokio::test]
 async fn statements_that_do_not_use_one_neither_read_nor_write_it() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     let (store, before) = (server.store(), chunks(&server).await);
     assert_eq!(before.len(), 3);
     for key in &before {
-        store.put(key.clone(), "damaged").await.unwrap();
+        overwrite(&store, key, b"damaged").await;
     }
     let script = "
         SELECT id, n FROM t WHERE id = 1; SELECT count(*) FROM t WHERE p = 1 => 1|1 1

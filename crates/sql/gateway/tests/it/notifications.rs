@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures::future::{join_all, poll_fn};
-use meridian_client::{Builder, Key};
+use meridian_client::Key;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::store::{Begin, Store, read_range};
@@ -12,9 +12,9 @@ use meridian_sql_gateway::ClientStore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
+use crate::embedded::{Embedded, overwrite};
 use crate::nodes::{answer, code};
 use crate::progress::eventually;
-use crate::secured::Secured;
 use crate::server::{Server, rows};
 
 /// A session, with its notifications as `channel:payload`, and the error that ends it.
@@ -54,8 +54,8 @@ impl Session {
 }
 
 /// One session on each node.
-async fn open() -> (Secured, Session, Session) {
-    let cluster = Secured::open(&["me"]).await;
+async fn open() -> (Embedded, Session, Session) {
+    let cluster = Embedded::with_users(&["me"]).await;
     let a = Session::open(&cluster.config(0, "me")).await;
     let b = Session::open(&cluster.config(1, "me")).await;
     (cluster, a, b)
@@ -215,7 +215,7 @@ async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
 #[tokio::test]
 async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so() {
     let (cluster, mut listener, mut sender) = open().await;
-    let client = cluster.store.client_with(Builder::default().changes_tables());
+    let client = cluster.store();
     let (store, now) = (
         Arc::new(ClientStore::new(client.clone())),
         Arc::new(AtomicI64::new(0)),
@@ -246,9 +246,6 @@ async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so()
     assert_eq!((stored_after(120).await, stored_after(120).await), (1, 0));
 
     // As if they were deleted up to a snapshot that the listener's node has not reached.
-    client
-        .put(Key(keys::notifications()), vec![0xff; 8])
-        .await
-        .unwrap();
+    overwrite(&client, &Key(keys::notifications()), &[0xff; 8]).await;
     assert_eq!(listener.next().await, "error 08006");
 }

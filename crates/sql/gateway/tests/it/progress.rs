@@ -105,7 +105,7 @@ async fn execute(session: &mut impl Session, text: &str) -> Result<(), &'static 
 
 #[tokio::test]
 async fn only_the_limits_of_dsql_end_an_old_transaction() {
-    let (server, seconds) = (Server::open_fake().await, Arc::default());
+    let (server, seconds) = (Server::open().await, Arc::default());
     let mut session = engine(&server, &seconds).session("me", &[]).unwrap();
     execute(&mut session, "CREATE TABLE t (n int)").await.unwrap();
     for (limits, end, expected) in [

@@ -103,7 +103,7 @@ impl Server {
         }
     }
 
-    /// A key-value client. Only a store in memory lets it write the keys of tables.
+    /// A key-value client. Its transactions may change tables.
     pub fn store(&self) -> meridian_client::Client {
         match &self.cluster {
             Cluster::Embedded(cluster) => cluster.store(),

@@ -163,7 +163,7 @@ async fn copy_writes_and_reads_the_names_of_objects() {
 
 #[tokio::test]
 async fn a_loaded_table_is_no_garbage_after_its_drop_is_rolled_back() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(
         &client,

@@ -1,15 +1,8 @@
 //! Statements that write chunk by chunk, and spill what they keep, do the same as small ones.
 
-use std::sync::Arc;
-
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
-use meridian_sql::engine::{Engine, Options};
-use meridian_sql_gateway::ClientStore;
+use meridian_sql::engine::Options;
 use tokio_postgres::error::SqlState;
-use tokio_util::sync::CancellationToken;
 
-use crate::limits::OpenGate;
 use crate::nodes::answer;
 use crate::server::{Server, error, rows};
 
@@ -198,27 +191,11 @@ async fn a_large_delete_conflicts_only_with_references_to_its_rows() {
 
 #[tokio::test]
 async fn an_upsert_does_not_keep_the_rows_that_it_updates() {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, stop, cluster) = (
-        socket.local_addr().unwrap(),
-        CancellationToken::new(),
-        FakeCluster::new(),
-    );
-    let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
     let options = Options {
         memory: 2 << 20,
         ..Options::default()
     };
-    let gate = OpenGate(Engine::new(Arc::new(store), Arc::new(|| 0), options));
-    tokio::spawn(meridian_postgres::serve_and_drain(
-        Default::default(),
-        std::time::Duration::ZERO,
-        socket,
-        Arc::new(gate),
-        None,
-        stop.clone(),
-    ));
-    let server = Server::at(address, cluster, stop);
+    let (server, _) = Server::with_engine(options).await;
     let client = server.connect().await;
     let upsert = "INSERT INTO t SELECT generate_series(1, 40)
         ON CONFLICT (id) DO UPDATE SET v = repeat(chr(64 + t.id), 100000)";

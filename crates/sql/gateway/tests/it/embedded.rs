@@ -29,6 +29,8 @@ const LEASE_MS: u64 = 30_000;
 pub struct Layout {
     /// Each region has one SQL node. The regions own the ranges in turn.
     pub regions: u8,
+    /// Without SQL nodes, no job runs beside an engine that the test drives.
+    pub has_sql: bool,
     /// Between the regions, one way. Without one, all owners are awaited.
     pub delay_ms: u32,
     /// Whether clients need TLS and a password.
@@ -44,6 +46,7 @@ pub struct Layout {
 impl Layout {
     pub const ONE_NODE: Self = Self {
         regions: 1,
+        has_sql: true,
         delay_ms: 0,
         has_users: false,
         pushdown: "always",
@@ -79,8 +82,10 @@ impl Layout {
         let any_port = (Ipv4Addr::LOCALHOST, 0).into();
         let mut options = Options::new(directory)
             .listen(any_port)
-            .postgres(any_port)
             .sql_setting("meridian.pushdown", self.pushdown);
+        if self.has_sql {
+            options = options.postgres(any_port);
+        }
         for (name, value) in self.settings {
             options = options.sql_setting(*name, *value);
         }

@@ -7,19 +7,15 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use meridian_postgres::Gate;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::session::Session;
-use meridian_sql_gateway::ClientStore;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_util::sync::CancellationToken;
 
 use crate::server::{Server, code, rows};
 
@@ -244,24 +240,7 @@ impl Gate for OpenGate {
 /// An open transaction, cursors, temporary tables and a running statement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_disappear_leave_nothing() {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let cluster = FakeCluster::new();
-    let store = Arc::new(ClientStore::new(
-        cluster.client_with(Builder::default().changes_tables()),
-    ));
-    let engine = Engine::new(store, Arc::new(|| 0), Options::default());
-    let gate = Arc::new(OpenGate(engine.clone()));
-    let stop = CancellationToken::new();
-    tokio::spawn(meridian_postgres::serve_and_drain(
-        Default::default(),
-        Duration::ZERO,
-        socket,
-        gate,
-        None,
-        stop.clone(),
-    ));
-    let server = Server::at(address, cluster, stop);
+    let (server, engine) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     let create = "CREATE SEQUENCE s; CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)";
     client.batch_execute(create).await.unwrap();

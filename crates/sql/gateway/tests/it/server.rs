@@ -12,6 +12,7 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::embedded::{Embedded, Layout};
+use crate::limits::OpenGate;
 
 /// A server with its own empty database.
 pub struct Server {
@@ -21,7 +22,14 @@ pub struct Server {
 
 enum Cluster {
     Embedded(Arc<Embedded>),
-    Fake { store: FakeCluster, _stops: DropGuard },
+    OwnEngine {
+        cluster: Arc<Embedded>,
+        _stops: DropGuard,
+    },
+    Fake {
+        store: FakeCluster,
+        _stops: DropGuard,
+    },
 }
 
 impl Server {
@@ -52,6 +60,33 @@ impl Server {
             address: cluster.nodes[node],
             cluster: Cluster::Embedded(cluster.clone()),
         })
+    }
+
+    /// The only engine of a new embedded cluster. Its clock stands still, and it runs no jobs.
+    pub async fn with_engine(options: Options) -> (Self, Arc<Engine>) {
+        let layout = Layout {
+            has_sql: false,
+            ..Layout::ONE_NODE
+        };
+        let cluster = Arc::new(Embedded::start(layout).await);
+        let store = ClientStore::new(cluster.store());
+        let engine = Engine::new(Arc::new(store), Arc::new(|| 0), options);
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let stop = CancellationToken::new();
+        tokio::spawn(meridian_postgres::serve_and_drain(
+            Default::default(),
+            std::time::Duration::ZERO,
+            socket,
+            Arc::new(OpenGate(engine.clone())),
+            None,
+            stop.clone(),
+        ));
+        let cluster = Cluster::OwnEngine {
+            cluster,
+            _stops: stop.drop_guard(),
+        };
+        (Self { address, cluster }, engine)
     }
 
     /// A server over a new store in memory, for a test that needs [`Self::fake`].
@@ -98,7 +133,9 @@ impl Server {
     /// The store in memory, with its faults and counters.
     pub fn fake(&self) -> &FakeCluster {
         match &self.cluster {
-            Cluster::Embedded(_) => panic!("this cluster is real: use Server::open_fake"),
+            Cluster::Embedded(_) | Cluster::OwnEngine { .. } => {
+                panic!("this cluster is real: use Server::open_fake")
+            }
             Cluster::Fake { store, .. } => store,
         }
     }
@@ -106,7 +143,7 @@ impl Server {
     /// A key-value client. Its transactions may change tables.
     pub fn store(&self) -> meridian_client::Client {
         match &self.cluster {
-            Cluster::Embedded(cluster) => cluster.store(),
+            Cluster::Embedded(cluster) | Cluster::OwnEngine { cluster, .. } => cluster.store(),
             Cluster::Fake { store, .. } => store.client_with(Builder::default().changes_tables()),
         }
     }

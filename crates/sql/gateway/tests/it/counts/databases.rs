@@ -4,7 +4,7 @@ use tokio_postgres::NoTls;
 
 use super::Sessions;
 use crate::nodes::answer;
-use crate::waits::script::{WAITS_APART, eventually};
+use crate::waits::script::eventually;
 
 #[tokio::test]
 async fn transactions_are_counted_as_the_client_sees_them() {
@@ -115,20 +115,15 @@ async fn a_deadlock_is_counted_once() {
     sessions
         .run("a: SELECT pg_advisory_lock(1)\nb: SELECT pg_advisory_lock(2)")
         .await;
-    let script = "
-        b: SELECT pg_advisory_lock(1) => error 40P01
-        b: SELECT pg_advisory_unlock(2) => t";
-    let second = async {
-        eventually(
-            &sessions.b,
-            "SELECT count(*) FROM pg_locks WHERE NOT granted",
-            "1",
-        )
-        .await;
-        tokio::time::sleep(WAITS_APART).await;
-        sessions.run(script).await;
-    };
-    tokio::join!(sessions.run("a: SELECT pg_advisory_lock(2)"), second);
+    // Either session may be the victim.
+    let waits = [(&sessions.a, 2), (&sessions.b, 1)].map(|(client, key)| async move {
+        let outcome = answer(client, &format!("SELECT pg_advisory_lock({key})")).await;
+        assert_eq!(answer(client, "SELECT pg_advisory_unlock_all()").await, "");
+        outcome
+    });
+    let mut outcomes = futures::future::join_all(waits).await;
+    outcomes.sort();
+    assert_eq!(outcomes, ["", "error 40P01"]);
     sessions.run("a: SELECT deadlocks FROM here => 1").await;
 }
 

@@ -15,6 +15,7 @@ use tokio_postgres::{AsyncMessage, Client, NoTls};
 use crate::embedded::{Embedded, overwrite};
 use crate::nodes::{answer, code};
 use crate::progress::eventually;
+use crate::secured::Secured;
 use crate::server::{Server, rows};
 
 /// A session, with its notifications as `channel:payload`, and the error that ends it.
@@ -194,7 +195,10 @@ async fn each_database_has_its_own_channels() {
 
 #[tokio::test]
 async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
-    let (cluster, mut slow, mut sender) = open().await;
+    // The store is in memory, because the test commits 36 MB to fill one inbox.
+    let cluster = Secured::open(&["me"]).await;
+    let mut slow = Session::open(&cluster.config(0, "me")).await;
+    let mut sender = Session::open(&cluster.config(1, "me")).await;
     let mut fast = Session::open(&cluster.config(0, "me")).await;
     slow.run("LISTEN x; COMMIT; BEGIN").await;
     fast.run("LISTEN x").await;

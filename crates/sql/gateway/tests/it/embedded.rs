@@ -29,6 +29,8 @@ const LEASE_MS: u64 = 30_000;
 pub struct Layout {
     /// Each region has one SQL node. The regions own the ranges in turn.
     pub regions: u8,
+    /// Without SQL nodes, no job runs beside an engine that the test drives.
+    pub has_sql: bool,
     /// Between the regions, one way. Without one, all owners are awaited.
     pub delay_ms: u32,
     /// Whether clients need TLS and a password.
@@ -37,15 +39,19 @@ pub struct Layout {
     pub pushdown: &'static str,
     /// The tables among so many first objects are cut, in their rows and in one more index.
     pub cut_objects: u32,
+    /// Further defaults of the SQL nodes.
+    pub settings: &'static [(&'static str, &'static str)],
 }
 
 impl Layout {
     pub const ONE_NODE: Self = Self {
         regions: 1,
+        has_sql: true,
         delay_ms: 0,
         has_users: false,
         pushdown: "always",
         cut_objects: 4,
+        settings: &[],
     };
     pub const TWO_NODES: Self = Self {
         regions: 2,
@@ -76,8 +82,13 @@ impl Layout {
         let any_port = (Ipv4Addr::LOCALHOST, 0).into();
         let mut options = Options::new(directory)
             .listen(any_port)
-            .postgres(any_port)
             .sql_setting("meridian.pushdown", self.pushdown);
+        if self.has_sql {
+            options = options.postgres(any_port);
+        }
+        for (name, value) in self.settings {
+            options = options.sql_setting(*name, *value);
+        }
         if self.regions > 1 {
             options = options
                 .regions(self.regions)
@@ -191,7 +202,7 @@ impl Embedded {
         panic!("the users stay unavailable");
     }
 
-    /// A key-value client. The router lets it read the keys of tables, but not write them.
+    /// A key-value client. Its transactions may change tables: see [`overwrite`].
     pub fn store(&self) -> meridian_client::Client {
         let mut builder = Builder::default().endpoint(self.cluster.address().unwrap().to_string());
         if let Some(directory) = self.cluster.certificates() {
@@ -225,6 +236,12 @@ impl Embedded {
         tokio::spawn(connection);
         Ok(client)
     }
+}
+
+/// Writes a key of SQL. Once a table exists, only a transaction may do so, and `Client::put` fails.
+pub async fn overwrite(store: &meridian_client::Client, key: &Key, value: &[u8]) {
+    let written = store.transact(|txn| async move { txn.put(key.clone(), value.to_vec()).await });
+    written.await.unwrap();
 }
 
 /// The cuts are placed before the tables exist, so they must follow the numbering of tables.

@@ -11,6 +11,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `announcements` | tells all nodes that privileges have changed |
+//! | `backends` | the list of the node's sessions |
 //! | `counts`, `sizes` | `pg_stat_database`, `pg_stat_all_tables`, `pg_relation_size`, … |
 //! | `database` | what the monitor needs of the engine of a database |
 //! | `metrics`, `figure` | the counters of the node, and their names in its status |
@@ -18,6 +19,7 @@
 //! | `gather` | asks all nodes in parallel, and warns of those that do not answer |
 //! | `jobs` | `meridian.jobs` |
 //! | `nodes` | `meridian.sql_nodes` |
+//! | `peers` | how a node reaches the others |
 //! | `replication` | `pg_stat_replication` |
 //! | `sessions` | `pg_stat_activity`, `meridian.sessions`, `pg_stat_ssl` |
 //! | `pids`, `signals` | finds a session by its pid; cancels and terminates it |
@@ -29,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 pub mod announcements;
+pub mod backends;
 mod call_counters;
 mod contention;
 pub mod contention_stats;
@@ -39,6 +42,7 @@ mod gather;
 mod jobs;
 mod metrics;
 mod nodes;
+pub mod peers;
 mod pids;
 mod replication;
 mod sessions;
@@ -57,17 +61,17 @@ use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
 use meridian_sql_jobs::Jobs;
 use meridian_sql_transaction::Clock;
-use meridian_sql_types::backends::Backends;
 use meridian_sql_types::memory::Budget;
-use meridian_sql_types::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use meridian_sql_types::{SqlError, SqlResult};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::announcements::{Announcement, Announcements};
+use self::backends::Backends;
 use self::contention_stats::Contention;
 pub(crate) use self::gather::{Answers, ask, tell};
 use self::metrics::Metrics;
+use self::peers::{MAX_ANSWER_BYTES, Peer, Peers};
 use self::statement_table::StatementTable;
 
 /// The name and the region of a node that is not told them.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures::future::{join_all, poll_fn};
-use meridian_client::{Builder, Key};
+use meridian_client::Key;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::store::{Begin, Store, read_range};
@@ -12,6 +12,7 @@ use meridian_sql_gateway::ClientStore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
+use crate::embedded::{Embedded, overwrite};
 use crate::nodes::{answer, code};
 use crate::progress::eventually;
 use crate::secured::Secured;
@@ -54,8 +55,8 @@ impl Session {
 }
 
 /// One session on each node.
-async fn open() -> (Secured, Session, Session) {
-    let cluster = Secured::open(&["me"]).await;
+async fn open() -> (Embedded, Session, Session) {
+    let cluster = Embedded::with_users(&["me"]).await;
     let a = Session::open(&cluster.config(0, "me")).await;
     let b = Session::open(&cluster.config(1, "me")).await;
     (cluster, a, b)
@@ -194,7 +195,10 @@ async fn each_database_has_its_own_channels() {
 
 #[tokio::test]
 async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
-    let (cluster, mut slow, mut sender) = open().await;
+    // The store is in memory, because the test commits 36 MB to fill one inbox.
+    let cluster = Secured::open(&["me"]).await;
+    let mut slow = Session::open(&cluster.config(0, "me")).await;
+    let mut sender = Session::open(&cluster.config(1, "me")).await;
     let mut fast = Session::open(&cluster.config(0, "me")).await;
     slow.run("LISTEN x; COMMIT; BEGIN").await;
     fast.run("LISTEN x").await;
@@ -215,7 +219,7 @@ async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
 #[tokio::test]
 async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so() {
     let (cluster, mut listener, mut sender) = open().await;
-    let client = cluster.store.client_with(Builder::default().changes_tables());
+    let client = cluster.store();
     let (store, now) = (
         Arc::new(ClientStore::new(client.clone())),
         Arc::new(AtomicI64::new(0)),
@@ -246,9 +250,6 @@ async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so()
     assert_eq!((stored_after(120).await, stored_after(120).await), (1, 0));
 
     // As if they were deleted up to a snapshot that the listener's node has not reached.
-    client
-        .put(Key(keys::notifications()), vec![0xff; 8])
-        .await
-        .unwrap();
+    overwrite(&client, &Key(keys::notifications()), &[0xff; 8]).await;
     assert_eq!(listener.next().await, "error 08006");
 }

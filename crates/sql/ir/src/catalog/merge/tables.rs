@@ -6,6 +6,7 @@
 //! changes of the other secondary indexes, if their ids differ.
 
 use meridian_sql_types::Oid;
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::{are_distinct, fields};
 use crate::acl::Acl;
@@ -46,7 +47,10 @@ pub(super) fn combine(base: &Table, ours: &Table, theirs: &Table) -> Option<Tabl
         next_index,
         ..table.clone()
     });
-    let table = fields::merge(&base, &ours, &theirs).filter(|_| commutes)?;
+    let mut table = fields::merge(&base, &ours, &theirs).filter(|_| commutes)?;
+    if is_broken(Rule::MergedPrivileges) {
+        table.acl = ours.acl;
+    }
     let is_valid = are_distinct(table.indexes.iter().map(|index| index.id))
         && are_distinct(table.constraints().map(|(name, _)| name))
         && comments_only_in(&table, &base).all(|comment| has_part(&table, comment.oid));

@@ -481,17 +481,12 @@ impl EngineSession {
         if can_restart {
             Box::pin(self.copy_whole(&mut copy)).await?;
         } else {
-            self.end_copied_rows(&copy.frame).await?;
+            copy.frame.run.end_postponing(&copy.frame.env).await?;
+            self.lock_writes(&copy.frame).await?;
         }
         self.keep_loaded(&copy).await?;
         self.apply_requested_settings()?;
         Ok(format!("COPY {}", copy.count))
-    }
-
-    /// After the last row: runs the checks and the AFTER triggers, and takes the locks.
-    async fn end_copied_rows(&mut self, frame: &Frame) -> SqlResult<()> {
-        frame.run.end_postponing(&frame.env).await?;
-        self.lock_writes(frame).await
     }
 
     /// Keeps the transaction replayable although the data was sent once, if it has no other effect

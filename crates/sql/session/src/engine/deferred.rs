@@ -4,6 +4,7 @@ use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_types::SqlResult;
 
 use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
 use crate::syntax;
 
 impl EngineSession {
@@ -36,11 +37,15 @@ impl EngineSession {
                 false => None,
             };
             let frame = self.frame_after(&prepared, Vec::new(), earlier, attempt)?;
-            frame.run.fire_deferred(modes, &frame.env).await?;
-            self.lock_writes(&frame).await?;
+            let mut result = frame.run.fire_deferred(modes, &frame.env).await;
+            let mut restarts = false;
+            if let Some(start) = start {
+                result = self.lock_after(&frame, result).await;
+                restarts = !result.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
+            }
             earlier = frame.run.take_effects();
-            let Some(start) = start else { break };
-            if !self.restarts(start).await? {
+            if !restarts {
+                result?;
                 break;
             }
             if let Some((held, mark)) = &held {

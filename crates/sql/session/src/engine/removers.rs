@@ -1,13 +1,14 @@
-//! Under READ COMMITTED, a long plain COPY and deferred checks wait for the remover of an obstacle,
-//! like other statements. But they cannot restart as a whole, so they repeat only what has failed.
+//! Under READ COMMITTED, a statement waits for the remover of an obstacle, and then restarts. A
+//! streamed COPY and deferred checks cannot restart as a whole, so they repeat only what has failed.
 
 use std::sync::Arc;
 
 use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_ir::expr::Env;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::{SqlError, SqlResult};
 
 use super::client::EngineSession;
+use super::frame::Frame;
 use super::transaction::{TransactionState, no_transaction};
 
 /// Updates of a duplicate's other columns could cause repetitions for ever.
@@ -17,9 +18,42 @@ impl TransactionState {
     pub(super) fn has_deferred_checks(&self) -> bool {
         !self.scope.deferred.lock().is_empty()
     }
+
+    /// After a run of a statement, and before it locks its writes: waits for the removers of the
+    /// obstacles that it has failed on, skipped or caught.
+    pub(super) async fn await_removers(&self, frame: &Frame, failure: Option<&SqlError>) -> SqlResult<()> {
+        if !self.is_read_committed() {
+            return Ok(());
+        }
+        let (run, env) = (&frame.run, &frame.env);
+        let is_shared = |storage| self.is_open_to_others(storage);
+        if let Some(error) = failure {
+            if error.code.starts_with("23") {
+                Box::pin(run.await_removers(env, is_shared)).await?;
+            }
+            return Ok(());
+        }
+        if run.has_skipped() {
+            Box::pin(run.await_skipped(env, is_shared)).await?;
+        }
+        // An autocommit statement can restart here, but not for a violation in its commit.
+        if !self.locks_writes() && self.has_deferred_checks() {
+            Box::pin(run.await_deferred_duplicate(None, env, is_shared)).await?;
+        }
+        Ok(())
+    }
 }
 
 impl EngineSession {
+    /// Ends a run of COPY or of deferred triggers: awaits the removers, and locks its writes.
+    pub(super) async fn lock_after(&mut self, frame: &Frame, result: SqlResult<()>) -> SqlResult<()> {
+        if let Some(open) = &self.open {
+            open.await_removers(frame, result.as_ref().err()).await?;
+        }
+        result?;
+        self.lock_writes(frame).await
+    }
+
     /// Comes before the deferred checks that these modes no longer defer, or at the commit all.
     pub(super) async fn await_deferred_duplicates(
         &mut self,

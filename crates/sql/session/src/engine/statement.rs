@@ -367,18 +367,8 @@ impl EngineSession {
         plan: &StatementPlan,
         started: SqlResult<Outcome>,
     ) -> SqlResult<Outcome> {
-        let outcome = match started {
-            // Another transaction may be removing the cause, and the statement then restarts.
-            Err(violation) if violation.code.starts_with("23") => {
-                if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
-                    let is_shared = |storage| open.is_open_to_others(storage);
-                    Box::pin(frame.run.await_removers(&frame.env, is_shared)).await?;
-                }
-                return Err(violation);
-            }
-            started => started?,
-        };
         if let Some(open) = &mut self.open
+            && started.is_ok()
             && open.take_nested_changes()
         {
             if open.is_read_committed() {
@@ -388,16 +378,11 @@ impl EngineSession {
                 Box::pin(self.engine.note_discards(open)).await?;
             }
         }
-        if let Some(open) = self.open.as_ref().filter(|open| open.is_read_committed()) {
-            let is_shared = |storage| open.is_open_to_others(storage);
-            if frame.run.has_skipped() {
-                Box::pin(frame.run.await_skipped(&frame.env, is_shared)).await?;
-            }
-            // An autocommit statement can restart here, but not for a violation in its commit.
-            if !open.locks_writes() && open.has_deferred_checks() {
-                Box::pin(frame.run.await_deferred_duplicate(None, &frame.env, is_shared)).await?;
-            }
+        if let Some(open) = &self.open {
+            let failure = started.as_ref().err();
+            open.await_removers(frame, failure).await?;
         }
+        let outcome = started?;
         if let Some(upcoming) = self.block.group.upcoming.take() {
             Box::pin(self.begin_group(frame, plan, upcoming)).await?;
         }

@@ -187,3 +187,22 @@ async fn a_deferred_foreign_key_waits_for_the_deletion_of_a_child() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_triggers_of_copy_and_commit_wait_for_a_deletion() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (NEW.id, 0); RETURN NEW; EXCEPTION WHEN unique_violation THEN RETURN NEW; END'
+        a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; DELETE FROM t WHERE id = 1
+        b: BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO child VALUES (1); COMMIT => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; DELETE FROM t WHERE id = 2";
+    sessions.run(script).await;
+    assert_eq!(
+        copy_until_commit(&sessions, "child (id)", "2\n".to_owned()).await,
+        "1"
+    );
+    sessions.run("a: SELECT count(*) FROM t WHERE n = 0 => 2").await;
+}

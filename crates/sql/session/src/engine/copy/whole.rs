@@ -16,7 +16,7 @@ use crate::engine::client::EngineSession;
 use crate::engine::conflict_queue::has_ended_wait;
 
 impl CopyIn {
-    /// Writes the spooled rows, and then the last ones.
+    /// Writes the spooled rows, and then the last ones. Runs the checks and the AFTER triggers.
     async fn write_all(&mut self, spooled: Option<Arc<SharedRows>>, last: Vec<Row>) -> SqlResult<()> {
         self.count = 0;
         self.frame.env.context.progress.update(|shown| shown.excluded = 0);
@@ -27,7 +27,8 @@ impl CopyIn {
             }
         }
         self.rows = last;
-        self.write().await
+        self.write().await?;
+        self.frame.run.end_postponing(&self.frame.env).await
     }
 }
 
@@ -51,7 +52,7 @@ impl EngineSession {
         loop {
             let start = self.statement_start().await?;
             let written = copy.write_all(spooled.clone(), rows.clone()).await;
-            let result = self.end_copy_attempt(copy, written).await;
+            let result = self.lock_after(&copy.frame, written).await;
             let may_restart = !result.as_ref().is_err_and(has_ended_wait);
             let restarts = may_restart && self.restarts(start).await?;
             copy.frame.run.release_unreported().await?;
@@ -64,23 +65,6 @@ impl EngineSession {
             self.context.objects.take_notices();
             self.plan_copy_again(copy)?;
         }
-    }
-
-    /// Checks and locks the written rows, or waits for the remover of a violation's cause.
-    async fn end_copy_attempt(&mut self, copy: &CopyIn, mut result: SqlResult<()>) -> SqlResult<()> {
-        if result.is_ok() {
-            result = self.end_copied_rows(&copy.frame).await;
-        }
-        let Some(open) = &self.open else { return result };
-        let (run, env) = (&copy.frame.run, &copy.frame.env);
-        let is_shared = |storage| open.is_open_to_others(storage);
-        if result.as_ref().is_err_and(|error| error.code.starts_with("23")) {
-            Box::pin(run.await_removers(env, is_shared)).await?;
-        } else if result.is_ok() && !open.locks_writes() && open.has_deferred_checks() {
-            // Outside a block, the commit awaits no remover.
-            Box::pin(run.await_deferred_duplicate(None, env, is_shared)).await?;
-        }
-        result
     }
 
     /// Gives it the frame and the plan of its next attempt.

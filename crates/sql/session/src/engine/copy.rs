@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
-use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::plan::{Plan, WriteMode};
 use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::{Refusal, state};
@@ -106,6 +106,12 @@ fn show(frame: &Frame, command: &'static str, table: Oid, phase: &'static str) -
         began: frame.env.context.statement_time,
         ..Activity::default()
     })
+}
+
+/// Whether the routines of a COPY must see its rows one by one.
+fn is_row_by_row(plan: &Plan) -> bool {
+    plan.main_modify()
+        .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
 }
 
 fn has_into(query: &ast::Query) -> bool {
@@ -207,16 +213,7 @@ impl EngineSession {
         frame.binder("").require_copy_into(&table, &[])?;
         let start = self.statement_start().await?;
         frame.run.lock_with_parents(&table, &frame.env).await?;
-        let is_outdated = self.restarts(start).await?;
-        // Triggers may change any row, and unlike an INSERT it cannot restart at its commit.
-        if let Some(open) = &mut self.open
-            && !open.locks_writes()
-            && !table.triggers.is_empty()
-        {
-            open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
-            return Ok(true);
-        }
-        Ok(is_outdated)
+        self.restarts(start).await
     }
 
     /// `known`: all columns of the table, which is 0 for a query.
@@ -279,7 +276,7 @@ impl EngineSession {
 
     async fn copy_from(
         &mut self,
-        frame: Frame,
+        mut frame: Frame,
         name: &ast::QualifiedName,
         columns: &[ast::Ident],
         filter: Option<&ast::Expr>,
@@ -325,6 +322,17 @@ impl EngineSession {
             filter: filter.cloned(),
             was_replayable,
         };
+        let plan = target.plan(&frame)?;
+        // Routines may change any row, and unlike an INSERT it cannot restart at its commit.
+        if (has_triggers || is_row_by_row(&plan))
+            && let Some(open) = &mut self.open
+            && open.is_read_committed()
+            && !open.locks_writes()
+        {
+            open.concurrency = Concurrency::ReadCommitted { locks_writes: true };
+            let (prepared, params) = (frame.prepared.clone(), frame.env.params.to_vec());
+            frame = self.frame(&prepared, params).await?;
+        }
         frame.run.begin_postponing();
         self.copy = Some(CopyIn {
             format,
@@ -346,7 +354,7 @@ impl EngineSession {
             has_filter: filter.is_some(),
             has_triggers,
             _shown: shown,
-            plan: target.plan(&frame)?,
+            plan,
             target: Some(target),
             bulk_load: None,
             frame,
@@ -365,7 +373,7 @@ impl EngineSession {
             return Ok(());
         };
         // Its routines would use the former storage, and a replay would not repeat their writes.
-        if copy.is_row_by_row() {
+        if is_row_by_row(&copy.plan) {
             copy.target = Some(target).filter(|_| !is_large);
             return Ok(());
         }
@@ -407,7 +415,7 @@ impl EngineSession {
                     .txn
                     .may_overflow(copy.rows.len() * indexes, copy.bytes * indexes);
         if is_large {
-            if (copy.has_triggers || copy.is_row_by_row()) && self.can_restart_copy() {
+            if copy.needs_all_rows() && self.can_restart_copy() {
                 return Box::pin(self.copy.as_mut().ok_or_else(no_copy)?.spool_rows()).await;
             }
             self.try_bulk_load(true).await?;
@@ -426,14 +434,12 @@ impl EngineSession {
         self.copy.as_mut().ok_or_else(no_copy)?.write().await
     }
 
-    /// Whether the next rows of COPY wait for the remover of a duplicate. A large load should not
-    /// pay for a second copy of its rows.
+    /// Whether the next rows of COPY wait for the remover of a duplicate.
     fn may_repeat_batch(&self) -> bool {
         let (Some(copy), Some(open)) = (&self.copy, &self.open) else {
             return false;
         };
         open.is_read_committed()
-            && !open.workspace.is_large()
             && copy
                 .plan
                 .main_modify()

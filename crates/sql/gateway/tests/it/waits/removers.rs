@@ -206,3 +206,19 @@ async fn the_triggers_of_copy_and_commit_wait_for_a_deletion() {
     );
     sessions.run("a: SELECT count(*) FROM t WHERE n = 0 => 2").await;
 }
+
+#[tokio::test]
+async fn a_long_copy_waits_with_a_deferrable_key_or_in_a_large_transaction() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions
+        .run("a: CREATE TABLE d (id int UNIQUE DEFERRABLE); INSERT INTO d VALUES (4)")
+        .await;
+    for (table, count) in [("d", 1_500), ("t", 12_000)] {
+        sessions
+            .run(&format!("a: BEGIN; DELETE FROM {table} WHERE id = 4"))
+            .await;
+        let ids: Vec<String> = (4..4 + count).rev().map(|id| format!("{id}\n")).collect();
+        let copied = copy_until_commit(&sessions, &format!("{table} (id)"), ids.concat()).await;
+        assert_eq!(copied, count.to_string());
+    }
+}

@@ -201,3 +201,15 @@ async fn a_long_copy_ends_beside_a_steady_writer_of_its_counter() {
     let check = format!("a: SELECT n - {updates} FROM t WHERE id = 1 => 1210");
     sessions.run(&check).await;
 }
+
+#[tokio::test]
+async fn an_autocommit_copy_waits_for_the_rows_of_its_default() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n'
+        a: CREATE TABLE d (id int, v int, n int DEFAULT f())
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 1";
+    sessions.run(script).await;
+    assert_eq!(copy_until_commit(&sessions, "d (id, v)", rows(2, "0")).await, "2");
+    sessions.run("a: SELECT max(n) FROM d => 2").await;
+}

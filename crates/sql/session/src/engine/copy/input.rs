@@ -7,7 +7,7 @@ use bytes::Buf;
 use meridian_sql_executor::{ExecutionContext, Spool};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
-use meridian_sql_ir::plan::{Plan, WriteMode};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast::{Expr, QualifiedName};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
@@ -81,13 +81,6 @@ impl CopyIn {
         }
         buffer.set(self.buffer.capacity())?;
         rows.add_rows(self.rows.get(known..).unwrap_or_default())
-    }
-
-    /// Whether its routines must see the rows one by one.
-    pub(super) fn is_row_by_row(&self) -> bool {
-        self.plan
-            .main_modify()
-            .is_some_and(|modify| modify.mode == WriteMode::RowByRow)
     }
 
     /// Sets the rows that were read aside, until the data ends.

@@ -1,6 +1,6 @@
 //! Under READ COMMITTED, a COPY of less than one batch waits and restarts like an INSERT, because
-//! all its rows are still in memory. So does a longer one with triggers or routines, which may
-//! change any row: it spools its rows, and writes none before the data ends.
+//! all its rows are still in memory. So does a longer one whose batches cannot be repeated singly:
+//! it spools its rows, and writes none before the data ends.
 
 use std::sync::Arc;
 
@@ -11,11 +11,18 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 
-use super::{CopyIn, no_copy};
+use super::{CopyIn, is_row_by_row, no_copy};
 use crate::engine::client::EngineSession;
 use crate::engine::conflict_queue::has_ended_wait;
 
 impl CopyIn {
+    /// Whether it can only run again as a whole: routines may change any row, and deferrable keys
+    /// are checked after the last one.
+    pub(super) fn needs_all_rows(&self) -> bool {
+        let mut indexes = self.target.iter().flat_map(|target| target.table.indexes.iter());
+        self.has_triggers || is_row_by_row(&self.plan) || indexes.any(|index| index.is_deferrable)
+    }
+
     /// Writes the spooled rows, and then the last ones. Runs the checks and the AFTER triggers.
     async fn write_all(&mut self, spooled: Option<Arc<SharedRows>>, last: Vec<Row>) -> SqlResult<()> {
         self.count = 0;

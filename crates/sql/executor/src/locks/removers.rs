@@ -13,15 +13,19 @@ use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
-use super::writes::MAX_WATCHED;
+use super::writes::{MAX_LOCKS, MAX_WATCHED};
 use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
 /// Updates of an obstacle's other columns could restart a statement for ever.
 const OBSTACLE_ATTEMPTS: usize = 8;
-/// A statement waits for the removers of so many obstacles that have not failed it.
-const MAX_SKIPPED: usize = 1_024;
+
+/// The key that stands for the removal keys of all rows in the table of this one.
+pub(super) fn mass_removal(row: &[u8]) -> Option<Bytes> {
+    let rows = keys::index(keys::storage(row)?, keys::index_of(row)?);
+    Some(keys::removal(&rows))
+}
 
 /// A key whose existence violates a constraint.
 #[derive(Clone)]
@@ -51,6 +55,11 @@ impl Obstacle {
         Self { key, lock }
     }
 
+    /// For a duplicate row: what a remover of many rows locks in place of its removal key.
+    fn mass_removal(&self) -> Option<Bytes> {
+        mass_removal(&self.key).filter(|_| keys::is_removal(&self.lock))
+    }
+
     /// Includes the locked key, so that one call to their owner serves both. A table has none: its
     /// grant names the newest write, and a watch would make even a try wait for the holder.
     fn watched(&self) -> Option<KeyRange> {
@@ -77,7 +86,7 @@ impl ExecutionContext {
     /// Notes the row because of which ON CONFLICT DO NOTHING skips a new one.
     pub(crate) fn note_skipped(&self, row: Bytes, env: &Env) {
         let skipped = &mut self.statement.write_locks.lock().skipped;
-        if skipped.len() < MAX_SKIPPED && has_firm_locks(&env.context) {
+        if skipped.len() < MAX_LOCKS && has_firm_locks(&env.context) {
             skipped.push(Obstacle::row(row));
         }
     }
@@ -87,9 +96,14 @@ impl ExecutionContext {
     pub fn note_caught(&self, context: &Context) {
         let noted = &mut *self.statement.write_locks.lock();
         for obstacle in &noted.obstacles {
-            if noted.skipped.len() < MAX_SKIPPED
+            if noted.skipped.len() < MAX_LOCKS
                 && has_firm_locks(context)
-                && noted.skipped.iter().all(|known| known.key != obstacle.key)
+                && noted
+                    .skipped
+                    .iter()
+                    .rev()
+                    .take(noted.obstacles.len())
+                    .all(|known| known.key != obstacle.key)
             {
                 noted.skipped.push(obstacle.clone());
             }
@@ -177,12 +191,36 @@ impl ExecutionContext {
         if obstacles.is_empty() || self.locking.snapshot.is_none() {
             return Ok(Vec::new());
         }
-        let locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
-        let mut watched = Vec::new();
-        if watches {
-            watched.extend(obstacles.iter().filter_map(Obstacle::watched).take(MAX_WATCHED));
-            watch_fences(locks.iter(), &mut watched);
+        loop {
+            let tables: BTreeSet<Bytes> = obstacles.iter().filter_map(Obstacle::mass_removal).collect();
+            let mut locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
+            locks.extend(tables.iter().map(|key| lock_on(key.clone(), LockMode::Share)));
+            let mut watched = Vec::new();
+            if watches {
+                watched.extend(obstacles.iter().filter_map(Obstacle::watched).take(MAX_WATCHED));
+                watch_fences(locks.iter(), &mut watched);
+            }
+            let busy = self.busy_keys(locks, watched, env).await?;
+            if busy.is_disjoint(&tables) {
+                obstacles.retain(|obstacle| busy.contains(&obstacle.lock.key.0));
+                return Ok(obstacles);
+            }
+            // Only the locks on the rows themselves tell which ones such a remover may have.
+            for obstacle in &mut obstacles {
+                if obstacle.mass_removal().is_some_and(|key| busy.contains(&key)) {
+                    *obstacle = Obstacle::entry(obstacle.key.clone());
+                }
+            }
         }
+    }
+
+    /// Tries locks without keeping them, and returns the keys of those that are not free.
+    async fn busy_keys(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        env: &Env,
+    ) -> SqlResult<BTreeSet<Bytes>> {
         let waiting = Waiting {
             wait: LockWait::Never {
                 wanted: locks.len(),
@@ -191,18 +229,14 @@ impl ExecutionContext {
             ..Waiting::of(&env.context)
         };
         let (holder, key) = (self.session.locks.new_holder(), likeliest_key(&locks));
-        let Some(grant) = holder.take(locks, watched, waiting).await? else {
-            return Ok(Vec::new());
+        let Some(grant) = holder.take(locks.clone(), watched, waiting).await? else {
+            return Ok(BTreeSet::new());
         };
         holder.release_all().await;
         self.note_grant(&grant, key);
-        let mut positions = 0..;
-        obstacles.retain(|_| {
-            positions
-                .next()
-                .is_some_and(|at| grant.taken.binary_search(&at).is_err())
-        });
-        Ok(obstacles)
+        let all = locks.into_iter().enumerate();
+        let refused = all.filter(|(at, _)| grant.taken.binary_search(at).is_err());
+        Ok(refused.map(|(_, lock)| lock.key.0).collect())
     }
 
     /// Waits for one at a time, because its remover may yet lock the others.

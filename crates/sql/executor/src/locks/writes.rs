@@ -21,6 +21,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
+use super::removers::mass_removal;
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 
@@ -28,7 +29,7 @@ use crate::ExecutionContext;
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
 /// as many none for changed rows.
-const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
+pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
 /// Further ranges are watched together with their whole tables.
@@ -54,6 +55,15 @@ pub(crate) struct WriteLocks {
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
     pub(super) skipped: Vec<Obstacle>,
+}
+
+impl WriteLocks {
+    fn add_for_table(&mut self, new: Lock) {
+        if !self.of_tables.contains(&new) {
+            self.of_tables.push(new.clone());
+            self.locks.push(new);
+        }
+    }
 }
 
 struct Changed {
@@ -87,17 +97,12 @@ impl ExecutionContext {
         if !self.locking.locks_writes {
             return;
         }
-        let WriteLocks { locks, of_tables, .. } = &mut *self.statement.write_locks.lock();
+        let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(key.clone(), mode);
-        if keys::index_of(key).is_some() {
-            if self.has_room(locks.len(), MAX_LOCKS, &new) {
-                locks.push(new);
-            }
-            return;
-        }
-        if !of_tables.contains(&new) {
-            of_tables.push(new.clone());
-            locks.push(new);
+        if keys::index_of(key).is_none() {
+            noted.add_for_table(new);
+        } else if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
+            noted.locks.push(new);
         }
     }
 
@@ -217,10 +222,17 @@ impl ExecutionContext {
     }
 
     /// Notes the lock for which duplicates of a row wait. Their mode and this one conflict only
-    /// with each other.
+    /// with each other. A transaction with many locks takes one for all further rows of the table.
     pub(crate) fn want_removal(&self, row: &[u8]) {
-        if self.locking.locks_writes {
-            self.want_optional_locks(vec![lock_on(keys::removal(row), LockMode::RowExclusive)]);
+        if !self.locking.locks_writes {
+            return;
+        }
+        let noted = &mut *self.statement.write_locks.lock();
+        let new = lock_on(keys::removal(row), LockMode::RowExclusive);
+        if self.has_room(noted.locks.len(), MAX_OPTIONAL_LOCKS, &new) {
+            noted.locks.push(new);
+        } else if let Some(key) = mass_removal(row) {
+            noted.add_for_table(lock_on(key, LockMode::RowExclusive));
         }
     }
 

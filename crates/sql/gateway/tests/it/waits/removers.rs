@@ -222,3 +222,19 @@ async fn a_long_copy_waits_with_a_deferrable_key_or_in_a_large_transaction() {
         assert_eq!(copied, count.to_string());
     }
 }
+
+#[tokio::test]
+async fn many_duplicates_and_the_duplicate_of_many_deletions_wait() {
+    let script = "
+        a: INSERT INTO child SELECT generate_series(1, 1200)
+        a: BEGIN; DELETE FROM child WHERE id = 1200
+        b: INSERT INTO child SELECT generate_series(1, 1200) ON CONFLICT DO NOTHING RETURNING id => waits
+        a: COMMIT
+        b resumes => 1200
+        a: BEGIN; DELETE FROM child WHERE id > 1
+        b: INSERT INTO child VALUES (1) => error 23505
+        b: INSERT INTO child VALUES (1200) => waits
+        a: COMMIT
+        b resumes";
+    read_committed(script).await;
+}

@@ -41,6 +41,7 @@ pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::removers::Obstacle;
 pub use self::unawaited::{Premises, Reference};
+pub use self::writes::Handling;
 pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;
 use crate::foreign_keys::is_enforced;

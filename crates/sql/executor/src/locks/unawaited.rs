@@ -42,8 +42,10 @@ const GENERATORS: [&str; 6] = [
 pub struct Premises {
     /// The keys whose locks were not awaited.
     pub keys: BTreeSet<Bytes>,
-    /// It has run ON CONFLICT or a block with handlers, so a duplicate need not have failed it.
-    pub handles_duplicates: bool,
+    /// The unique keys that it has written under ON CONFLICT or an exception handler.
+    handled: Vec<Bytes>,
+    /// `handled` is incomplete.
+    pub(super) may_handle_any: bool,
     references: Vec<Reference>,
 }
 
@@ -61,6 +63,18 @@ pub struct Reference {
 }
 
 impl Premises {
+    pub(super) fn note_handled(&mut self, key: &Bytes) {
+        self.may_handle_any |= self.handled.len() >= super::writes::MAX_LOCKS;
+        if !self.may_handle_any {
+            self.handled.push(key.clone());
+        }
+    }
+
+    /// Whether a duplicate of this written key might not have failed the transaction.
+    pub fn may_handle(&self, key: &Bytes) -> bool {
+        self.may_handle_any || self.handled.contains(key)
+    }
+
     /// All referenced rows. `None`: they are too many.
     pub fn references(&self) -> Option<&[Reference]> {
         (self.references.len() < MAX_REFERENCES).then_some(self.references.as_slice())

@@ -9,9 +9,15 @@
 //!
 //! | the transaction | the lock on the table |
 //! |---|---|
-//! | holds no lock yet | is waited for |
+//! | holds no lock that others could need | is waited for |
 //! | holds locks, so waiting could deadlock over different rows | is taken only if it is free |
 //! | only adds rows | is not asked for, so that loads run concurrently |
+//!
+//! A lost race for an added key is a plain 23505, which the commit can report. That does not hold
+//! for a *handled* key, which is written under ON CONFLICT or an exception handler. So such a key
+//! is locked like a changed row.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -24,11 +30,12 @@ use meridian_types::{KeyRange, Lock, LockMode};
 use super::removers::mass_removal;
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
+use crate::run::StatementScope;
 
 /// A statement locks so many changed rows one by one.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
-/// as many none for changed rows.
+/// as many none for changed rows and handled keys.
 pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
@@ -51,6 +58,8 @@ pub(crate) struct WriteLocks {
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
+    /// How many [`Handling`] values it has.
+    handlers: usize,
     /// The causes of the last violation.
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
@@ -66,11 +75,35 @@ impl WriteLocks {
     }
 }
 
+/// While this exists, the keys that a statement writes are handled: a duplicate need not fail it.
+pub struct Handling(Arc<StatementScope>);
+
+impl Drop for Handling {
+    fn drop(&mut self) {
+        let handlers = &mut self.0.write_locks.lock().handlers;
+        *handlers = handlers.saturating_sub(1);
+    }
+}
+
+#[derive(Default)]
 struct Changed {
     storage: u32,
     rows: usize,
+    handled_keys: usize,
     /// Not all of them have locks.
     has_overflowed: bool,
+}
+
+/// The entry for the table of a key, which is added if it is missing.
+fn changed_table<'t>(tables: &'t mut Vec<Changed>, key: &[u8]) -> Option<&'t mut Changed> {
+    let storage = keys::storage(key).unwrap_or_default();
+    if tables.iter().all(|table| table.storage != storage) {
+        tables.push(Changed {
+            storage,
+            ..Changed::default()
+        });
+    }
+    tables.iter_mut().find(|table| table.storage == storage)
 }
 
 /// Leaves the locks on tables that other sessions can write.
@@ -92,6 +125,16 @@ impl ExecutionContext {
         wanted + held.count() < limit || wanted < limit && self.attempt > 0 && held.has(new)
     }
 
+    /// Comes before ON CONFLICT, or a block with exception handlers.
+    pub fn handle_duplicates(&self) -> Option<Handling> {
+        if !self.locking.locks_writes {
+            self.transaction.premises.lock().may_handle_any = true;
+            return None;
+        }
+        self.statement.write_locks.lock().handlers += 1;
+        Some(Handling(self.statement.clone()))
+    }
+
     /// Notes a lock for the end of the statement.
     pub(crate) fn want_lock(&self, key: &Bytes, mode: LockMode) {
         if !self.locking.locks_writes {
@@ -101,6 +144,16 @@ impl ExecutionContext {
         let new = lock_on(key.clone(), mode);
         if keys::index_of(key).is_none() {
             noted.add_for_table(new);
+        } else if noted.handlers > 0
+            && mode == LockMode::ForUpdate
+            && let Some(table) = changed_table(&mut noted.tables, key)
+        {
+            self.transaction.premises.lock().note_handled(key);
+            table.handled_keys += 1;
+            let fits =
+                table.handled_keys <= MAX_LOCKS && self.has_room(noted.locks.len(), 2 * MAX_LOCKS, &new);
+            table.has_overflowed |= !fits;
+            noted.locks.extend(fits.then_some(new));
         } else if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
             noted.locks.push(new);
         }
@@ -145,15 +198,7 @@ impl ExecutionContext {
 
     fn want_row_lock(&self, new: Lock) {
         let WriteLocks { locks, tables, .. } = &mut *self.statement.write_locks.lock();
-        let storage = keys::storage(&new.key.0).unwrap_or_default();
-        if tables.iter().all(|table| table.storage != storage) {
-            tables.push(Changed {
-                storage,
-                rows: 0,
-                has_overflowed: false,
-            });
-        }
-        if let Some(table) = tables.iter_mut().find(|table| table.storage == storage) {
+        if let Some(table) = changed_table(tables, &new.key.0) {
             table.rows += 1;
             table.has_overflowed |=
                 table.rows > MAX_CHANGED_ROWS || !self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
@@ -267,8 +312,9 @@ impl ExecutionContext {
         } = std::mem::take(&mut *self.statement.write_locks.lock());
         retain_shared(&mut locks, &is_shared);
         let waiting = Waiting::of(&env.context);
-        let may_wait = self.transaction.held.count() == 0;
-        let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
+        let escalates = tables.iter().any(|table| table.has_overflowed);
+        let may_wait = escalates && !self.transaction.held.has_shared(&is_shared);
+        let plan = plan.filter(|_| !escalates);
         for Changed {
             storage,
             has_overflowed,

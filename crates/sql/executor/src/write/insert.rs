@@ -71,8 +71,8 @@ impl Writer<'_> {
     ) -> SqlResult<()> {
         if conflict.is_some() {
             self.run.transaction.locks.note_read(self.table.storage);
-            self.run.transaction.premises.lock().handles_duplicates = true;
         }
+        let _handling = conflict.and_then(|_| self.run.handle_duplicates());
         let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::new());
         let (mut held, mut invalid) = (self.run.memory.hold().transient(), Ok(()));
         for row in &mut rows {

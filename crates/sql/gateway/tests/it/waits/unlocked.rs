@@ -213,3 +213,34 @@ async fn an_autocommit_copy_waits_for_the_rows_of_its_default() {
     assert_eq!(copy_until_commit(&sessions, "d (id, v)", rows(2, "0")).await, "2");
     sessions.run("a: SELECT max(n) FROM d => 2").await;
 }
+
+#[tokio::test]
+async fn large_upserts_wait_for_each_other() {
+    // The only common row comes after more keys than a statement locks one by one.
+    let script = "
+        a: BEGIN; INSERT INTO t SELECT i, 0, i FROM generate_series(10, 15100) i ON CONFLICT DO NOTHING
+        b: BEGIN; INSERT INTO t SELECT i, 1, i FROM generate_series(30200, 15100, -1) i ON CONFLICT DO NOTHING => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT
+        a: SELECT sum(n) FROM t WHERE id >= 10 => 15100";
+    Sessions::read_committed().await.run(script).await;
+}
+
+/// Lets a streamed COPY into `child` lose to `change`, in a block that begins with `first`.
+async fn lose_race(first: &str, change: &str, code: &str) {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("a: BEGIN; {change}\nb: BEGIN")).await;
+    sessions.client("b").batch_execute(first).await.unwrap();
+    assert_eq!(
+        copy_until_commit(&sessions, "child", rows(1_200, "1")).await,
+        "1200"
+    );
+    sessions.run(&format!("b: COMMIT => error {code}")).await;
+}
+
+#[tokio::test]
+async fn an_upsert_of_another_key_hides_no_duplicate() {
+    let upsert = "INSERT INTO child VALUES (1) ON CONFLICT DO NOTHING";
+    lose_race(upsert, "INSERT INTO child VALUES (10)", "23505").await;
+}

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use meridian_sql_executor::ConstraintModes;
+use meridian_sql_executor::{ConstraintModes, Handling};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::settings::SettingRequest;
 
@@ -19,6 +19,7 @@ pub(crate) struct Subtransaction {
     requests: Vec<SettingRequest>,
     constraints: ConstraintModes,
     next_lock: usize,
+    _handling: Option<Handling>,
 }
 
 impl Spi {
@@ -27,7 +28,6 @@ impl Spi {
         let scope = &level.run.transaction;
         // The newest savepoint with a name is the one that counts, and these end innermost first.
         let mark = Mark::new("block".to_owned(), &*level.run.txn, scope, &level.host).await?;
-        scope.premises.lock().handles_duplicates = true;
         self.subtransactions.fetch_add(1, Ordering::Relaxed);
         Ok(Subtransaction {
             mark,
@@ -35,6 +35,7 @@ impl Spi {
             requests: self.base.requests.lock().clone(),
             constraints: scope.constraints.lock().clone(),
             next_lock: scope.held.mark(),
+            _handling: level.run.handle_duplicates(),
         })
     }
 
@@ -54,6 +55,7 @@ impl Spi {
             requests,
             constraints,
             next_lock,
+            ..
         } = subtransaction;
         self.subtransactions.fetch_sub(1, Ordering::Relaxed);
         let scope = &level.run.transaction;

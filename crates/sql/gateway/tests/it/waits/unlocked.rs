@@ -244,3 +244,10 @@ async fn an_upsert_of_another_key_hides_no_duplicate() {
     let upsert = "INSERT INTO child VALUES (1) ON CONFLICT DO NOTHING";
     lose_race(upsert, "INSERT INTO child VALUES (10)", "23505").await;
 }
+
+#[tokio::test]
+async fn a_token_hides_no_violation() {
+    let token = "SHOW meridian.commit_token";
+    lose_race(token, "INSERT INTO child VALUES (10)", "23505").await;
+    lose_race(token, "DELETE FROM t WHERE id = 1", "23503").await;
+}

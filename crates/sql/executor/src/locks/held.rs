@@ -255,13 +255,6 @@ impl HeldLocks {
         }
     }
 
-    /// Whether it may hold a lock that is not on a table of its own, such as a temporary one.
-    pub(crate) fn has_shared(&self, is_shared: impl Fn(u32) -> bool) -> bool {
-        let state = self.state.lock();
-        let mut locks = state.held.keys().chain(&state.unconfirmed);
-        locks.any(|lock| keys::storage(&lock.key.0).is_none_or(&is_shared))
-    }
-
     /// How many locks it may hold.
     pub fn count(&self) -> usize {
         let state = self.state.lock();

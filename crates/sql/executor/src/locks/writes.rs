@@ -9,13 +9,13 @@
 //!
 //! | the transaction | the lock on the table |
 //! |---|---|
-//! | holds no lock that others could need | is waited for |
+//! | holds no lock yet | is waited for |
 //! | holds locks, so waiting could deadlock over different rows | is taken only if it is free |
 //! | only adds rows | is not asked for, so that loads run concurrently |
 //!
 //! A lost race for an added key is a plain 23505, which the commit can report. That does not hold
-//! for a *handled* key, which is written under ON CONFLICT or an exception handler. So such a key
-//! is locked like a changed row.
+//! for a *handled* key, which is written under ON CONFLICT or an exception handler. Such keys are noted,
+//! and a lost race for one stays a conflict.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ use crate::run::StatementScope;
 /// A statement locks so many changed rows one by one.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
-/// as many none for changed rows and handled keys.
+/// as many none for changed rows.
 pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
@@ -85,25 +85,11 @@ impl Drop for Handling {
     }
 }
 
-#[derive(Default)]
 struct Changed {
     storage: u32,
     rows: usize,
-    handled_keys: usize,
     /// Not all of them have locks.
     has_overflowed: bool,
-}
-
-/// The entry for the table of a key, which is added if it is missing.
-fn changed_table<'t>(tables: &'t mut Vec<Changed>, key: &[u8]) -> Option<&'t mut Changed> {
-    let storage = keys::storage(key).unwrap_or_default();
-    if tables.iter().all(|table| table.storage != storage) {
-        tables.push(Changed {
-            storage,
-            ..Changed::default()
-        });
-    }
-    tables.iter_mut().find(|table| table.storage == storage)
 }
 
 /// Leaves the locks on tables that other sessions can write.
@@ -144,17 +130,12 @@ impl ExecutionContext {
         let new = lock_on(key.clone(), mode);
         if keys::index_of(key).is_none() {
             noted.add_for_table(new);
-        } else if noted.handlers > 0
-            && mode == LockMode::ForUpdate
-            && let Some(table) = changed_table(&mut noted.tables, key)
-        {
+            return;
+        }
+        if noted.handlers > 0 && mode == LockMode::ForUpdate {
             self.transaction.premises.lock().note_handled(key);
-            table.handled_keys += 1;
-            let fits =
-                table.handled_keys <= MAX_LOCKS && self.has_room(noted.locks.len(), 2 * MAX_LOCKS, &new);
-            table.has_overflowed |= !fits;
-            noted.locks.extend(fits.then_some(new));
-        } else if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
+        }
+        if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
             noted.locks.push(new);
         }
     }
@@ -198,7 +179,15 @@ impl ExecutionContext {
 
     fn want_row_lock(&self, new: Lock) {
         let WriteLocks { locks, tables, .. } = &mut *self.statement.write_locks.lock();
-        if let Some(table) = changed_table(tables, &new.key.0) {
+        let storage = keys::storage(&new.key.0).unwrap_or_default();
+        if tables.iter().all(|table| table.storage != storage) {
+            tables.push(Changed {
+                storage,
+                rows: 0,
+                has_overflowed: false,
+            });
+        }
+        if let Some(table) = tables.iter_mut().find(|table| table.storage == storage) {
             table.rows += 1;
             table.has_overflowed |=
                 table.rows > MAX_CHANGED_ROWS || !self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
@@ -312,9 +301,8 @@ impl ExecutionContext {
         } = std::mem::take(&mut *self.statement.write_locks.lock());
         retain_shared(&mut locks, &is_shared);
         let waiting = Waiting::of(&env.context);
-        let escalates = tables.iter().any(|table| table.has_overflowed);
-        let may_wait = escalates && !self.transaction.held.has_shared(&is_shared);
-        let plan = plan.filter(|_| !escalates);
+        let may_wait = self.transaction.held.count() == 0;
+        let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
         for Changed {
             storage,
             has_overflowed,

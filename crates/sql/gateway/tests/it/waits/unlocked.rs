@@ -214,19 +214,6 @@ async fn an_autocommit_copy_waits_for_the_rows_of_its_default() {
     sessions.run("a: SELECT max(n) FROM d => 2").await;
 }
 
-#[tokio::test]
-async fn large_upserts_wait_for_each_other() {
-    // The only common row comes after more keys than a statement locks one by one.
-    let script = "
-        a: BEGIN; INSERT INTO t SELECT i, 0, i FROM generate_series(10, 15100) i ON CONFLICT DO NOTHING
-        b: BEGIN; INSERT INTO t SELECT i, 1, i FROM generate_series(30200, 15100, -1) i ON CONFLICT DO NOTHING => waits
-        a: COMMIT
-        b resumes
-        b: COMMIT
-        a: SELECT sum(n) FROM t WHERE id >= 10 => 15100";
-    Sessions::read_committed().await.run(script).await;
-}
-
 /// Lets a streamed COPY into `child` lose to `change`, in a block that begins with `first`.
 async fn lose_race(first: &str, change: &str, code: &str) {
     let mut sessions = Sessions::read_committed().await;

@@ -8,6 +8,7 @@ mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -96,6 +97,8 @@ pub struct HeldLocks {
     pub(crate) transaction_id: OnceLock<i64>,
     /// The sequences that it has used, and that PostgreSQL would have locked.
     pub(crate) used_sequences: Mutex<BTreeSet<Oid>>,
+    /// How many removal keys its statements have wanted, including those that were undone.
+    pub(super) removals: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -183,6 +186,7 @@ impl HeldLocks {
             expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
             used_sequences: Mutex::default(),
+            removals: AtomicUsize::new(0),
         }
     }
 

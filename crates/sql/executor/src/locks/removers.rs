@@ -21,12 +21,6 @@ use crate::scan::under;
 /// Updates of an obstacle's other columns could restart a statement for ever.
 const OBSTACLE_ATTEMPTS: usize = 8;
 
-/// The key that stands for the removal keys of all rows in the table of this one.
-pub(super) fn mass_removal(row: &[u8]) -> Option<Bytes> {
-    let rows = keys::index(keys::storage(row)?, keys::index_of(row)?);
-    Some(keys::removal(&rows))
-}
-
 /// A key whose existence violates a constraint.
 #[derive(Clone)]
 pub(crate) struct Obstacle {
@@ -53,11 +47,6 @@ impl Obstacle {
         let key = keys::table_version(storage);
         let lock = lock_on(key.clone(), LockMode::RowShare);
         Self { key, lock }
-    }
-
-    /// For a duplicate row: what a remover of many rows locks in place of its removal key.
-    fn mass_removal(&self) -> Option<Bytes> {
-        mass_removal(&self.key).filter(|_| keys::is_removal(&self.lock))
     }
 
     /// Includes the locked key, so that one call to their owner serves both. A table has none: its
@@ -191,36 +180,12 @@ impl ExecutionContext {
         if obstacles.is_empty() || self.locking.snapshot.is_none() {
             return Ok(Vec::new());
         }
-        loop {
-            let tables: BTreeSet<Bytes> = obstacles.iter().filter_map(Obstacle::mass_removal).collect();
-            let mut locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
-            locks.extend(tables.iter().map(|key| lock_on(key.clone(), LockMode::Share)));
-            let mut watched = Vec::new();
-            if watches {
-                watched.extend(obstacles.iter().filter_map(Obstacle::watched).take(MAX_WATCHED));
-                watch_fences(locks.iter(), &mut watched);
-            }
-            let busy = self.busy_keys(locks, watched, env).await?;
-            if busy.is_disjoint(&tables) {
-                obstacles.retain(|obstacle| busy.contains(&obstacle.lock.key.0));
-                return Ok(obstacles);
-            }
-            // Only the locks on the rows themselves tell which ones such a remover may have.
-            for obstacle in &mut obstacles {
-                if obstacle.mass_removal().is_some_and(|key| busy.contains(&key)) {
-                    *obstacle = Obstacle::entry(obstacle.key.clone());
-                }
-            }
+        let locks: Vec<Lock> = obstacles.iter().map(|obstacle| obstacle.lock.clone()).collect();
+        let mut watched = Vec::new();
+        if watches {
+            watched.extend(obstacles.iter().filter_map(Obstacle::watched).take(MAX_WATCHED));
+            watch_fences(locks.iter(), &mut watched);
         }
-    }
-
-    /// Tries locks without keeping them, and returns the keys of those that are not free.
-    async fn busy_keys(
-        &self,
-        locks: Vec<Lock>,
-        watched: Vec<KeyRange>,
-        env: &Env,
-    ) -> SqlResult<BTreeSet<Bytes>> {
         let waiting = Waiting {
             wait: LockWait::Never {
                 wanted: locks.len(),
@@ -229,14 +194,18 @@ impl ExecutionContext {
             ..Waiting::of(&env.context)
         };
         let (holder, key) = (self.session.locks.new_holder(), likeliest_key(&locks));
-        let Some(grant) = holder.take(locks.clone(), watched, waiting).await? else {
-            return Ok(BTreeSet::new());
+        let Some(grant) = holder.take(locks, watched, waiting).await? else {
+            return Ok(Vec::new());
         };
         holder.release_all().await;
         self.note_grant(&grant, key);
-        let all = locks.into_iter().enumerate();
-        let refused = all.filter(|(at, _)| grant.taken.binary_search(at).is_err());
-        Ok(refused.map(|(_, lock)| lock.key.0).collect())
+        let mut positions = 0..;
+        obstacles.retain(|_| {
+            positions
+                .next()
+                .is_some_and(|at| grant.taken.binary_search(&at).is_err())
+        });
+        Ok(obstacles)
     }
 
     /// Waits for one at a time, because its remover may yet lock the others.

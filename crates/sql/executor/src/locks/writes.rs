@@ -18,6 +18,7 @@
 //! and a lost race for one stays a conflict.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -27,7 +28,6 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{KeyRange, Lock, LockMode};
 
-use super::removers::mass_removal;
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 use crate::run::StatementScope;
@@ -39,6 +39,8 @@ const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
+/// A transaction with so many other locks takes no more removal keys.
+const MAX_REMOVALS: usize = MAX_TXN_KEYS;
 /// Further ranges are watched together with their whole tables.
 pub(super) const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -64,15 +66,6 @@ pub(crate) struct WriteLocks {
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
     pub(super) skipped: Vec<Obstacle>,
-}
-
-impl WriteLocks {
-    fn add_for_table(&mut self, new: Lock) {
-        if !self.of_tables.contains(&new) {
-            self.of_tables.push(new.clone());
-            self.locks.push(new);
-        }
-    }
 }
 
 /// While this exists, the keys that a statement writes are handled: a duplicate need not fail it.
@@ -106,8 +99,10 @@ fn retain_shared(locks: &mut Vec<Lock>, is_shared: impl Fn(u32) -> bool) {
 impl ExecutionContext {
     /// Whether the transaction may have a lock in addition to so many that the statement wants.
     fn has_room(&self, wanted: usize, limit: usize, new: &Lock) -> bool {
-        // The locks of an earlier attempt must be asked for, or they end.
         let held = &self.transaction.held;
+        // Removal keys have their own room, so that they cause no escalation.
+        let limit = limit + held.removals.load(Relaxed).min(MAX_REMOVALS);
+        // The locks of an earlier attempt must be asked for, or they end.
         wanted + held.count() < limit || wanted < limit && self.attempt > 0 && held.has(new)
     }
 
@@ -129,7 +124,10 @@ impl ExecutionContext {
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(key.clone(), mode);
         if keys::index_of(key).is_none() {
-            noted.add_for_table(new);
+            if !noted.of_tables.contains(&new) {
+                noted.of_tables.push(new.clone());
+                noted.locks.push(new);
+            }
             return;
         }
         if noted.handlers > 0 && mode == LockMode::ForUpdate {
@@ -256,17 +254,16 @@ impl ExecutionContext {
     }
 
     /// Notes the lock for which duplicates of a row wait. Their mode and this one conflict only
-    /// with each other. A transaction with many locks takes one for all further rows of the table.
+    /// with each other.
     pub(crate) fn want_removal(&self, row: &[u8]) {
         if !self.locking.locks_writes {
             return;
         }
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(keys::removal(row), LockMode::RowExclusive);
-        if self.has_room(noted.locks.len(), MAX_OPTIONAL_LOCKS, &new) {
+        if self.has_room(noted.locks.len(), MAX_REMOVALS, &new) {
             noted.locks.push(new);
-        } else if let Some(key) = mass_removal(row) {
-            noted.add_for_table(lock_on(key, LockMode::RowExclusive));
+            self.transaction.held.removals.fetch_add(1, Relaxed);
         }
     }
 

@@ -232,6 +232,7 @@ async fn many_duplicates_and_the_duplicate_of_many_deletions_wait() {
         a: COMMIT
         b resumes => 1200
         a: BEGIN; DELETE FROM child WHERE id > 1
+        a: SELECT FROM child WHERE id = 1 FOR UPDATE
         b: INSERT INTO child VALUES (1) => error 23505
         b: INSERT INTO child VALUES (1200) => waits
         a: COMMIT

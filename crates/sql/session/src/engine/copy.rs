@@ -451,7 +451,10 @@ impl EngineSession {
     async fn try_batch(&mut self) -> SqlResult<bool> {
         let start = self.statement_start().await?;
         let (copy, open) = self.copy.as_mut().zip(self.open.as_ref()).ok_or_else(no_copy)?;
-        let (unwritten, before) = ((copy.rows.clone(), copy.count), open.before.clone());
+        // A flat copy spares a large load one allocation for each row.
+        let values: Vec<Datum> = copy.rows.concat();
+        let widths: Vec<usize> = copy.rows.iter().map(Vec::len).collect();
+        let (count, before) = (copy.count, open.before.clone());
         let written = match copy.write().await {
             Err(error) if error.code == state::UNIQUE_VIOLATION => {
                 let is_shared = |storage| open.is_open_to_others(storage);
@@ -469,7 +472,12 @@ impl EngineSession {
         if !open.before.has_permanent_objects_of(&before) {
             return Err(Refusal::Outdated.error());
         }
-        (copy.rows, copy.count) = unwritten;
+        let mut values = values.into_iter();
+        copy.rows = widths
+            .into_iter()
+            .map(|width| values.by_ref().take(width).collect())
+            .collect();
+        copy.count = count;
         Ok(false)
     }
 

@@ -138,13 +138,7 @@ impl EngineSession {
                     }
                 }
                 Next::Rerun(Rerun::Restart) => {
-                    self.contention.reruns();
-                    let again = self.engine.reopen(open).await?;
-                    if let Some(before) = open.log.sequences_before.get() {
-                        self.sequences.lock().clone_from(before);
-                    }
-                    self.cursors.undo(0, &self.context.objects)?;
-                    std::mem::replace(open, again).txn.rollback().await;
+                    self.reopen_statement().await?;
                     return Ok(next);
                 }
                 Next::Rerun(Rerun::Replay) => {
@@ -184,6 +178,19 @@ impl EngineSession {
                 }
             }
         }
+    }
+
+    /// Replaces the transaction of an autocommit statement by a new one, in which it runs again.
+    pub(super) async fn reopen_statement(&mut self) -> SqlResult<()> {
+        let open = self.open.as_mut().ok_or_else(no_transaction)?;
+        self.contention.reruns();
+        let again = self.engine.reopen(open).await?;
+        if let Some(before) = open.log.sequences_before.get() {
+            self.sequences.lock().clone_from(before);
+        }
+        self.cursors.undo(0, &self.context.objects)?;
+        std::mem::replace(open, again).txn.rollback().await;
+        Ok(())
     }
 
     /// Names the row of a conflict for the client, whose own retry will queue for it.

@@ -4,7 +4,8 @@ use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_types::SqlResult;
 
 use super::client::EngineSession;
-use super::conflict_queue::has_ended_wait;
+use super::conflict_queue::{Contender, has_ended_wait};
+use super::removers::MAX_REPETITIONS;
 use crate::syntax;
 
 impl EngineSession {
@@ -31,21 +32,25 @@ impl EngineSession {
         let may_restart = self.open.as_ref().is_some_and(|open| open.locks_writes());
         let open = self.open.as_ref().filter(|_| may_restart);
         let held = open.map(|open| (open.scope.held.clone(), open.scope.held.mark()));
+        let mut result = Ok(());
         for attempt in 0.. {
             let start = match may_restart {
                 true => Some(self.statement_start().await?),
                 false => None,
             };
             let frame = self.frame_after(&prepared, Vec::new(), earlier, attempt)?;
-            let mut result = frame.run.fire_deferred(modes, &frame.env).await;
+            result = frame.run.fire_deferred(modes, &frame.env).await;
             let mut restarts = false;
             if let Some(start) = start {
                 result = self.lock_after(&frame, result).await;
                 restarts = !result.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
+            } else if let Some(open) = &self.open
+                && (result.is_err() || frame.run.has_skipped())
+            {
+                open.await_removers(&frame, result.as_ref().err()).await?;
             }
             earlier = frame.run.take_effects();
             if !restarts {
-                result?;
                 break;
             }
             if let Some((held, mark)) = &held {
@@ -56,9 +61,29 @@ impl EngineSession {
         if let Some(open) = self.open.as_mut().filter(|_| modes.is_none()) {
             open.trigger_effects = Some(Box::new(earlier.only_unrepeatable()));
         }
+        result?;
         if let Some((held, _)) = held {
             held.release_spare().await;
         }
         self.apply_requested_settings()
+    }
+
+    /// [`Self::before_commit`] for an autocommit statement with deferred triggers. Returns whether
+    /// the whole statement must run again, because one of their obstacles has changed.
+    pub(super) async fn restarts_before_commit(&mut self, contender: &mut Contender) -> SqlResult<bool> {
+        let result = self.before_commit().await;
+        if let Some(open) = &self.open
+            && open.is_read_committed()
+            && !open.locks_writes()
+            && open.log.is_complete()
+            && contender.refusals.total < MAX_REPETITIONS
+            && !result.as_ref().is_err_and(has_ended_wait)
+            && let Some(newest) = open.scope.held.take_outdated()
+        {
+            open.scope.held.note_outdated(newest);
+            contender.refusals.total += 1;
+            return self.reopen_statement().await.map(|()| true);
+        }
+        result.map(|()| false)
     }
 }

@@ -239,3 +239,20 @@ async fn many_duplicates_and_the_duplicate_of_many_deletions_wait() {
         b resumes";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn the_deferred_trigger_of_an_autocommit_statement_waits_for_a_deletion() {
+    for clause in ["", "ON CONFLICT DO NOTHING"] {
+        let script = format!(
+            "
+            a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (NEW.id, 0) {clause}; RETURN NEW; END'
+            a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f()
+            a: BEGIN; DELETE FROM t WHERE id = 1
+            b: INSERT INTO child VALUES (1) => waits
+            a: COMMIT
+            b resumes
+            a: SELECT n FROM t JOIN child USING (id) => 0"
+        );
+        Sessions::read_committed().await.run(&script).await;
+    }
+}

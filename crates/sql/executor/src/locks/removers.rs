@@ -13,15 +13,13 @@ use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
-use super::writes::MAX_WATCHED;
+use super::writes::{MAX_LOCKS, MAX_WATCHED};
 use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
 /// Updates of an obstacle's other columns could restart a statement for ever.
 const OBSTACLE_ATTEMPTS: usize = 8;
-/// A statement waits for the removers of so many obstacles that have not failed it.
-const MAX_SKIPPED: usize = 1_024;
 
 /// A key whose existence violates a constraint.
 #[derive(Clone)]
@@ -77,7 +75,7 @@ impl ExecutionContext {
     /// Notes the row because of which ON CONFLICT DO NOTHING skips a new one.
     pub(crate) fn note_skipped(&self, row: Bytes, env: &Env) {
         let skipped = &mut self.statement.write_locks.lock().skipped;
-        if skipped.len() < MAX_SKIPPED && has_firm_locks(&env.context) {
+        if skipped.len() < MAX_LOCKS && has_firm_locks(&env.context) {
             skipped.push(Obstacle::row(row));
         }
     }
@@ -87,9 +85,14 @@ impl ExecutionContext {
     pub fn note_caught(&self, context: &Context) {
         let noted = &mut *self.statement.write_locks.lock();
         for obstacle in &noted.obstacles {
-            if noted.skipped.len() < MAX_SKIPPED
+            if noted.skipped.len() < MAX_LOCKS
                 && has_firm_locks(context)
-                && noted.skipped.iter().all(|known| known.key != obstacle.key)
+                && noted
+                    .skipped
+                    .iter()
+                    .rev()
+                    .take(noted.obstacles.len())
+                    .all(|known| known.key != obstacle.key)
             {
                 noted.skipped.push(obstacle.clone());
             }

@@ -12,6 +12,13 @@
 //! | holds no lock yet | is waited for |
 //! | holds locks, so waiting could deadlock over different rows | is taken only if it is free |
 //! | only adds rows | is not asked for, so that loads run concurrently |
+//!
+//! A lost race for an added key is a plain 23505, which the commit can report. That does not hold
+//! for a *handled* key, which is written under ON CONFLICT or an exception handler. Such keys are noted,
+//! and a lost race for one stays a conflict.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
@@ -23,14 +30,17 @@ use meridian_types::{KeyRange, Lock, LockMode};
 
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
+use crate::run::StatementScope;
 
 /// A statement locks so many changed rows one by one.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
 /// as many none for changed rows.
-const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
+pub(super) const MAX_LOCKS: usize = 3 * MAX_TXN_KEYS;
 /// A transaction with so many locks leaves the rest of its room to rows and keys.
 const MAX_OPTIONAL_LOCKS: usize = 1_024;
+/// A transaction with so many other locks takes no more removal keys.
+const MAX_REMOVALS: usize = MAX_TXN_KEYS;
 /// Further ranges are watched together with their whole tables.
 pub(super) const MAX_WATCHED: usize = 256;
 /// A busy range could restart a statement for ever. The commit checks it in any case.
@@ -50,10 +60,22 @@ pub(crate) struct WriteLocks {
     watched: Vec<KeyRange>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
+    /// How many [`Handling`] values it has.
+    handlers: usize,
     /// The causes of the last violation.
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
     pub(super) skipped: Vec<Obstacle>,
+}
+
+/// While this exists, the keys that a statement writes are handled: a duplicate need not fail it.
+pub struct Handling(Arc<StatementScope>);
+
+impl Drop for Handling {
+    fn drop(&mut self) {
+        let handlers = &mut self.0.write_locks.lock().handlers;
+        *handlers = handlers.saturating_sub(1);
+    }
 }
 
 struct Changed {
@@ -77,9 +99,21 @@ fn retain_shared(locks: &mut Vec<Lock>, is_shared: impl Fn(u32) -> bool) {
 impl ExecutionContext {
     /// Whether the transaction may have a lock in addition to so many that the statement wants.
     fn has_room(&self, wanted: usize, limit: usize, new: &Lock) -> bool {
-        // The locks of an earlier attempt must be asked for, or they end.
         let held = &self.transaction.held;
+        // Removal keys have their own room, so that they cause no escalation.
+        let limit = limit + held.removals.load(Relaxed).min(MAX_REMOVALS);
+        // The locks of an earlier attempt must be asked for, or they end.
         wanted + held.count() < limit || wanted < limit && self.attempt > 0 && held.has(new)
+    }
+
+    /// Comes before ON CONFLICT, or a block with exception handlers.
+    pub fn handle_duplicates(&self) -> Option<Handling> {
+        if !self.locking.locks_writes {
+            self.transaction.premises.lock().may_handle_any = true;
+            return None;
+        }
+        self.statement.write_locks.lock().handlers += 1;
+        Some(Handling(self.statement.clone()))
     }
 
     /// Notes a lock for the end of the statement.
@@ -87,17 +121,20 @@ impl ExecutionContext {
         if !self.locking.locks_writes {
             return;
         }
-        let WriteLocks { locks, of_tables, .. } = &mut *self.statement.write_locks.lock();
+        let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(key.clone(), mode);
-        if keys::index_of(key).is_some() {
-            if self.has_room(locks.len(), MAX_LOCKS, &new) {
-                locks.push(new);
+        if keys::index_of(key).is_none() {
+            if !noted.of_tables.contains(&new) {
+                noted.of_tables.push(new.clone());
+                noted.locks.push(new);
             }
             return;
         }
-        if !of_tables.contains(&new) {
-            of_tables.push(new.clone());
-            locks.push(new);
+        if noted.handlers > 0 && mode == LockMode::ForUpdate {
+            self.transaction.premises.lock().note_handled(key);
+        }
+        if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
+            noted.locks.push(new);
         }
     }
 
@@ -219,8 +256,14 @@ impl ExecutionContext {
     /// Notes the lock for which duplicates of a row wait. Their mode and this one conflict only
     /// with each other.
     pub(crate) fn want_removal(&self, row: &[u8]) {
-        if self.locking.locks_writes {
-            self.want_optional_locks(vec![lock_on(keys::removal(row), LockMode::RowExclusive)]);
+        if !self.locking.locks_writes {
+            return;
+        }
+        let noted = &mut *self.statement.write_locks.lock();
+        let new = lock_on(keys::removal(row), LockMode::RowExclusive);
+        if self.has_room(noted.locks.len(), MAX_REMOVALS, &new) {
+            noted.locks.push(new);
+            self.transaction.held.removals.fetch_add(1, Relaxed);
         }
     }
 

@@ -138,13 +138,7 @@ impl EngineSession {
                     }
                 }
                 Next::Rerun(Rerun::Restart) => {
-                    self.contention.reruns();
-                    let again = self.engine.reopen(open).await?;
-                    if let Some(before) = open.log.sequences_before.get() {
-                        self.sequences.lock().clone_from(before);
-                    }
-                    self.cursors.undo(0, &self.context.objects)?;
-                    std::mem::replace(open, again).txn.rollback().await;
+                    self.reopen_statement().await?;
                     return Ok(next);
                 }
                 Next::Rerun(Rerun::Replay) => {
@@ -165,11 +159,38 @@ impl EngineSession {
                     {
                         contender.note(refusal, usage);
                     }
+                    // A token allows no second attempt, but the refusal may stand for a violation.
+                    if let Some(check @ (CoarseCheck::Entry | CoarseCheck::Row | CoarseCheck::Guard)) =
+                        refined
+                        && is_read_committed
+                        && !open.is_redoable()
+                        && matches!(open.workspace.reread(refusal.written_at()).await, Ok(true))
+                        && let Err(violation) = self
+                            .engine
+                            .refine(open, check, refusal, &self.context, &self.sequences)
+                            .await
+                        && violation.code.starts_with("23")
+                    {
+                        return Err(violation);
+                    }
                     let is_block = self.block.is_explicit();
                     return Err(failure(error, no_replay, is_block, is_read_committed));
                 }
             }
         }
+    }
+
+    /// Replaces the transaction of an autocommit statement by a new one, in which it runs again.
+    pub(super) async fn reopen_statement(&mut self) -> SqlResult<()> {
+        let open = self.open.as_mut().ok_or_else(no_transaction)?;
+        self.contention.reruns();
+        let again = self.engine.reopen(open).await?;
+        if let Some(before) = open.log.sequences_before.get() {
+            self.sequences.lock().clone_from(before);
+        }
+        self.cursors.undo(0, &self.context.objects)?;
+        std::mem::replace(open, again).txn.rollback().await;
+        Ok(())
     }
 
     /// Names the row of a conflict for the client, whose own retry will queue for it.

@@ -187,3 +187,72 @@ async fn a_deferred_foreign_key_waits_for_the_deletion_of_a_child() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_triggers_of_copy_and_commit_wait_for_a_deletion() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (NEW.id, 0); RETURN NEW; EXCEPTION WHEN unique_violation THEN RETURN NEW; END'
+        a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; DELETE FROM t WHERE id = 1
+        b: BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO child VALUES (1); COMMIT => waits
+        a: COMMIT
+        b resumes
+        a: BEGIN; DELETE FROM t WHERE id = 2";
+    sessions.run(script).await;
+    assert_eq!(
+        copy_until_commit(&sessions, "child (id)", "2\n".to_owned()).await,
+        "1"
+    );
+    sessions.run("a: SELECT count(*) FROM t WHERE n = 0 => 2").await;
+}
+
+#[tokio::test]
+async fn a_long_copy_waits_with_a_deferrable_key_or_in_a_large_transaction() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions
+        .run("a: CREATE TABLE d (id int UNIQUE DEFERRABLE); INSERT INTO d VALUES (4)")
+        .await;
+    for (table, count) in [("d", 1_500), ("t", 12_000)] {
+        sessions
+            .run(&format!("a: BEGIN; DELETE FROM {table} WHERE id = 4"))
+            .await;
+        let ids: Vec<String> = (4..4 + count).rev().map(|id| format!("{id}\n")).collect();
+        let copied = copy_until_commit(&sessions, &format!("{table} (id)"), ids.concat()).await;
+        assert_eq!(copied, count.to_string());
+    }
+}
+
+#[tokio::test]
+async fn many_duplicates_and_the_duplicate_of_many_deletions_wait() {
+    let script = "
+        a: INSERT INTO child SELECT generate_series(1, 1200)
+        a: BEGIN; DELETE FROM child WHERE id = 1200
+        b: INSERT INTO child SELECT generate_series(1, 1200) ON CONFLICT DO NOTHING RETURNING id => waits
+        a: COMMIT
+        b resumes => 1200
+        a: BEGIN; DELETE FROM child WHERE id > 1
+        a: SELECT FROM child WHERE id = 1 FOR UPDATE
+        b: INSERT INTO child VALUES (1) => error 23505
+        b: INSERT INTO child VALUES (1200) => waits
+        a: COMMIT
+        b resumes";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn the_deferred_trigger_of_an_autocommit_statement_waits_for_a_deletion() {
+    for clause in ["", "ON CONFLICT DO NOTHING"] {
+        let script = format!(
+            "
+            a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (NEW.id, 0) {clause}; RETURN NEW; END'
+            a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f()
+            a: BEGIN; DELETE FROM t WHERE id = 1
+            b: INSERT INTO child VALUES (1) => waits
+            a: COMMIT
+            b resumes
+            a: SELECT n FROM t JOIN child USING (id) => 0"
+        );
+        Sessions::read_committed().await.run(&script).await;
+    }
+}

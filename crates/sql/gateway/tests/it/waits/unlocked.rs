@@ -203,3 +203,40 @@ async fn a_long_copy_ends_beside_a_steady_writer_of_its_counter() {
     let check = format!("a: SELECT n - {updates} FROM t WHERE id = 1 => 1210");
     sessions.run(&check).await;
 }
+
+#[tokio::test]
+async fn an_autocommit_copy_waits_for_the_rows_of_its_default() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n'
+        a: CREATE TABLE d (id int, v int, n int DEFAULT f())
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 1";
+    sessions.run(script).await;
+    assert_eq!(copy_until_commit(&sessions, "d (id, v)", rows(2, "0")).await, "2");
+    sessions.run("a: SELECT max(n) FROM d => 2").await;
+}
+
+/// Lets a streamed COPY into `child` lose to `change`, in a block that begins with `first`.
+async fn lose_race(first: &str, change: &str, code: &str) {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run(&format!("a: BEGIN; {change}\nb: BEGIN")).await;
+    sessions.client("b").batch_execute(first).await.unwrap();
+    assert_eq!(
+        copy_until_commit(&sessions, "child", rows(1_200, "1")).await,
+        "1200"
+    );
+    sessions.run(&format!("b: COMMIT => error {code}")).await;
+}
+
+#[tokio::test]
+async fn an_upsert_of_another_key_hides_no_duplicate() {
+    let upsert = "INSERT INTO child VALUES (1) ON CONFLICT DO NOTHING";
+    lose_race(upsert, "INSERT INTO child VALUES (10)", "23505").await;
+}
+
+#[tokio::test]
+async fn a_token_hides_no_violation() {
+    let token = "SHOW meridian.commit_token";
+    lose_race(token, "INSERT INTO child VALUES (10)", "23505").await;
+    lose_race(token, "DELETE FROM t WHERE id = 1", "23503").await;
+}

@@ -268,6 +268,11 @@ impl Workspace {
     /// store. Returns `false` if it cannot commit from there.
     pub async fn rebase(&self, min_start: Option<u64>) -> SqlResult<bool> {
         assert!(!self.state().has_token, "a token names one attempt to commit");
+        self.reread(min_start).await
+    }
+
+    /// Like [`Self::rebase`], but only reads and the rollback may follow, so a token is allowed.
+    pub async fn reread(&self, min_start: Option<u64>) -> SqlResult<bool> {
         let begin = Begin {
             min_start: min_start.max(self.state().next_start()),
             is_traced: self.begin.is_traced,

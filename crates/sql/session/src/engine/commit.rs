@@ -71,7 +71,12 @@ impl EngineSession {
     pub(super) async fn commit_statement(&mut self, contender: &mut Contender) -> SqlResult<Committed> {
         let context = self.context.clone();
         self.apply_requested_settings()?;
-        self.before_commit().await?;
+        if !self.has_deferred_triggers() {
+            self.before_commit().await?;
+        } else if Box::pin(self.restarts_before_commit(contender)).await? {
+            self.context = context;
+            return Ok(Committed::MustRestart);
+        }
         self.contention.executed(&context);
         let committed = self.commit_open(Rerun::Restart, contender).await?;
         match committed {

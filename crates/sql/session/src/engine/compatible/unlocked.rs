@@ -67,7 +67,7 @@ impl Engine {
         if taken.is_none() || is_broken(Rule::UnlockedKey) {
             open.workspace
                 .set_floor(key.clone(), open.workspace.snapshot().unwrap_or_default());
-        } else if !open.scope.premises.lock().handles_duplicates {
+        } else if !open.scope.premises.lock().may_handle(key) {
             let env = Env::new(context.clone(), open.catalog.clone());
             return Err(duplicate(table, &index.name, key, &env));
         }

@@ -105,6 +105,11 @@ impl Object {
         }
     }
 
+    /// Revokes all in the lists of its columns that has lost its grant option.
+    pub(crate) fn revoke_dependent_in_columns(&mut self) {
+        self.revoke_from_columns(PUBLIC, &|_| false);
+    }
+
     /// Revokes what the grantors that `is_grantor` accepts have granted to a role for its columns,
     /// and all that has lost its grant option.
     pub(crate) fn revoke_from_columns(&mut self, role: &str, is_grantor: &dyn Fn(&str) -> bool) {

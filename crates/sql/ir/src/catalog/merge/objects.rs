@@ -70,6 +70,10 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
             fields::merge(base, ours, theirs).filter(|_| commutes)?
         }
     };
+    // One side may have granted for a column with a grant option that the other has revoked.
+    if combined.acl() != base.acl() {
+        combined.revoke_dependent_in_columns();
+    }
     if let (Object::Enum(combined), Object::Enum(ours)) = (&mut combined, ours) {
         combined.uncommitted.clone_from(&ours.uncommitted);
     }

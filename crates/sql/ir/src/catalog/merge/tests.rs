@@ -494,3 +494,48 @@ fn a_new_owner_takes_over_a_concurrent_grant_only_for_a_column() {
     }
     assert!(merge(&base, &whole, &given, &|_, _| Vec::new(), true).is_none());
 }
+
+#[test]
+fn a_grant_for_a_column_ends_with_its_grant_option() {
+    let base = changed(&base(), |catalog| {
+        let mut option = Granted::new("bob", "ann", [Privilege::Select].into_iter().collect());
+        option.grantable = option.privileges;
+        alter_parent(catalog, |table| table.acl = Acl(vec![option]));
+    });
+    let granted = changed(&base, |catalog| {
+        let entry = Granted::new("eve", "bob", [Privilege::Select].into_iter().collect());
+        alter_parent(catalog, |table| table.columns[0].acl = Acl(vec![entry]));
+    });
+    let revoked = changed(&base, |catalog| {
+        alter_parent(catalog, |table| table.acl = Acl::default())
+    });
+    for (ours, theirs) in [(&granted, &revoked), (&revoked, &granted)] {
+        let found = merge(&base, ours, theirs, &|_, _| Vec::new(), true).expect("commutes");
+        assert_eq!(found.table(PARENT), revoked.table(PARENT));
+    }
+}
+
+#[test]
+fn a_dropped_column_is_not_combined_with_a_new_use() {
+    let base = changed(&base(), add_column);
+    let dropped = changed(&base, |catalog| {
+        alter_parent(catalog, |table| table.columns.truncate(1))
+    });
+    let uses: [Change; 3] = [
+        |catalog| alter_parent(catalog, |table| set_grant(&mut table.columns[1].acl, 1)),
+        |catalog| {
+            alter_parent(catalog, |table| {
+                table.columns[0].generated = Some("more".to_owned())
+            })
+        },
+        |catalog| {
+            let index = Index::new(Oid(30_000), "i".to_owned(), 2, vec![IndexColumn::new(2)]);
+            alter_parent(catalog, |table| table.indexes.push(index));
+        },
+    ];
+    for used in uses.map(|change| changed(&base, change)) {
+        for (ours, theirs) in [(&dropped, &used), (&used, &dropped)] {
+            assert!(merge(&base, ours, theirs, &|_, _| Vec::new(), true).is_none());
+        }
+    }
+}

@@ -480,3 +480,14 @@ async fn changes_of_one_catalog_row_wait_for_each_other() {
     }
     read_committed(&script).await;
 }
+
+/// A rename outside READ COMMITTED takes no lock.
+#[tokio::test]
+async fn a_new_default_never_keeps_the_old_name_of_its_domain() {
+    let script = "
+        a: CREATE DOMAIN d AS int; SET meridian.read_committed = on
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; ALTER DOMAIN d SET DEFAULT 1::d
+        b: ALTER DOMAIN d RENAME TO e
+        a: COMMIT => error 40001";
+    Sessions::by_default().await.run(script).await;
+}

@@ -64,7 +64,7 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
             Object::Table(tables::combine(base, ours, theirs)?)
         }
         [base, ours, theirs] => {
-            let commutes = has_independent_fields(base)
+            let commutes = has_independent_fields(base) && !may_have_stale_default(ours, theirs)
                 || is_defined_alike(base, ours)
                 || is_defined_alike(base, theirs);
             fields::merge(base, ours, theirs).filter(|_| commutes)?
@@ -98,4 +98,10 @@ fn has_independent_fields(object: &Object) -> bool {
         Object::Type(found) => found.as_domain().is_some(),
         Object::Table(_) | Object::View(_) | Object::Sequence(_) | Object::Routine(_) => false,
     }
+}
+
+/// Whether the new default of a domain may name that domain, which the other side has renamed.
+fn may_have_stale_default(ours: &Object, theirs: &Object) -> bool {
+    let [own, other] = [ours, theirs].map(|object| object.as_type()?.as_domain()?.default.as_ref());
+    own != other && (ours.schema(), ours.name()) != (theirs.schema(), theirs.name())
 }

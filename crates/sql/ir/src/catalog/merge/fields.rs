@@ -31,6 +31,8 @@ fn merge_field(name: &str, versions: [&Value; 3]) -> Option<Value> {
         return Some(value.clone());
     }
     match name {
+        // The columns of an index have no id.
+        "columns" if versions[0][0]["id"].is_null() => merge_positions(versions),
         "columns" | "attributes" => merge_list(&["id"], versions),
         "indexes" | "checks" | "triggers" | "policies" | "extensions" => merge_list(&["oid"], versions),
         "part_comments" => merge_list(&["oid", "is_constraint"], versions),
@@ -54,6 +56,14 @@ fn merge_record(versions: [&Value; 3]) -> Option<Value> {
         }
     }
     Some(Value::Object(merged))
+}
+
+fn merge_positions(versions: [&Value; 3]) -> Option<Value> {
+    let [base, ours, theirs] = versions.map(|list| list.as_array().map(Vec::len));
+    let count = base.filter(|_| ours == base && theirs == base)?;
+    (0..count)
+        .map(|position| merge_field("", versions.map(|list| &list[position])))
+        .collect()
 }
 
 /// `identity`: the fields that tell the parts in a list apart. Items that agree in them are one part.

@@ -539,3 +539,16 @@ fn a_dropped_column_is_not_combined_with_a_new_use() {
         }
     }
 }
+
+#[test]
+fn the_columns_of_an_index_are_merged_by_position() {
+    let base = vec![IndexColumn::new(1), IndexColumn::new(2)];
+    let base = Index::new(Oid(30_000), "i".to_owned(), 2, base);
+    let (mut hinted, mut rebuilt) = (base.clone(), base.clone());
+    hinted.columns[1].statistics_target = Some(5);
+    rebuilt.columns[1].form.is_hashed = true;
+    assert_eq!(
+        fields::merge(&base, &hinted, &rebuilt),
+        Some(hinted.with_entries_of(&rebuilt))
+    );
+}

@@ -27,7 +27,7 @@ impl Ddl<'_> {
                         .detail("Only the columns of tables and views have comments."));
                 };
                 let id = names::column(object, &name.value)?.id;
-                self.lock_comment(oid);
+                self.lock_attributes(object);
                 self.change(oid, |object| {
                     if let Some(column) = object.column_mut(id) {
                         column.comment = text;

@@ -51,14 +51,18 @@ impl Ddl<'_> {
                 continue;
             };
             for owner in &owners {
-                self.lock_row(oid, format!("default {} {owner}", class.name()));
                 let mut acl = schema.default_acl(class, owner);
                 change.apply(&mut acl, owner, owner, asked)?;
                 if oid == PG_CATALOG {
                     acl = class.stored(owner, acl);
                 }
                 let all = &mut schema.default_grants;
-                all.retain(|known| known.owner != *owner || known.kind != class.name());
+                let is_meant = |known: &DefaultGrant| known.owner == *owner && known.kind == class.name();
+                // PostgreSQL has no row for the initial privileges.
+                if !acl.is_empty() || all.iter().any(is_meant) {
+                    self.lock_row(oid, format!("default {} {owner}", class.name()));
+                }
+                all.retain(|known| !is_meant(known));
                 all.extend(acl.0.into_iter().map(|granted| DefaultGrant {
                     owner: owner.clone(),
                     kind: class.name().to_owned(),

@@ -53,6 +53,9 @@ impl Ddl<'_> {
         for table in self.before.differing_tables(&self.catalog) {
             if !(self.may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
                 need((table.oid, for_version));
+            } else if self.followers.contains(&table.oid) {
+                // Otherwise it would need the whole descriptor, and wait even for a GRANT.
+                need((table.oid, ShareUpdateExclusive));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {
@@ -109,11 +112,14 @@ impl Ddl<'_> {
                 let tables = old.as_table().zip(new.as_table());
                 is_ordered || tables.is_none_or(|(old, new)| old.is_relabelled_as(new))
             });
-            if let Some(new) = mergeable {
-                self.lock_changed_parts(statement, old, new);
+            let mut mode = LockMode::ForKeyShare;
+            match mergeable {
+                Some(new) => self.lock_changed_parts(statement, old, new),
+                // DROP VIEW must not wait for a rename that has only rewritten the view's query.
+                None if old.as_view().is_some() => self.lock_all_privileges(oid),
+                None => mode = LockMode::ForUpdate,
             }
             if old.lock_id().is_some() {
-                let mode = mergeable.map_or(LockMode::ForUpdate, |_| LockMode::ForKeyShare);
                 locks.add_schema_locks([SchemaLock::Descriptor(oid, mode)]);
             }
         }

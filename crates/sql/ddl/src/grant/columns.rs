@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::columns::{changed, for_columns, grantor, held_on};
 use meridian_sql_ir::privileges::{Privileges, refusal};
@@ -69,6 +70,9 @@ impl Ddl<'_> {
                 all.with(privileges.unwrap_or_else(for_columns)),
                 Some(privileges.is_some()),
             );
+        }
+        if !change.columns.is_empty() {
+            self.lock_column_privileges(oid, LockMode::ForShare);
         }
         for column in object.columns() {
             let Some(&(asked, is_listed)) = asked.get(&column.id) else {

@@ -4,6 +4,7 @@
 //! its part too, or an earlier, open change would win. No comparison shows that, so it asks itself.
 
 use meridian_sql_executor::SchemaLock;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Column, Object, UserType};
 use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
@@ -20,7 +21,18 @@ impl Ddl<'_> {
     /// Orders the changes of a part without an OID.
     pub(crate) fn lock_row(&self, object: Oid, row: String) {
         let locks = &self.run.transaction.locks;
-        locks.add_schema_locks([SchemaLock::Row(object, row)]);
+        locks.add_schema_locks([SchemaLock::Row(object, row, LockMode::ForUpdate)]);
+    }
+
+    /// The privileges for all columns of a relation. The changes for single columns share them.
+    pub(crate) fn lock_column_privileges(&self, relation: Oid, mode: LockMode) {
+        let locks = &self.run.transaction.locks;
+        locks.add_schema_locks([SchemaLock::Row(relation, "privileges".to_owned(), mode)]);
+    }
+
+    pub(super) fn lock_all_privileges(&self, relation: Oid) {
+        self.lock_own_row(relation);
+        self.lock_column_privileges(relation, LockMode::ForUpdate);
     }
 
     /// The row with an object's name, owner and privileges, as in `pg_class` or `pg_type`.
@@ -32,7 +44,14 @@ impl Ddl<'_> {
         self.lock_row(object, format!("column {}", column.id));
     }
 
-    /// The comments on an object and its columns. The lock on a table or view covers them already.
+    /// The attributes of a composite type with their comments, which PostgreSQL locks as a relation.
+    pub(crate) fn lock_attributes(&self, object: &Object) {
+        if object.as_type().is_some() {
+            self.lock_row(object.oid(), "attributes".to_owned());
+        }
+    }
+
+    /// The comment on an object. The lock on a table or view covers it already.
     pub(crate) fn lock_comment(&self, object: Oid) {
         if self
             .before
@@ -46,13 +65,19 @@ impl Ddl<'_> {
     pub(super) fn lock_changed_parts(&self, statement: &ast::Ddl, old: &Object, new: &Object) {
         let oid = old.oid();
         match statement {
+            _ if self.followers.contains(&oid) && !changes_own_row(old, new) => {}
             // PostgreSQL takes the same lock for the labels of an enum.
             ast::Ddl::AlterEnum(_) if old.as_enum().is_some() => self.lock_comment(oid),
             ast::Ddl::Routine(_) if self.tag == "COMMENT" => self.lock_comment(oid),
             ast::Ddl::Routine(_) if old.as_routine().is_some() => self.lock_own_row(oid),
-            ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } | ast::Ddl::ReassignOwned { .. } => {
-                self.lock_own_row(oid)
+            ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } | ast::Ddl::ReassignOwned { .. }
+                if old.lock_id().is_some() =>
+            {
+                self.lock_all_privileges(oid)
             }
+            // PostgreSQL stores the OID of a role, so a new name changes no object.
+            ast::Ddl::Role(_) => {}
+            ast::Ddl::DropOwned { .. } if old.acl() != new.acl() => self.lock_own_row(oid),
             _ if changes_own_row(old, new) => self.lock_own_row(oid),
             _ => {}
         }
@@ -68,8 +93,8 @@ impl Ddl<'_> {
                 .iter()
                 .for_each(|index| self.lock_part(oid, index.oid));
         }
-        if old.as_type().is_some() && old.all_columns() != new.all_columns() {
-            self.lock_row(oid, "attributes".to_owned());
+        if old.all_columns() != new.all_columns() {
+            self.lock_attributes(old);
         }
         if let Some((old, new)) = old.as_type().zip(new.as_type()) {
             self.lock_checks(old, new);

@@ -102,7 +102,7 @@ pub enum SchemaLock {
     /// object's OID as the part stands for its name, owner and privileges.
     Part(Oid, Oid),
     /// On a part of an object that has no OID, such as a column or a comment.
-    Row(Oid, String),
+    Row(Oid, String, LockMode),
     /// On a sequence with a new generation. Only READ COMMITTED takes it.
     Sequence(Oid),
 }

@@ -459,7 +459,9 @@ async fn changes_of_different_catalog_rows_pass_each_other() {
 async fn changes_of_one_catalog_row_wait_for_each_other() {
     let mut script =
         "a: CREATE DOMAIN d AS int; CREATE TYPE e AS ENUM (); GRANT UPDATE (n) ON t TO PUBLIC".to_owned();
+    script += "; CREATE VIEW v AS SELECT 1 a";
     for (one, other) in [
+        ("GRANT SELECT (a) ON v TO PUBLIC", "DROP VIEW v"),
         (
             "GRANT SELECT (n) ON t TO PUBLIC",
             "REVOKE SELECT ON t FROM PUBLIC",
@@ -490,4 +492,29 @@ async fn a_new_default_never_keeps_the_old_name_of_its_domain() {
         b: ALTER DOMAIN d RENAME TO e
         a: COMMIT => error 40001";
     Sessions::by_default().await.run(script).await;
+}
+
+#[tokio::test]
+async fn a_rename_passes_grants_on_the_objects_that_use_the_name() {
+    let setup = "CREATE FUNCTION s.f() RETURNS int RETURN 1; CREATE FUNCTION s.g() RETURNS int RETURN s.f(); \
+        CREATE TABLE s.x (a int DEFAULT s.f())";
+    let case = (
+        "ALTER FUNCTION s.f RENAME TO h",
+        "GRANT SELECT ON s.x TO PUBLIC; REVOKE ALL ON FUNCTION s.g FROM PUBLIC",
+        "s.g() = s.h() AND has_table_privilege('public', 's.x', 'SELECT')",
+    );
+    pass_each_other(setup, &[case]).await;
+}
+
+#[tokio::test]
+async fn changes_without_a_common_catalog_row_do_not_wait() {
+    let script = "
+        a: CREATE VIEW v AS TABLE t; CREATE TYPE pair AS (a int)
+        a: BEGIN; ALTER TABLE t RENAME TO x; COMMENT ON TYPE pair IS 'a'
+        a: ALTER DEFAULT PRIVILEGES REVOKE SELECT ON TABLES FROM PUBLIC
+        b: DROP VIEW v
+        b: COMMENT ON COLUMN pair.a IS 'b'
+        b: ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC
+        a: ROLLBACK";
+    read_committed(script).await;
 }

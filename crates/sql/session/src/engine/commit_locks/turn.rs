@@ -41,9 +41,9 @@ impl TransactionState {
     }
 
     /// The turn for a part without an OID.
-    pub(super) fn row_turn(&self, oid: Oid, row: &str) -> Option<Lock> {
+    pub(super) fn row_turn(&self, oid: Oid, row: &str, mode: LockMode) -> Option<Lock> {
         self.with_turns(oid)
-            .map(|_| lock_on(keys::row_turn(oid, row), LockMode::ForUpdate))
+            .map(|_| lock_on(keys::row_turn(oid, row), mode))
     }
 
     /// The turns for the indexes of a table that it has altered or dropped, and for new names.

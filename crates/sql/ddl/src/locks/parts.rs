@@ -5,7 +5,7 @@
 
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{Column, Object, UserType};
+use meridian_sql_ir::catalog::{Column, Object, Table, UserType};
 use meridian_sql_parser::ast;
 use meridian_sql_types::Oid;
 
@@ -87,11 +87,8 @@ impl Ddl<'_> {
                 self.lock_column(oid, column);
             }
         }
-        if let Some(table) = old.as_table().filter(|_| is_moved(old, new)) {
-            table
-                .indexes
-                .iter()
-                .for_each(|index| self.lock_part(oid, index.oid));
+        if let Some((old, new)) = old.as_table().zip(new.as_table()) {
+            self.lock_indexes(old, new);
         }
         if old.all_columns() != new.all_columns() {
             self.lock_attributes(old);
@@ -99,6 +96,19 @@ impl Ddl<'_> {
         if let Some((old, new)) = old.as_type().zip(new.as_type()) {
             self.lock_checks(old, new);
             self.lock_checks(new, old);
+        }
+    }
+
+    /// Indexes share the storage, owner and schema of their table. The last concerns only their names.
+    fn lock_indexes(&self, old: &Table, new: &Table) {
+        for index in &old.indexes {
+            if old.storage != new.storage || old.owner != new.owner {
+                self.lock_part(old.oid, index.oid);
+            }
+            let mut kept = new.indexes.iter().filter(|kept| kept.oid == index.oid);
+            if old.schema != new.schema || kept.any(|kept| kept.name != index.name) {
+                self.lock_row(old.oid, format!("index {}", index.name));
+            }
         }
     }
 
@@ -116,7 +126,7 @@ impl Ddl<'_> {
     }
 }
 
-/// Whether an object has another storage, schema or owner, which the indexes of a table share.
+/// Whether an object has another storage, schema or owner.
 fn is_moved(old: &Object, new: &Object) -> bool {
     (old.lock_id(), old.schema(), old.owner()) != (new.lock_id(), new.schema(), new.owner())
 }

@@ -459,8 +459,12 @@ async fn changes_of_different_catalog_rows_pass_each_other() {
 async fn changes_of_one_catalog_row_wait_for_each_other() {
     let mut script =
         "a: CREATE DOMAIN d AS int; CREATE TYPE e AS ENUM (); GRANT UPDATE (n) ON t TO PUBLIC".to_owned();
-    script += "; CREATE VIEW v AS SELECT 1 a";
+    script += "; CREATE VIEW v AS SELECT 1 a; CREATE SCHEMA s";
     for (one, other) in [
+        (
+            "ALTER INDEX child_pkey RENAME TO i",
+            "ALTER TABLE child SET SCHEMA s",
+        ),
         ("GRANT SELECT (a) ON v TO PUBLIC", "DROP VIEW v"),
         (
             "GRANT SELECT (n) ON t TO PUBLIC",
@@ -517,4 +521,14 @@ async fn changes_without_a_common_catalog_row_do_not_wait() {
         b: ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC
         a: ROLLBACK";
     read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_table_moves_beside_a_comment_on_its_index() {
+    let case = (
+        "COMMENT ON INDEX x_pkey IS 'x'",
+        "ALTER TABLE x SET SCHEMA s",
+        "obj_description('s.x_pkey'::regclass, 'pg_class') = 'x'",
+    );
+    pass_each_other("CREATE TABLE x (a int PRIMARY KEY)", &[case]).await;
 }

@@ -532,3 +532,14 @@ async fn a_table_moves_beside_a_comment_on_its_index() {
     );
     pass_each_other("CREATE TABLE x (a int PRIMARY KEY)", &[case]).await;
 }
+
+#[tokio::test]
+async fn different_publications_pass_each_other() {
+    let setup = "DROP PUBLICATION IF EXISTS p, q; CREATE TABLE s.x (a int); CREATE TABLE s.y (a int)";
+    let case = (
+        "CREATE PUBLICATION p FOR TABLE s.x",
+        "CREATE PUBLICATION q FOR TABLE s.y",
+        "(SELECT count(*) FROM pg_publication_tables) = 2",
+    );
+    pass_each_other(setup, &[case]).await;
+}

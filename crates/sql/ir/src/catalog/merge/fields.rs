@@ -34,7 +34,9 @@ fn merge_field(name: &str, versions: [&Value; 3]) -> Option<Value> {
         // The columns of an index have no id.
         "columns" if versions[0][0]["id"].is_null() => merge_positions(versions),
         "columns" | "attributes" => merge_list(&["id"], versions),
-        "indexes" | "checks" | "triggers" | "policies" | "extensions" => merge_list(&["oid"], versions),
+        "indexes" | "checks" | "triggers" | "policies" | "extensions" | "publications" => {
+            merge_list(&["oid"], versions)
+        }
         "part_comments" => merge_list(&["oid", "is_constraint"], versions),
         "default_grants" => merge_list(&["owner", "kind"], versions),
         "granted" => None,

@@ -5,7 +5,7 @@
 
 use super::{are_distinct, claims, fields, tables};
 use crate::acl::Acl;
-use crate::catalog::{Domain, Object, TypeDefinition, UserType};
+use crate::catalog::{Domain, Object, Schema, TypeDefinition, UserType};
 
 /// Whether two versions of an object differ at most in privileges and comments, or those of a table
 /// in its labels.
@@ -80,6 +80,16 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
     if let Some(domain) = domain_mut(&mut combined) {
         domain.checks.sort_by(|a, b| a.name.cmp(&b.name));
         if !are_distinct(domain.checks.iter().map(|check| &check.name)) {
+            return None;
+        }
+    }
+    if let Object::Schema(Schema { publications, .. }) = &mut combined {
+        publications.sort_by_key(|found| found.oid);
+        // A change of a publication reaches only the writers of the members that it knows.
+        let are_unmixed = publications
+            .iter()
+            .all(|found| ours.publications().contains(found) || theirs.publications().contains(found));
+        if !are_unmixed || !are_distinct(publications.iter().map(|found| &found.name)) {
             return None;
         }
     }

@@ -552,3 +552,30 @@ fn the_columns_of_an_index_are_merged_by_position() {
         Some(hinted.with_entries_of(&rebuilt))
     );
 }
+
+#[test]
+fn only_changes_of_different_publications_are_combined() {
+    let holding = |publications: Vec<Publication>| {
+        Object::Schema(Schema {
+            publications,
+            ..Schema::default()
+        })
+    };
+    let named = |oid: u32, name: &str| Publication::new(Oid(oid), name.to_owned(), "ann".to_owned());
+    let [none, first, second, namesake] = [
+        vec![],
+        vec![named(1, "p")],
+        vec![named(2, "q")],
+        vec![named(2, "p")],
+    ]
+    .map(holding);
+    let both = holding(vec![named(1, "p"), named(2, "q")]);
+    assert_eq!(combine(&none, &first, &second), Some(both));
+    assert_eq!(combine(&none, &first, &namesake), None);
+    let mut extended = named(1, "p");
+    extended.members.push((PARENT, Oid(3)));
+    assert_eq!(
+        combine(&first, &holding(vec![named(1, "q")]), &holding(vec![extended])),
+        None
+    );
+}

@@ -12,7 +12,7 @@
 //! - an object that one of them stores needs another, which the other has dropped or altered in a
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;
-//! - ours has created an object without the default privileges that theirs has set;
+//! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
 //! - one of them stores a table, and the other changes which publications include that.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
@@ -195,14 +195,19 @@ impl<'a> Side<'a> {
     }
 
     /// Whether the other side has changed the default privileges for an object of this one.
-    fn lacks_defaults(&self, other: &Side<'_>) -> bool {
-        let differs = |schema: Oid| {
+    /// With `combines`, only a removed grantee counts, because that role may have been dropped.
+    fn lacks_defaults(&self, other: &Side<'_>, combines: bool) -> bool {
+        let differs = |schema: Oid, object: &Object| {
             let [old, new] = [self.base, &**other.catalog]
                 .map(|catalog| Some(&catalog.object(schema)?.as_schema()?.default_grants));
-            old != new
+            let Some((old, new)) = old.zip(new).filter(|_| combines) else {
+                return old != new;
+            };
+            let mut grantees = old.iter().map(|default| &default.granted.to);
+            grantees.any(|role| object.names(role) && new.iter().all(|kept| kept.granted.to != *role))
         };
         let mut created = self.stored().filter(|(old, _)| old.is_none());
-        created.any(|(_, object)| differs(PG_CATALOG) || differs(object.schema()))
+        created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
     }
 
     /// Whether the other side has changed the publications of a table that this one has stored. It
@@ -239,7 +244,7 @@ pub fn merge(
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other)
-        && !own.lacks_defaults(&other)
+        && !own.lacks_defaults(&other, combines)
         && !own.lacks_publications(&other)
         && !other.lacks_publications(&own)
         && own.survives(&other, mentioned, combines)

@@ -543,3 +543,13 @@ async fn different_publications_pass_each_other() {
     );
     pass_each_other(setup, &[case]).await;
 }
+
+#[tokio::test]
+async fn a_new_table_has_the_default_privileges_that_its_statement_saw() {
+    let case = (
+        "CREATE TABLE s.x (a int)",
+        "ALTER DEFAULT PRIVILEGES IN SCHEMA s GRANT SELECT ON TABLES TO PUBLIC",
+        "NOT has_table_privilege('public', 's.x', 'SELECT') AND EXISTS (TABLE pg_default_acl)",
+    );
+    pass_each_other("", &[case]).await;
+}

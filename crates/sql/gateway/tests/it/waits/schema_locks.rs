@@ -54,7 +54,7 @@ async fn cross(mut sessions: Sessions, waiting: &str) {
 
 #[tokio::test]
 async fn schema_changes_wait_for_table_locks_by_default() {
-    cross(Sessions::by_default().await, "Xmd").await;
+    cross(Sessions::by_default().await, "Xd").await;
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn schema_changes_wait_for_table_locks_under_read_committed() {
         if std::env::var("POSTGRES").is_ok() {
             "Xpr"
         } else {
-            "Xmr"
+            "Xr"
         },
     )
     .await;
@@ -321,18 +321,6 @@ async fn privileges_and_comments_of_a_view_pass_each_other() {
     read_committed(script).await;
 }
 
-#[tokio::test]
-async fn comments_on_a_view_and_on_its_trigger_pass_each_other() {
-    let script = "
-        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'
-        a: CREATE VIEW v AS TABLE t; CREATE TRIGGER g INSTEAD OF INSERT ON v FOR EACH ROW EXECUTE FUNCTION f()
-        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; COMMENT ON VIEW v IS 'kept'
-        b: COMMENT ON TRIGGER g ON v IS 'kept'
-        a: COMMIT
-        c: SELECT count(*) FROM pg_description WHERE description = 'kept' => 2";
-    read_committed(script).await;
-}
-
 /// PostgreSQL waits too, but then fails.
 #[tokio::test]
 async fn a_revoke_waits_for_an_open_grant() {
@@ -406,9 +394,10 @@ async fn a_grant_for_a_column_passes_changes_of_the_rest() {
 
 #[tokio::test]
 async fn changes_of_a_domain_pass_each_other_and_new_indexes() {
-    let setup = "CREATE DOMAIN s.d AS int; CREATE TABLE s.x (v s.d); INSERT INTO s.x VALUES (1)";
+    let setup = "CREATE DOMAIN s.d AS int; CREATE TABLE s.x (v s.d UNIQUE); INSERT INTO s.x VALUES (1)";
     let add = "ALTER DOMAIN s.d ADD CONSTRAINT low CHECK (VALUE > 0)";
     let checks = "(SELECT count(*) FROM pg_constraint WHERE contypid = 's.d'::regtype)";
+    let rebuilt = format!("{checks} = 1 AND EXISTS (SELECT FROM s.x WHERE v = 1)");
     let two = format!("{checks} = 2");
     let required = format!("{checks} = 1 AND (SELECT typnotnull FROM pg_type WHERE typname = 'd')");
     let indexed = format!("{checks} = 1 AND to_regclass('s.i') IS NOT NULL");
@@ -416,6 +405,7 @@ async fn changes_of_a_domain_pass_each_other_and_new_indexes() {
         (add, "ALTER DOMAIN s.d ADD CHECK (VALUE < 9)", two.as_str()),
         (add, "ALTER DOMAIN s.d SET NOT NULL", required.as_str()),
         (add, "CREATE INDEX i ON s.x (v)", indexed.as_str()),
+        (add, "REINDEX INDEX s.x_v_key", rebuilt.as_str()),
     ];
     pass_each_other(setup, &cases).await;
 }

@@ -1,7 +1,7 @@
 //! Which locks on tables and views a schema change needs.
 //!
 //! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
-//! writers, which check that version. Only a change of publications passes them.
+//! writers, which check that version.
 //! So is their order: the named relations come first, and then those that the change reaches.
 
 mod parts;
@@ -53,9 +53,6 @@ impl Ddl<'_> {
         for table in self.before.differing_tables(&self.catalog) {
             if !(self.may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
                 need((table.oid, for_version));
-            } else if self.followers.contains(&table.oid) {
-                // Otherwise it would need the whole descriptor, and wait even for a GRANT.
-                need((table.oid, ShareUpdateExclusive));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {
@@ -73,12 +70,9 @@ impl Ddl<'_> {
             }
         }
         if matches!(statement, ast::Ddl::Publication(_)) {
-            for table in self.republished_tables() {
-                match self.can_writers_republish(table) {
-                    true => need((table.oid, ShareUpdateExclusive)),
-                    false => need((table.oid, for_version)),
-                }
-            }
+            self.republished_tables()
+                .iter()
+                .for_each(|table| need((table.oid, for_version)));
         }
         self.add_locks(&order, &modes);
         self.add_descriptor_locks(statement, &modes);
@@ -131,8 +125,7 @@ impl Ddl<'_> {
         match statement {
             _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
             ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
-            ast::Ddl::AlterObject(_) | ast::Ddl::AlterEnum(_) => true,
-            ast::Ddl::Routine(routine) => matches!(routine, ast::RoutineStatement::Relocate { .. }),
+            ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
             ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
             _ => false,
         }
@@ -141,10 +134,7 @@ impl Ddl<'_> {
     /// Whether this is a table whose writers can ignore what the statement has changed in it.
     pub(super) fn is_written_as_before(&self, oid: Oid) -> bool {
         let versions = self.before.table(oid).zip(self.catalog.table(oid));
-        // The expressions of a follower mean the same with their new names.
-        versions.is_some_and(|(old, new)| {
-            old.is_written_like(new) || self.followers.contains(&oid) && old.storage == new.storage
-        })
+        versions.is_some_and(|(old, new)| old.is_written_like(new))
     }
 
     /// The mode for both tables of a foreign key that was dropped, retyped or validated.

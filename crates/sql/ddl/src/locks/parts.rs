@@ -65,11 +65,15 @@ impl Ddl<'_> {
     pub(super) fn lock_changed_parts(&self, statement: &ast::Ddl, old: &Object, new: &Object) {
         let oid = old.oid();
         match statement {
-            _ if self.followers.contains(&oid) && !changes_own_row(old, new) => {}
             // PostgreSQL takes the same lock for the labels of an enum.
             ast::Ddl::AlterEnum(_) if old.as_enum().is_some() => self.lock_comment(oid),
             ast::Ddl::Routine(_) if self.tag == "COMMENT" => self.lock_comment(oid),
-            ast::Ddl::Routine(_) if old.as_routine().is_some() => self.lock_own_row(oid),
+            ast::Ddl::Routine(routine)
+                if !matches!(routine, ast::RoutineStatement::Relocate { .. })
+                    && old.as_routine().is_some() =>
+            {
+                self.lock_own_row(oid)
+            }
             ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } | ast::Ddl::ReassignOwned { .. }
                 if old.lock_id().is_some() =>
             {

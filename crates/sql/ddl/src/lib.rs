@@ -87,8 +87,6 @@ pub struct Ddl<'a> {
     /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
     changed: BTreeSet<Oid>,
-    /// The objects that have changed only because they use one that the statement has changed.
-    followers: BTreeSet<Oid>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
     has_changed_database: bool,
@@ -135,7 +133,6 @@ impl<'a> Ddl<'a> {
             numbers,
             taken: 0..0,
             changed: BTreeSet::new(),
-            followers: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
             has_stored: false,
@@ -174,9 +171,7 @@ impl<'a> Ddl<'a> {
         if ddl.only_validates(tree) {
             ddl.run.transaction.locks.note_validation(&queried);
         }
-        let targets = ddl.changed.clone();
         Box::pin(ddl.follow_types()).await?;
-        ddl.followers = &ddl.changed - &targets;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
         ddl.store(ddl.may_spare_writers(tree)).await?;

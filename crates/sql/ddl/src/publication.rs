@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, keys, unknown_publication};
-use meridian_sql_ir::events::Republish;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -307,21 +306,6 @@ impl Ddl<'_> {
                 .await?;
         }
         Ok(())
-    }
-
-    /// Whether the open writers of a table can record its new events when they commit.
-    pub(super) fn can_writers_republish(&self, table: &Table) -> bool {
-        let has_identity = table.replica_identity == Some('f') || table.identity_index().is_some();
-        let publications = self.catalog.publications_of(table).into_iter();
-        let mut events = publications.flat_map(|publication| &publication.events);
-        Feature::WeakLocks.is_enabled(&*self.run.txn)
-            && match Republish::between((&*self.before, table), (&self.catalog, table)) {
-                Republish::Needless | Republish::Redescribe => true,
-                Republish::Derive => {
-                    has_identity || !events.any(|event| matches!(event, Event::Update | Event::Delete))
-                }
-                Republish::Impossible => false,
-            }
     }
 
     /// The tables whose events the statement has changed.

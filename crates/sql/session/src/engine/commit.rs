@@ -173,7 +173,6 @@ impl EngineSession {
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let is_cautious = open.needs_commit_locks()
             && open.changes_schema()
-            && !open.changes_publications()
             && Box::pin(open.may_commit_cautiously()).await?;
         let waiting = Waiting::of(&self.context);
         open.workspace.begin_commit(CommitSettings {
@@ -344,8 +343,6 @@ impl Engine {
         if !is_cautious && open.needs_commit_locks() {
             Box::pin(open.take_commit_locks(context)).await?;
         }
-        let ignores_locks =
-            open.changes_publications() && Box::pin(open.lock_for_publications(context)).await?;
         open.enforce_locks(is_block).await?;
         if open.catalog.version != open.before.version {
             Box::pin(open.publish_catalog()).await?;
@@ -374,7 +371,6 @@ impl Engine {
             validation.set_commit_options(CommitOptions {
                 // The client knows the token, so only the store can retry.
                 fails_if_locked: open.is_redoable() || !open.takes_locks(),
-                ignores_locks,
                 addition_reads: open.workspace.independent(&mut additions),
                 additions,
                 ..open.scope.held.commit_options()

@@ -156,14 +156,6 @@ impl TransactionState {
                 (Compatibility::Incompatible, _) => return None,
                 (_, LockMode::RowShare | LockMode::Share) => now,
                 (Compatibility::Compatible | Compatibility::NeedsRefit, LockMode::RowExclusive) => now,
-                // A publication may have come and gone while it has held this lock.
-                (Compatibility::Unchanged, LockMode::RowExclusive)
-                    if self.locks_writes()
-                        && self.is_redoable()
-                        && !late_grants.contains_key(&used.lock.storage) =>
-                {
-                    now
-                }
                 // Every lock that writes the version conflicts with this one.
                 _ => used.lock.since,
             };

@@ -224,8 +224,8 @@ async fn a_writer_passes_a_wider_column_and_a_new_name_without_a_successor() {
 }
 
 #[tokio::test]
-async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
-    let mut sessions = Sessions::read_committed().await;
+async fn a_writer_passes_new_names_in_expressions() {
+    let mut sessions = Sessions::by_default().await;
     let setup = "
         a: CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'
         a: CREATE TYPE mood AS ENUM ('sad')
@@ -233,11 +233,9 @@ async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
         a: CREATE INDEX ON x (f(id))";
     sessions.run(setup).await;
     for change in [
-        "CREATE PUBLICATION p FOR TABLE x",
         "ALTER FUNCTION f RENAME TO g",
         "ALTER TYPE mood RENAME TO humour",
         "ALTER TYPE humour RENAME VALUE 'sad' TO 'low'",
-        "DROP PUBLICATION p",
     ] {
         let script = format!(
             "
@@ -248,7 +246,7 @@ async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
         sessions.run(&script).await;
     }
     sessions
-        .run("c: SELECT count(*) FROM x WHERE m = 'low' => 10")
+        .run("c: SELECT count(*) FROM x WHERE m = 'low' => 6")
         .await;
 }
 

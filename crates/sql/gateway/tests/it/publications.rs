@@ -237,10 +237,10 @@ async fn a_writer_without_a_replay_brings_its_events_up_to_a_change() {
         ),
         (
             "INSERT INTO t VALUES (7, repeat('x', 200))",
-            "ALTER TABLE t RENAME TO s",
-            "I s 7|200 bytes|7",
+            "ALTER TABLE t ADD m int",
+            "I t 7|200 bytes|7|-",
         ),
-        ("DELETE FROM s", "ALTER PUBLICATION p DROP TABLE s", ""),
+        ("DELETE FROM t", "ALTER PUBLICATION p DROP TABLE t", ""),
     ] {
         rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
         rows(&b, change).await;

@@ -106,13 +106,8 @@ impl Catalog {
             return Compatibility::Incompatible;
         };
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
-        // Rows that were meant for a name belong in the table that has it now.
-        let has_successor = old.name != new.name
-            && later
-                .objects_in(old.schema)
-                .any(|other| other.as_table().is_some_and(|other| other.name == old.name));
-        if (old.storage, old.schema) != (new.storage, new.schema)
-            || has_successor
+        // A migration may rename a table to stop its writers, and copy it in a later transaction.
+        if (old.storage, old.schema, &old.name) != (new.storage, new.schema, &new.name)
             || old
                 .indexes
                 .iter()
@@ -215,7 +210,6 @@ fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
     let columns_fit = old.columns.iter().all(|column| new.column(column.id).is_some())
         && new.columns.iter().all(|column| column_fits(&old, column, writes));
     let rest = |table: Table| Table {
-        name: String::new(),
         columns: Vec::new(),
         next_column: 0,
         indexes: Vec::new(),
@@ -228,21 +222,12 @@ fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
 }
 
 fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
-    // Values that were meant for a name belong in the column that has it now.
-    if table
-        .columns
-        .iter()
-        .any(|old| old.name == new.name && old.id != new.id)
-    {
-        return false;
-    }
     let Some(old) = table.column(new.id) else {
         // Like all older rows, the written ones have the column's missing value.
         let needs_value = new.generated.is_some() || new.domain.is_some();
         return !(needs_value && writes.stores_rows);
     };
     let reverted = Column {
-        name: old.name.clone(),
         ty: old.ty,
         not_null: old.not_null,
         default: old.default.clone(),

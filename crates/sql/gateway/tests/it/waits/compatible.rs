@@ -175,8 +175,7 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
         ),
         ("XXX", "ALTER TABLE x ADD c int; UPDATE x SET c = a WHERE a > 2"),
-        ("...", "ALTER TABLE x RENAME a TO c"),
-        ("XXX", "ALTER TABLE x RENAME a TO c; ALTER TABLE x ADD a int"),
+        ("XXX", "ALTER TABLE x RENAME a TO c"),
         (
             "...",
             "CREATE INDEX ON x (a); ALTER TABLE x ADD CHECK (a < 4); UPDATE t SET n = 0",
@@ -208,15 +207,16 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
 }
 
 #[tokio::test]
-async fn a_writer_passes_a_wider_column_and_a_new_name_without_a_successor() {
+async fn a_writer_passes_a_wider_column_but_no_new_name() {
     let script = format!(
         "
         a: CREATE TABLE x (s varchar(3))
         a: {BEGIN}; INSERT INTO x VALUES ('one')
-        b: ALTER TABLE x ALTER s TYPE varchar(9); ALTER TABLE x RENAME TO y
+        b: ALTER TABLE x ALTER s TYPE varchar(9)
         a: COMMIT
-        a: {BEGIN}; INSERT INTO y VALUES ('two')
-        b: ALTER TABLE y RENAME TO z; CREATE TABLE y (s text)
+        a: {BEGIN}; INSERT INTO x VALUES ('two')
+        b: ALTER TABLE x RENAME TO y
+        b: CREATE TABLE z AS TABLE y
         a: COMMIT => error 40001
         b: TABLE z => one"
     );

@@ -34,7 +34,7 @@ mod tests;
 
 pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value, size_bytes};
 pub use self::encode::{Published, PublishedColumn, RowEvent, outbox_value, truncate_record};
-pub use self::republish::{Redescription, Republish, Rewriter};
+pub use self::republish::{Redescription, Rewriter};
 use crate::catalog::Event;
 
 /// The most bytes of events in a commit itself, and in each staged part. LSNs are computed from it,

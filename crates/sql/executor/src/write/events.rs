@@ -153,7 +153,7 @@ impl Writer<'_> {
     }
 
     /// The key of a row, and its unique keys in the secondary ones of these indexes.
-    pub(super) fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
+    fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
         let (key, mut all) = (self.key(row)?, Vec::new());
         for index in indexes.iter().filter(|index| **index > 0) {
             let entry = self.entry(*index, &key, row)?;

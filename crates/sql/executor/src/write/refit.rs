@@ -2,13 +2,12 @@
 //!
 //! Each row counts as one change, from its committed version to its last written one.
 
-mod events;
-
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, Index, Table, keys};
+use meridian_sql_ir::events::Redescription;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -107,6 +106,11 @@ impl<'r> Refit<'r> {
             RefitPass::Check => self.run_checks().await,
             _ => self.write_unique(pass, unique).await,
         }
+    }
+
+    /// The form that older records of the table need, if it is published.
+    pub fn redescription(&self) -> SqlResult<Option<Redescription>> {
+        self.writer.redescription()
     }
 
     fn is_new(&self, index: &Index) -> bool {

@@ -219,28 +219,31 @@ async fn a_replay_records_what_is_committed() {
 }
 
 #[tokio::test]
-async fn a_writer_without_a_replay_brings_its_events_up_to_a_change() {
-    let (mut publisher, a) = Publisher::open("").await;
+async fn a_writer_without_a_replay_brings_its_events_up_to_new_columns() {
+    let (mut publisher, a) = Publisher::open("FOR ALL TABLES").await;
     let b = publisher.server.connect().await;
-    rows(&a, "BEGIN; CREATE UNIQUE INDEX ON t (v); COMMIT").await;
-    rows(&a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')").await;
+    rows(
+        &a,
+        "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE log (id int, m mood)",
+    )
+    .await;
+    rows(&a, "ALTER TABLE log REPLICA IDENTITY FULL").await;
     for (writes, change, expected) in [
-        (
-            "DELETE FROM t WHERE id = 3; UPDATE t SET v = replace(v, 'a', 'c'); INSERT INTO t VALUES (0, 'a')",
-            "ALTER PUBLICATION p ADD TABLE t",
-            "D t 1|-, D t 3|-, I t 0|a, I t 1|c, U t 2|b",
-        ),
         (
             "INSERT INTO t VALUES (5, 'e'); UPDATE t SET id = 6 WHERE id = 5; DELETE FROM t WHERE id = 6",
             "ALTER TABLE t ADD n int DEFAULT 7",
             "I t 5|e|7, U t 5|-|->6|e|7, D t 6|-|-",
         ),
         (
-            "INSERT INTO t VALUES (7, repeat('x', 200))",
+            "INSERT INTO t VALUES (7, repeat('x', 300000)); INSERT INTO log VALUES (1); UPDATE t SET n = 8",
             "ALTER TABLE t ADD m int",
-            "I t 7|200 bytes|7|-",
+            "I t 7|300000 bytes|7|-, I log 1|-, U t 7|=|8|-",
         ),
-        ("DELETE FROM t", "ALTER PUBLICATION p DROP TABLE t", ""),
+        (
+            "UPDATE log SET m = 'sad'",
+            "ALTER TYPE mood ADD VALUE 'glad'; ALTER TABLE log ADD n int DEFAULT 3",
+            "U log 1|-|3>1|sad|3",
+        ),
     ] {
         rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
         rows(&b, change).await;

@@ -7,7 +7,6 @@ use meridian_sql_types::{Oid, Type};
 
 use super::{Catalog, Column, ForeignKey, Index, Object, Table};
 use crate::acl::Acl;
-use crate::events::Republish;
 
 /// What a transaction has done to the rows of a table.
 #[derive(Clone, Copy, Debug, Default)]
@@ -118,12 +117,11 @@ impl Catalog {
         let is_new = |key: &ForeignKey| self.references_to(old.oid).all(|(_, known)| known.oid != key.oid);
         let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
-        let republish = Republish::between((self, old), (later, new));
-        let publications =
-            |catalog: &Self| Vec::from_iter(catalog.publications_of(old).iter().map(|found| found.oid));
-        let has_same_events = republish == Republish::Needless && publications(self) == publications(later);
         let fits = |writes: TableWrites| {
-            republish != Republish::Impossible
+            // A refit can add columns to row events, but neither commands nor old keys.
+            let identity = |table: &Table| table.identity_index().map(Index::column_ids);
+            self.publishes_like(later, old)
+                && (self.publications_of(old).is_empty() || identity(old) == identity(new))
                 && self.has_same_types(later, old)
                 && (is_alike || can_refit(old.for_writers(), new.for_writers(), writes))
         };
@@ -138,11 +136,18 @@ impl Catalog {
             Compatibility::Incompatible
         } else if writes.is_some_and(needs_refit) {
             Compatibility::NeedsRefit
-        } else if is_alike && has_same_events && !has_new_children && builds(old) == builds(new) {
+        } else if is_alike && !has_new_children && builds(old) == builds(new) {
             Compatibility::Unchanged
         } else {
             Compatibility::Compatible
         }
+    }
+
+    /// Whether the row events of one of its tables describe other columns than a later catalog has.
+    pub fn has_outdated_events(&self, later: &Self, old: &Table) -> bool {
+        let ty = |column: &Column| column.ty;
+        let differs = |new: &Table| old.columns.iter().map(ty).ne(new.columns.iter().map(ty));
+        !self.publications_of(old).is_empty() && later.table(old.oid).is_some_and(differs)
     }
 
     /// Whether the types and domains within the columns of a table are defined alike.
@@ -152,8 +157,12 @@ impl Catalog {
             let mut holders = nested.filter_map(|ty| self.type_holder(ty));
             holders.all(
                 |oid| match [self, later].map(|catalog| catalog.object(oid).map(|found| &**found)) {
-                    // Rows hold only ordinals, and no label is ever removed.
-                    [Some(Object::Enum(_)), Some(Object::Enum(_))] => true,
+                    // Rows hold only ordinals, and none is ever removed. Row events hold labels.
+                    [Some(Object::Enum(old)), Some(Object::Enum(new))] => {
+                        let mut labels = new.labels.iter();
+                        self.publications_of(table).is_empty()
+                            || old.labels.iter().all(|label| labels.any(|kept| kept == label))
+                    }
                     [old, new] => old == new,
                 },
             )

@@ -1,52 +1,11 @@
-//! Brings an open transaction's records up to the tables and publications of a later catalog.
+//! Brings an open transaction's records up to the new and wider columns of their tables.
 //!
-//! A subscriber must not get an older description after a newer one, nor miss a row that is
-//! committed after its table was published.
+//! A subscriber must not get an older description after a newer one.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-
-use super::{Published, flag};
-use crate::catalog::{Catalog, Index, Table};
-
-/// What a change of the catalog asks of a table's open writers. Of several, the greatest counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Republish {
-    /// Their records stay.
-    Needless,
-    /// Their records get the new description, and values for the new columns.
-    Redescribe,
-    /// Their records are dropped. If the table is published, each written row gets one change.
-    Derive,
-    /// Their records lack commands or keys, and derived ones would lack intermediate changes.
-    Impossible,
-}
-
-impl Republish {
-    /// Compares two versions of a table, each with its catalog.
-    pub fn between(old: (&Catalog, &Table), new: (&Catalog, &Table)) -> Self {
-        let [had, wanted] = [old, new].map(|(catalog, table)| {
-            let publications = catalog.publications_of(table).into_iter();
-            let events = publications.flat_map(|publication| &publication.events);
-            events.fold(0, |all, event| all | flag(*event))
-        });
-        let identity = |table: &Table| {
-            (
-                table.replica_identity,
-                table.identity_index().map(Index::column_ids),
-            )
-        };
-        match (had, wanted) {
-            (0, 0) => Self::Needless,
-            (0, _) | (_, 0) => Self::Derive,
-            _ if wanted & !had != 0 || identity(old.1) != identity(new.1) => Self::Impossible,
-            _ if Published::of(old.0, old.1).ok() == Published::of(new.0, new.1).ok() => Self::Needless,
-            _ => Self::Redescribe,
-        }
-    }
-}
 
 /// The new form of a table's records. Their columns must be the first ones of it.
 pub struct Redescription {
@@ -58,7 +17,7 @@ pub struct Redescription {
 /// Rewrites the records of one transaction. It holds one piece or one record at a time.
 #[derive(Default)]
 pub struct Rewriter {
-    tables: BTreeMap<Oid, Option<Redescription>>,
+    tables: BTreeMap<Oid, Redescription>,
     /// Begins with a record.
     buffer: BytesMut,
     /// The table of the next rows, and how many columns they have.
@@ -66,8 +25,8 @@ pub struct Rewriter {
 }
 
 impl Rewriter {
-    /// Gives the records of a table a new form. `None` drops them.
-    pub fn replace(&mut self, table: Oid, form: Option<Redescription>) {
+    /// Gives the records of a table a new form.
+    pub fn replace(&mut self, table: Oid, form: Redescription) {
         self.tables.insert(table, form);
     }
 
@@ -96,9 +55,8 @@ impl Rewriter {
         let current = self.current.filter(|_| letter != b'T');
         match current.and_then(|(oid, width)| Some((self.tables.get(&oid)?, width))) {
             None => out.put_slice(record),
-            Some((None, _)) => {}
-            Some((Some(form), _)) if letter == b'R' => out.put_slice(&form.description),
-            Some((Some(form), width)) => {
+            Some((form, _)) if letter == b'R' => out.put_slice(&form.description),
+            Some((form, width)) => {
                 let mut new = vec![letter];
                 if matches!(letter, b'K' | b'D' | b'd') {
                     body = form.widen(body, width, true, &mut new)?;

@@ -8,13 +8,12 @@ mod refit;
 mod republish;
 mod unlocked;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, SequenceState, share_gate};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
-use meridian_sql_ir::events::Republish;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::encoding::row::copy_columns;
@@ -107,13 +106,9 @@ impl TransactionState {
             }
             if writes.is_some()
                 && found.max(used.compatibility) != Compatibility::Incompatible
-                && let Some(new) = latest.table(table.oid)
+                && before.has_outdated_events(latest, table)
             {
-                let how = Republish::between((&*before, table), (latest, new));
-                if how != Republish::Needless {
-                    let known = self.refined.republished.entry(storage).or_insert(how);
-                    *known = how.max(*known);
-                }
+                self.refined.republished.insert(storage);
             }
             found
         });
@@ -318,5 +313,5 @@ pub(super) struct Refined {
     /// last catalog that its rows fit.
     changed_tables: BTreeMap<u32, Option<Arc<Catalog>>>,
     /// Those of them whose events are outdated.
-    republished: BTreeMap<u32, Republish>,
+    republished: BTreeSet<u32>,
 }

@@ -23,7 +23,7 @@ use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
 /// How many written keys are handled in one batch.
-pub(super) const CHUNK: usize = 256;
+const CHUNK: usize = 256;
 
 impl EngineSession {
     /// Between statements: adds the written rows to the indexes that a new snapshot has brought.
@@ -60,8 +60,6 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        // The rows may precede SET TRANSACTION READ ONLY.
-        open.workspace.set_read_only(open.begin.read_only);
         // Only the last pass reads indexes, and they have all rows by then.
         open.scope.locks.note_refit(false);
         self.refit_rows(open, &RefitPass::ALL, context, sequences)
@@ -177,8 +175,6 @@ fn as_conflict(error: SqlError) -> SqlError {
             error.message
         )),
         Some("22" | "42" | "P0") => changed_schema(),
-        // The table is now published, and has no replica identity.
-        _ if error.code == state::OBJECT_NOT_IN_PREREQUISITE_STATE => changed_schema(),
         // Another writer of the row has deleted a large value that this version has kept.
         _ if error.code == state::DATA_CORRUPTED => changed_schema(),
         _ => error,

@@ -322,11 +322,13 @@ pub enum Rule {
     MergedPrivileges,
     /// R23b: the writes of rehearsed statements are undone before these run.
     RehearsalUndone,
+    /// SQL: a writer that passes a new column adds it to its row events.
+    EventColumns,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 141] = [
+    pub const ALL: [Self; 142] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -468,6 +470,7 @@ impl Rule {
         Self::UnlockedReference,
         Self::MergedPrivileges,
         Self::RehearsalUndone,
+        Self::EventColumns,
     ];
 
     /// Its name on the command line.
@@ -614,6 +617,7 @@ impl Rule {
             Self::UnlockedReference => "unlocked-reference",
             Self::MergedPrivileges => "merged-privileges",
             Self::RehearsalUndone => "rehearsal-undone",
+            Self::EventColumns => "event-columns",
         }
     }
 }

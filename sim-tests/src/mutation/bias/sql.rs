@@ -163,6 +163,14 @@ pub(super) fn copying_children(plan: &mut Plan) {
     plan.chaos = Duration::from_secs(20);
 }
 
+pub(super) fn publishing(plan: &mut Plan) {
+    let clients = SqlClients {
+        feature: Some(Feature::Slots),
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
 pub(super) fn revoking(plan: &mut Plan) {
     let clients = SqlClients {
         feature: Some(Feature::Roles),

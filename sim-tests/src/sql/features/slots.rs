@@ -1,35 +1,48 @@
 //! A published row counts up. A consumer reads its changes from a slot, confirms some, and often
-//! restarts on another node.
+//! restarts on another node. The table gets new columns beside open writers.
 //!
 //! ```text
 //! a read has consecutive values, up to at least the last one that was acknowledged before it
 //! it begins after those that are confirmed, and skips none that the consumer has not confirmed
+//! a change has the defaults of all columns that were added before its commit
 //! ```
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlResult};
 use meridian_types::mutation::PATHS;
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{PAUSE, Verdict, insist, session, until};
+use super::{PAUSE, Verdict, ensure, insist, session, until};
 use crate::sql::Process;
-use crate::sql::session::{Row, Session, integer};
+use crate::sql::session::{NO_REPLAY, Row, Session, integer};
 use crate::workload::Phase;
 
 pub(super) const SETUP: &str = "
     CREATE TABLE ticker (id int PRIMARY KEY, n int, label text); INSERT INTO ticker VALUES (0, 0);
     CREATE PUBLICATION ticks FOR TABLE ticker;";
-const TICK: &str = "UPDATE ticker SET n = n + 1, label = 'tick ' || n + 1 WHERE id = 0 RETURNING n";
+const TICK: &str = "UPDATE ticker SET n = n + 1, label = 'tick ' || n + 1 || ':' WHERE id = 0 RETURNING n";
 const CREATE: &str = "SELECT pg_create_logical_replication_slot('ticks', 'pgoutput')";
 const DROP: &str = "SELECT pg_drop_replication_slot('ticks')";
-/// The message of an update ends with the label. Other messages give an empty text.
+/// The message of an update ends with the label and the added columns. Other messages give an empty text.
 const PEEK: &str = "
     SELECT lsn, split_part(encode(data, 'escape'), 'tick ', 2)
     FROM pg_logical_slot_peek_binary_changes('ticks', NULL, NULL,
         'proto_version', '1', 'publication_names', 'ticks')";
+
+/// How many columns the table gets at most.
+const ADDED_COLUMNS: usize = 12;
+
+/// What the producers know to be committed.
+#[derive(Default)]
+struct Acknowledged {
+    value: Cell<i64>,
+    /// For some values, how many columns were added before their commit.
+    columns: RefCell<BTreeMap<i64, usize>>,
+}
 
 /// Works until the consumer has read the slot after the faults.
 pub(super) async fn run(process: &Process) -> Verdict {
@@ -40,11 +53,12 @@ pub(super) async fn run(process: &Process) -> Verdict {
     {
         drop_slot(process, &mut consumer).await;
     }
-    let acknowledged = Cell::new(0);
+    let acknowledged = Acknowledged::default();
     let producer = |node| until(process, Phase::Calm, produce(process, node, &acknowledged));
     futures::try_join!(
         producer(0),
         producer(1),
+        until(process, Phase::Calm, add_columns(process, &acknowledged)),
         consume(process, &mut consumer, &acknowledged)
     )?;
     // The slot would keep the journal from being trimmed.
@@ -77,16 +91,51 @@ async fn drop_slot(process: &Process, session: &mut Session) {
     {}
 }
 
-async fn produce(process: &Process, node: usize, acknowledged: &Cell<i64>) -> Verdict {
+async fn produce(process: &Process, node: usize, acknowledged: &Acknowledged) -> Verdict {
     let mut session = session(process, "producer", node);
     loop {
         let rows = insist(process, &mut session, TICK, &[]).await.unwrap_or_default();
-        acknowledged.set(acknowledged.get().max(integer(&rows, 0)));
+        acknowledged
+            .value
+            .set(acknowledged.value.get().max(integer(&rows, 0)));
         sleep(PAUSE).await;
     }
 }
 
-async fn consume(process: &Process, session: &mut Session, acknowledged: &Cell<i64>) -> Verdict {
+/// Adds each column while a writer is open that cannot be replayed.
+async fn add_columns(process: &Process, acknowledged: &Acknowledged) -> Verdict {
+    let mut writer = session(process, "open-producer", 0);
+    let mut migrator = session(process, "widener", 1);
+    let begin = format!("BEGIN; {NO_REPLAY}; {TICK}");
+    let mut rng = process.rng(&migrator.name);
+    for count in 1..=ADDED_COLUMNS {
+        sleep(rng.random_range(PAUSE / 2..2 * PAUSE)).await;
+        let rows = insist(process, &mut writer, &begin, &[])
+            .await
+            .unwrap_or_default();
+        let add = format!("ALTER TABLE ticker ADD c{count} text DEFAULT 'added'");
+        let mut adding = Box::pin(ensure(process, &mut migrator, &add, &[state::DUPLICATE_COLUMN]));
+        // After conflicts, the writer may hold a lock for which the change waits.
+        let is_added = timeout(3 * PAUSE, &mut adding).await.is_ok();
+        if attempt(process, &mut writer, "COMMIT", &[]).await.is_ok() && is_added {
+            acknowledged.columns.borrow_mut().insert(integer(&rows, 0), count);
+        }
+        writer.leave().await;
+        if !is_added {
+            adding.await;
+        }
+    }
+    Ok(())
+}
+
+/// The value of an update in the slot, and how many added columns it has.
+fn change(row: &[Datum]) -> Option<(i64, usize)> {
+    let [_, Datum::Text(text)] = row else { return None };
+    let (value, rest) = text.split_once(':')?;
+    Some((value.parse().ok()?, rest.matches("added").count()))
+}
+
+async fn consume(process: &Process, session: &mut Session, acknowledged: &Acknowledged) -> Verdict {
     let mut rng = process.rng(&session.name);
     let mut confirmed = Confirmed::default();
     loop {
@@ -97,11 +146,18 @@ async fn consume(process: &Process, session: &mut Session, acknowledged: &Cell<i
             session.node += 1;
         }
         let is_last = process.control.phase.get() > Phase::Chaos;
-        let least = acknowledged.get();
+        let least = acknowledged.value.get();
         let Ok(rows) = attempt(process, session, PEEK, &[]).await else {
             continue;
         };
-        let values: Vec<i64> = rows.iter().filter_map(|row| row.get(1)?.as_int()).collect();
+        let mut values = Vec::new();
+        for (value, columns) in rows.iter().map(Vec::as_slice).filter_map(change) {
+            let added = acknowledged.columns.borrow().get(&value).copied().unwrap_or(0);
+            if columns < added {
+                return Err(format!("change {value} has {columns} of {added} added columns"));
+            }
+            values.push(value);
+        }
         if !confirmed.allows(&values, least) {
             return Err(format!(
                 "it has {values:?} after {least} changes, with {confirmed:?}"

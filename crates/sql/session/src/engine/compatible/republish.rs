@@ -8,6 +8,7 @@ use meridian_sql_ir::events::Rewriter;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
+use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
 use super::refit::changed_schema;
@@ -25,6 +26,9 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
+        if is_broken(Rule::EventColumns) {
+            return Ok(());
+        }
         let env = Env::new(context.clone(), open.catalog.clone());
         let run = self.new_run(open, sequences, Effects::default());
         let mut rewriter = Rewriter::default();

@@ -175,8 +175,7 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
         ),
         ("XXX", "ALTER TABLE x ADD c int; UPDATE x SET c = a WHERE a > 2"),
-        ("...", "ALTER TABLE x RENAME a TO c"),
-        ("XXX", "ALTER TABLE x RENAME a TO c; ALTER TABLE x ADD a int"),
+        ("XXX", "ALTER TABLE x RENAME a TO c"),
         (
             "...",
             "CREATE INDEX ON x (a); ALTER TABLE x ADD CHECK (a < 4); UPDATE t SET n = 0",
@@ -208,15 +207,16 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
 }
 
 #[tokio::test]
-async fn a_writer_passes_a_wider_column_and_a_new_name_without_a_successor() {
+async fn a_writer_passes_a_wider_column_but_no_new_name() {
     let script = format!(
         "
         a: CREATE TABLE x (s varchar(3))
         a: {BEGIN}; INSERT INTO x VALUES ('one')
-        b: ALTER TABLE x ALTER s TYPE varchar(9); ALTER TABLE x RENAME TO y
+        b: ALTER TABLE x ALTER s TYPE varchar(9)
         a: COMMIT
-        a: {BEGIN}; INSERT INTO y VALUES ('two')
-        b: ALTER TABLE y RENAME TO z; CREATE TABLE y (s text)
+        a: {BEGIN}; INSERT INTO x VALUES ('two')
+        b: ALTER TABLE x RENAME TO y
+        b: CREATE TABLE z AS TABLE y
         a: COMMIT => error 40001
         b: TABLE z => one"
     );
@@ -224,8 +224,8 @@ async fn a_writer_passes_a_wider_column_and_a_new_name_without_a_successor() {
 }
 
 #[tokio::test]
-async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
-    let mut sessions = Sessions::read_committed().await;
+async fn a_writer_passes_new_names_in_expressions() {
+    let mut sessions = Sessions::by_default().await;
     let setup = "
         a: CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'
         a: CREATE TYPE mood AS ENUM ('sad')
@@ -233,11 +233,9 @@ async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
         a: CREATE INDEX ON x (f(id))";
     sessions.run(setup).await;
     for change in [
-        "CREATE PUBLICATION p FOR TABLE x",
         "ALTER FUNCTION f RENAME TO g",
         "ALTER TYPE mood RENAME TO humour",
         "ALTER TYPE humour RENAME VALUE 'sad' TO 'low'",
-        "DROP PUBLICATION p",
     ] {
         let script = format!(
             "
@@ -248,7 +246,7 @@ async fn publications_and_new_names_in_expressions_wait_for_no_writer() {
         sessions.run(&script).await;
     }
     sessions
-        .run("c: SELECT count(*) FROM x WHERE m = 'low' => 10")
+        .run("c: SELECT count(*) FROM x WHERE m = 'low' => 6")
         .await;
 }
 

@@ -6,11 +6,8 @@
 //!
 //! A transaction that has used the sequence passes, because the change is to wait for it. If it
 //! writes the table that owns the sequence, it holds the [key of users](users_key) for that.
-//! Without an owner, any table that it writes serves, and the change finds the key in a listing.
 //! It may go on to change the sequence itself, so changes share the gate, and exclude each other
 //! only after that wait.
-
-use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -51,7 +48,7 @@ fn gate_lock(sequence: &Sequence, mode: LockMode) -> Lock {
 }
 
 /// A key that is only locked: in ROW SHARE by the users of a sequence, and briefly by a change that
-/// waits for them. It lies below the turn of a written table, so it needs no request of its own.
+/// waits for them. It lies below the turn of the owning table, so it needs no request of its own.
 fn users_key(storage: u32, sequence: Oid) -> Bytes {
     keys::lock_marker(storage, u64::MAX - 2 - u64::from(sequence.0))
 }
@@ -71,30 +68,6 @@ impl PendingSequences {
             Some(lock_on(users_key(storage, *oid), LockMode::Exclusive))
         };
         changed.iter().filter_map(lock).collect()
-    }
-
-    /// The same for those of them that no table owns.
-    pub async fn against_listed_users(
-        session: &SessionScope,
-        catalog: &Catalog,
-        changed: &[Oid],
-    ) -> SqlResult<BTreeSet<Lock>> {
-        let mut unowned = changed.to_vec();
-        unowned.retain(|oid| owner(catalog, *oid).is_none());
-        let mut locks = BTreeSet::new();
-        if unowned.is_empty() {
-            return Ok(locks);
-        }
-        for entry in session.store.locks().await? {
-            let (database, key) = keys::split_database(&entry.lock.key.0);
-            if database == catalog.database.number
-                && let Some(storage) = keys::storage(&key)
-                && unowned.iter().any(|oid| key == users_key(storage, *oid))
-            {
-                locks.insert(lock_on(key, LockMode::Exclusive));
-            }
-        }
-        Ok(locks)
     }
 
     /// Voids the blocks of those of these locked sequences that the transaction has restarted.
@@ -121,18 +94,17 @@ impl PendingSequences {
 }
 
 impl ExecutionContext {
-    /// Adds the locks of used sequences to a request for rows of their owners, if they have any.
+    /// Adds the locks of used sequences to a request for rows of the tables that own them.
     pub(crate) fn add_sequence_locks(&self, locks: &mut Vec<Lock>, catalog: &Catalog) {
         let held = &self.transaction.held;
         for oid in held.used_sequences.lock().iter() {
-            let owner = owner(catalog, *oid);
-            let row = locks.iter().enumerate().find_map(|(at, lock)| {
-                let storage = keys::storage(&lock.key.0)?;
-                let fits =
-                    lock.mode >= LockMode::ForNoKeyUpdate && owner.is_none_or(|owner| owner == storage);
-                fits.then_some((at, storage))
-            });
-            if let Some((at, storage)) = row {
+            let Some(storage) = owner(catalog, *oid) else {
+                continue;
+            };
+            let is_row = |lock: &Lock| {
+                lock.mode >= LockMode::ForNoKeyUpdate && keys::storage(&lock.key.0) == Some(storage)
+            };
+            if let Some(at) = locks.iter().position(is_row) {
                 let mut wanted = vec![lock_on(users_key(storage, *oid), LockMode::RowShare)];
                 held.retain_uncovered(&mut wanted, Tenure::Firm);
                 locks.splice(at..at, wanted);

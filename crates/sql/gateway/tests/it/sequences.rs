@@ -356,20 +356,6 @@ async fn as_in_postgresql_a_restart_waits_for_open_inserts() {
 }
 
 #[tokio::test]
-async fn as_in_postgresql_a_restart_waits_for_the_writers_that_use_an_unowned_sequence() {
-    let script = "
-        a: CREATE SEQUENCE s START 5; CREATE SEQUENCE other
-        c: BEGIN; SELECT nextval('s') => 5
-        c: INSERT INTO t VALUES (5)
-        b: ALTER SEQUENCE other RESTART
-        b: ALTER SEQUENCE s RESTART 100 => waits
-        c: SELECT nextval('s'); COMMIT => 6
-        b resumes
-        c: SELECT nextval('s') => 100";
-    read_committed(script).await;
-}
-
-#[tokio::test]
 async fn as_in_postgresql_an_awaited_user_changes_the_sequence_first() {
     for change in ["ALTER SEQUENCE x_id_seq RESTART", "TRUNCATE x RESTART IDENTITY"] {
         let script = format!(

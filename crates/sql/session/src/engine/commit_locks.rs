@@ -201,10 +201,7 @@ impl TransactionState {
             self.strong_mode(storage).is_none()
                 && !locks.contains(&table_lock(storage, LockMode::AccessExclusive))
         };
-        let mut users = PendingSequences::against_users(&self.before, &sequences, has_writers);
-        if let Some(session) = self.session.get() {
-            users.extend(PendingSequences::against_listed_users(session, &self.before, &sequences).await?);
-        }
+        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
         let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
             locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));

@@ -231,3 +231,13 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn a_definition_that_only_names_a_table_passes_its_holder() {
+    let script = "
+        a: BEGIN; LOCK t
+        b: CREATE FUNCTION f() RETURNS SETOF t LANGUAGE plpgsql AS 'BEGIN END'
+        b: CREATE TABLE x (a regclass DEFAULT 't'::regclass)
+        a: COMMIT";
+    read_committed(script).await;
+}

@@ -38,7 +38,8 @@ impl ObjectLocks {
                 .map(|old| needs(before, old, mentioned))
                 .unwrap_or_default();
             for oid in needs(after, new, mentioned) {
-                if oid != PG_CATALOG && !known.contains(&oid) {
+                let is_relation = after.object(oid).is_some_and(|needed| needed.lock_id().is_some());
+                if oid != PG_CATALOG && !known.contains(&oid) && (!is_relation || opens(new, oid)) {
                     locks.modes.insert(oid, LockMode::RowShare);
                 }
             }
@@ -55,9 +56,19 @@ impl ObjectLocks {
 }
 
 fn is_temporary(catalog: &Catalog, oid: Oid) -> bool {
-    catalog.object(oid).is_some_and(|object| {
-        catalog.is_temporary_schema(object.as_schema().map_or(object.schema(), |schema| schema.oid))
-    })
+    catalog
+        .object(oid)
+        .is_some_and(|object| catalog.is_temporary_schema(object.schema()))
+}
+
+/// Whether PostgreSQL is sure to lock a relation to define an object. It does not for a `regclass`
+/// constant, or for a row type in a signature.
+fn opens(object: &Object, relation: Oid) -> bool {
+    let owner = object.as_sequence().and_then(|sequence| sequence.owned_by);
+    owner.is_some_and(|(table, _)| table == relation)
+        || object
+            .any_view()
+            .is_some_and(|view| view.uses.contains(&relation))
 }
 
 fn mode_of_change(old: &Object, after: &Catalog) -> Option<LockMode> {

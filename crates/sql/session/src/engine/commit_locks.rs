@@ -212,12 +212,11 @@ impl TransactionState {
         if users.is_empty() {
             locks.append(&mut turns);
         }
-        let locks = self.with_object_locks(locks, &env.catalog);
         let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
         let grant = self
-            .take_watching_catalog(engine, locks, watched, waiting, is_concurrent)
+            .take_with_objects(engine, &env.catalog, locks, watched, waiting, is_concurrent)
             .await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);

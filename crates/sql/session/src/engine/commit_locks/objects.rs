@@ -18,7 +18,7 @@ use crate::engine::transaction::TransactionState;
 
 impl TransactionState {
     /// Adds the locks for its changes since `earlier`. As in PostgreSQL, schemas precede tables.
-    pub(super) fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
+    fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
         let objects = ObjectLocks::of(earlier, &self.catalog, &mentioned);
         let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
         let mut schemas = Vec::new();
@@ -45,20 +45,23 @@ impl TransactionState {
         [schemas, tables, last].concat()
     }
 
-    /// [`Self::take_with_index_ids`], whose grant is also newer than the snapshot if the schema
-    /// changes of others do not commute with its own.
-    pub(super) async fn take_watching_catalog(
+    /// [`Self::take_with_index_ids`] with those locks. They make the grant newer than the snapshot
+    /// only if the schema changes of others do not commute with its own.
+    pub(super) async fn take_with_objects(
         &self,
         engine: &Engine,
+        earlier: &Arc<Catalog>,
         mut locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
         is_concurrent: bool,
     ) -> SqlResult<Option<Grant>> {
+        let all = self.with_object_locks(locks.clone(), earlier);
+        locks.retain(|lock| !self.scope.held.has(lock));
         let mut with_guard = watched.clone();
         with_guard.push(KeyRange::point(Key(keys::catalog_guard())));
         let grant = self
-            .take_with_index_ids(locks.clone(), with_guard, waiting, is_concurrent)
+            .take_with_index_ids(all, with_guard, waiting, is_concurrent)
             .await?;
         let newest = grant.as_ref().map(|grant| grant.newest.0);
         if newest <= self.locking_snapshot() {
@@ -72,9 +75,12 @@ impl TransactionState {
         let latest = engine.load_catalog(&*now, &self.before).await;
         now.rollback().await;
         let latest = latest?;
-        if latest.version == self.before.version
-            || catalog::merge(&self.before, &self.catalog, &latest, &mentioned, true).is_none()
-        {
+        let is_outdated = match latest.version == self.before.version {
+            // An owner that has forgotten the snapshot reports a write even for a name.
+            true => !locks.is_empty(),
+            false => catalog::merge(&self.before, &self.catalog, &latest, &mentioned, true).is_none(),
+        };
+        if is_outdated {
             return Ok(grant);
         }
         // The guard may hide a write of the other keys, so the owners are asked without it.

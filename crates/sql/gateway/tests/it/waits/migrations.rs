@@ -241,3 +241,19 @@ async fn a_definition_that_only_names_a_table_passes_its_holder() {
         a: COMMIT";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_transaction_locks_only_its_first_names() {
+    let script = "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: BEGIN; CREATE TABLE early ()
+        a: DO $$ BEGIN FOR i IN 1..512 LOOP EXECUTE 'CREATE SCHEMA s' || i; END LOOP; END $$
+        a: CREATE TABLE late ()
+        b: CREATE TABLE late ()
+        b: CREATE TABLE early () => waits
+        c: SELECT locktype FROM pg_locks WHERE pid IN ($a, $b) => object object
+        a: ROLLBACK
+        b resumes";
+    by_default(script).await;
+}

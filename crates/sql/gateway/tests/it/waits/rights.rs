@@ -11,6 +11,7 @@ async fn locks_need_rights_and_show_no_values() {
     let guest = cluster.connect_with(1, "guest", options).await.unwrap();
     let table = "CREATE TABLE t (name text PRIMARY KEY); INSERT INTO t VALUES ('confidential')";
     assert_eq!(answer(&owner, table).await, "");
+    assert_eq!(answer(&owner, "CREATE SCHEMA closed").await, "");
     let refused = async |statement: &str| {
         assert_eq!(
             answer(&guest, &format!("BEGIN; {statement}")).await,
@@ -21,7 +22,11 @@ async fn locks_need_rights_and_show_no_values() {
     };
 
     assert_eq!(
-        answer(&owner, "BEGIN; LOCK t; SELECT FROM t FOR UPDATE").await,
+        answer(
+            &owner,
+            "BEGIN; CREATE TABLE closed.x (); LOCK t; SELECT FROM t FOR UPDATE"
+        )
+        .await,
         ""
     );
     for statement in [
@@ -31,6 +36,8 @@ async fn locks_need_rights_and_show_no_values() {
         "DROP TABLE t",
         "ALTER TABLE t ADD n int",
         "CREATE INDEX ON t (name)",
+        "CREATE TABLE closed.x ()",
+        "DROP SCHEMA closed",
     ] {
         refused(statement).await;
     }

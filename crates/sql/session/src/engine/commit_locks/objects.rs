@@ -16,13 +16,21 @@ use crate::engine::Engine;
 use crate::engine::catalog_merge::mentioned;
 use crate::engine::transaction::TransactionState;
 
+/// A transaction with so many locks takes none on objects. A restore would otherwise pay a round
+/// trip for each object, and use up the room for the locks on its rows.
+const MAX_HELD: usize = 512;
+
 impl TransactionState {
     /// Adds the locks for its changes since `earlier`. As in PostgreSQL, schemas precede tables.
     fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
+        let room = MAX_HELD.saturating_sub(self.scope.held.count());
+        if room == 0 {
+            return of_tables;
+        }
         let objects = ObjectLocks::of(earlier, &self.catalog, &mentioned);
         let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
         let mut schemas = Vec::new();
-        for (oid, mode) in objects.modes {
+        for (oid, mode) in objects.modes.into_iter().take(room) {
             let Some(object) = self.before.object(oid) else {
                 continue;
             };
@@ -39,7 +47,7 @@ impl TransactionState {
                 last.push(sequence_turn(oid));
             }
         }
-        for name in objects.names {
+        for name in objects.names.into_iter().take(room) {
             last.push(lock_on(name, LockMode::ForUpdate));
         }
         [schemas, tables, last].concat()

@@ -19,6 +19,9 @@ use crate::wire::violation;
 const STATEMENT_STEPS: usize = 512;
 /// The least work of sending a value.
 const VALUE_STEPS: usize = 8;
+/// How often a statement is presumed before it is prepared. The first attempt may only bring the
+/// present schema, and the second can still be taken back after it has waited for a change.
+pub(crate) const PRESUMPTIONS: usize = 2;
 
 /// A client's connection and its session.
 pub(crate) struct Channel {
@@ -84,9 +87,12 @@ impl Channel {
     /// Runs a statement of the simple protocol, and returns its tag.
     pub(crate) async fn run(&mut self, statement: &Arc<Statement>) -> Result<String, Stop> {
         self.check_transaction(statement)?;
-        let mut presumed = self.session.presume(statement, &[]);
+        let mut presumptions = 0..PRESUMPTIONS;
         let (prepared, execution) = loop {
-            let prepared = match presumed.take() {
+            let presumed = presumptions
+                .next()
+                .and_then(|_| self.session.presume(statement, &[]));
+            let prepared = match presumed {
                 Some(prepared) => prepared,
                 None => self.prepare(statement, &[]).await?,
             };

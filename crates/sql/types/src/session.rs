@@ -253,7 +253,7 @@ pub trait Session: Send {
 
     /// A cheaper [`Session::prepare`] for a statement that is executed next, before the client
     /// sees its description. If that execution is [`misdescribed`], nothing has happened and the
-    /// transaction has not failed: the caller prepares the statement, and executes it again.
+    /// transaction has not failed: the caller describes and executes the statement again.
     fn presume(&mut self, _statement: &Arc<Statement>, _parameters: &[Oid]) -> Option<Arc<Prepared>> {
         None
     }

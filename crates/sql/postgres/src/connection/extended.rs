@@ -10,7 +10,7 @@ use meridian_sql_types::{Oid, interrupt};
 
 use super::Connection;
 use super::upcoming::RestOfPipeline;
-use crate::channel::{Sent, is_commit};
+use crate::channel::{PRESUMPTIONS, Sent, is_commit};
 use crate::statements::{Bound, Progress, check_name};
 use crate::stop::Stop;
 use crate::values::{Format, parameters, result_formats};
@@ -65,7 +65,8 @@ impl Connection {
                 ));
             }
         };
-        if let Some(statement) = statement.filter(|_| name.is_empty())
+        let mut presumptions = PRESUMPTIONS;
+        while let Some(statement) = statement.filter(|_| name.is_empty() && presumptions > 0)
             && let Some(messages) = self.channel.io.take_execution()
         {
             let answered = self.channel.io.responses.bytes.len();
@@ -73,9 +74,11 @@ impl Connection {
                 && let Some(limit) = self.bind_presumed(prepared, &messages)?
             {
                 match self.execute("", limit).await {
-                    Err(Stop::Failed(error)) if is_misdescribed(&error) => {}
+                    Err(Stop::Failed(error)) if is_misdescribed(&error) => presumptions -= 1,
                     outcome => return outcome,
                 }
+            } else {
+                presumptions = 0;
             }
             // The client has seen none of these answers, so its messages can be handled again.
             self.channel.io.responses.bytes.truncate(answered);

@@ -150,7 +150,13 @@ async fn a_query_whose_columns_change_while_it_waits_is_described_again() {
         b resumes => 1|11|1|7
         b: PREPARE p AS SELECT n FROM t WHERE id = 1
         a: ALTER TABLE t ALTER n TYPE int
-        b: EXECUTE p => error 0A000";
+        b: EXECUTE p => error 0A000
+        b: BEGIN; TABLE child
+        a: ALTER TABLE t DROP more
+        a: BEGIN; ALTER TABLE t ADD other int DEFAULT 8
+        b: SELECT * FROM t WHERE id = 1 FOR UPDATE => waits
+        a: COMMIT
+        b resumes => 1|11|1|8";
     sessions.run(script).await;
 }
 

@@ -2,8 +2,14 @@
 
 use futures::future::join_all;
 
+use meridian_client::RangeChange;
+use meridian_sql::catalog::keys;
+use tokio::time::{Duration, sleep, timeout};
+
 use super::script::{Sessions, read_committed};
 use crate::nodes::answer;
+use crate::nodes::answer;
+use crate::server::Server;
 
 #[tokio::test]
 async fn each_statement_sees_earlier_commits_and_the_own_writes() {
@@ -434,4 +440,33 @@ async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
         a: MOVE 39999 c; FETCH ALL c => 40000|
         a: ROLLBACK";
     sessions.run(script).await;
+}
+
+/// ROLLBACK TO rules out a replay, which would hide a refusal.
+#[tokio::test]
+async fn a_writer_commits_after_a_split_and_a_merge_of_its_range() {
+    let server = Server::open().await;
+    let client = server
+        .connect_with("options='-c meridian.read_committed=on'")
+        .await;
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0);
+        SELECT 't'::regclass::oid";
+    let storage = answer(&client, setup).await.parse().unwrap();
+    let second_row = [&keys::entries(storage, 1).0[..], b"\x13"].concat();
+    let split = RangeChange::Split(second_row.clone().into());
+    let update = "UPDATE t SET n = n + 1";
+    let begin = format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {update}");
+    assert_eq!(answer(&client, &begin).await, "");
+    let store = server.store();
+    // A change is refused until the one before it is complete.
+    for change in [split.clone(), RangeChange::Merge(second_row.into()), split] {
+        let changed = async {
+            while store.change_ranges(change.clone()).await.is_err() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), changed).await.unwrap();
+        assert_eq!(answer(&client, update).await, "");
+    }
+    assert_eq!(answer(&client, "COMMIT; SELECT n FROM t").await, "4 4");
 }

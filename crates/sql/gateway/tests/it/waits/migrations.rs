@@ -263,3 +263,18 @@ async fn a_transaction_locks_only_its_first_names() {
         b resumes";
     by_default(script).await;
 }
+
+#[tokio::test]
+async fn a_replaced_routine_and_a_new_label_fail_no_open_user() {
+    let script = "
+        a: CREATE TYPE e AS ENUM ('a'); CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 1'
+        a: CREATE TABLE x (v e, n int DEFAULT f(0) CHECK (f(n) > 0))
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; INSERT INTO x VALUES ('a')
+        c: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE TABLE y (v e, n int DEFAULT f(0))
+        b: CREATE OR REPLACE FUNCTION f(n int DEFAULT 0) RETURNS int STABLE LANGUAGE sql AS 'SELECT 2'
+        b: ALTER TYPE e ADD VALUE 'b'
+        a: COMMIT
+        c: COMMIT
+        b: INSERT INTO y VALUES ('b'); TABLE x; TABLE y => a|1 b|2";
+    read_committed(script).await;
+}

@@ -59,8 +59,15 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
             let mut kept = new.extensions.iter();
             kept.any(|new| new.oid == old.oid && new.version == old.version)
         }),
+        // Replacing a routine does not look at its dependents, so their calls only have to bind.
         (Object::Routine(old), Object::Routine(new)) => {
-            old.parameters == new.parameters && old.volatility == new.volatility
+            old.parameters.len() == new.parameters.len()
+                && old.parameters.iter().zip(&new.parameters).all(|(old, new)| {
+                    old.ty == new.ty
+                        && old.mode == new.mode
+                        && (old.name.is_empty() || old.name == new.name)
+                        && (old.default.is_none() || new.default.is_some())
+                })
         }
         (Object::Table(old), Object::Table(new)) => table_serves(dependent, old, new),
         (Object::View(old), Object::View(new)) => {

@@ -1,13 +1,11 @@
 //! A snapshot for each statement, and what a statement does after it has waited.
 
 use futures::future::join_all;
-
 use meridian_client::RangeChange;
 use meridian_sql::catalog::keys;
 use tokio::time::{Duration, sleep, timeout};
 
 use super::script::{Sessions, read_committed};
-use crate::nodes::answer;
 use crate::nodes::answer;
 use crate::server::Server;
 
@@ -432,7 +430,7 @@ async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
         b: UPDATE t SET n = 11 WHERE id = 1
         a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 12
         a: MOVE 39999 c; FETCH ALL c => 40000|
-        a: COMMIT; SET temp_file_limit = 0
+        a: COMMIT; SET temp_file_limit = '4MB'
         a: BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
         b: INSERT INTO child VALUES (1)
         b: DELETE FROM child

@@ -59,14 +59,14 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
             let mut kept = new.extensions.iter();
             kept.any(|new| new.oid == old.oid && new.version == old.version)
         }),
-        // Replacing a routine does not look at its dependents, so their calls only have to bind.
+        // Replacing a routine does not look at its dependents, so only their arguments must stay.
         (Object::Routine(old), Object::Routine(new)) => {
             old.parameters.len() == new.parameters.len()
                 && old.parameters.iter().zip(&new.parameters).all(|(old, new)| {
                     old.ty == new.ty
                         && old.mode == new.mode
                         && (old.name.is_empty() || old.name == new.name)
-                        && (old.default.is_none() || new.default.is_some())
+                        && (old.default.is_none() || old.default == new.default)
                 })
         }
         (Object::Table(old), Object::Table(new)) => table_serves(dependent, old, new),

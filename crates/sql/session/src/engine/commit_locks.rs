@@ -201,10 +201,7 @@ impl TransactionState {
             self.strong_mode(storage).is_none()
                 && !locks.contains(&table_lock(storage, LockMode::AccessExclusive))
         };
-        let mut users = PendingSequences::against_users(&self.before, &sequences, has_writers);
-        if let Some(session) = self.session.get() {
-            users.extend(PendingSequences::against_listed_users(session, &self.before, &sequences).await?);
-        }
+        let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
         let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
             locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));
@@ -215,12 +212,11 @@ impl TransactionState {
         if users.is_empty() {
             locks.append(&mut turns);
         }
-        let locks = self.with_object_locks(locks, &env.catalog);
         let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
         let grant = self
-            .take_watching_catalog(engine, locks, watched, waiting, is_concurrent)
+            .take_with_objects(engine, &env.catalog, locks, watched, waiting, is_concurrent)
             .await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);

@@ -150,7 +150,13 @@ async fn a_query_whose_columns_change_while_it_waits_is_described_again() {
         b resumes => 1|11|1|7
         b: PREPARE p AS SELECT n FROM t WHERE id = 1
         a: ALTER TABLE t ALTER n TYPE int
-        b: EXECUTE p => error 0A000";
+        b: EXECUTE p => error 0A000
+        b: BEGIN; TABLE child
+        a: ALTER TABLE t DROP more
+        a: BEGIN; ALTER TABLE t ADD other int DEFAULT 8
+        b: SELECT * FROM t WHERE id = 1 FOR UPDATE => waits
+        a: COMMIT
+        b resumes => 1|11|1|8";
     sessions.run(script).await;
 }
 
@@ -230,4 +236,45 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
         );
         sessions.run(&script).await;
     }
+}
+
+#[tokio::test]
+async fn a_definition_that_only_names_a_table_passes_its_holder() {
+    let script = "
+        a: BEGIN; LOCK t
+        b: CREATE FUNCTION f() RETURNS SETOF t LANGUAGE plpgsql AS 'BEGIN END'
+        b: CREATE TABLE x (a regclass DEFAULT 't'::regclass)
+        a: COMMIT";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_transaction_locks_only_its_first_names() {
+    let script = "
+        a: SET meridian.read_committed = on
+        b: SET meridian.read_committed = on
+        a: BEGIN; CREATE TABLE early ()
+        a: DO $$ BEGIN FOR i IN 1..512 LOOP EXECUTE 'CREATE SCHEMA s' || i; END LOOP; END $$
+        a: CREATE TABLE late ()
+        b: CREATE TABLE late ()
+        b: CREATE TABLE early () => waits
+        c: SELECT locktype FROM pg_locks WHERE pid IN ($a, $b) => object object
+        a: ROLLBACK
+        b resumes";
+    by_default(script).await;
+}
+
+#[tokio::test]
+async fn a_replaced_routine_and_a_new_label_fail_no_open_user() {
+    let script = "
+        a: CREATE TYPE e AS ENUM ('a'); CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS 'SELECT 1'
+        a: CREATE TABLE x (v e, n int DEFAULT f(0) CHECK (f(n) > 0))
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; INSERT INTO x VALUES ('a')
+        c: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE TABLE y (v e, n int DEFAULT f(0))
+        b: CREATE OR REPLACE FUNCTION f(n int DEFAULT 0) RETURNS int STABLE LANGUAGE sql AS 'SELECT 2'
+        b: ALTER TYPE e ADD VALUE 'b'
+        a: COMMIT
+        c: COMMIT
+        b: INSERT INTO y VALUES ('b'); TABLE x; TABLE y => a|1 b|2";
+    read_committed(script).await;
 }

@@ -292,9 +292,13 @@ impl Engine {
         open.locked = locked;
         open.redo = Redo::Done;
         // Its schema changes must not overwrite those of others, and a refit reads this snapshot.
+        // So does a new check of references, which must not use an index that was rebuilt since.
         let must_follow = open.changes_schema()
             || open.needs_refit()
-            || matches!(refined, Some(CoarseCheck::Version | CoarseCheck::Entry));
+            || matches!(
+                refined,
+                Some(CoarseCheck::Version | CoarseCheck::Entry | CoarseCheck::Guard)
+            );
         let fits = !must_follow || open.follow_catalog(&latest);
         open.check_versions();
         Ok(fits)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, share_gate, wait_event};
-use meridian_sql_ir::catalog::{Table, keys};
+use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::Begin;
 use meridian_sql_transaction::logged;
@@ -95,10 +95,6 @@ impl TransactionState {
             return Ok(false);
         };
         if self.workspace.usage(key).await?.is_written {
-            let index = table
-                .indexes
-                .iter()
-                .find(|index| Some(index.id) == keys::index_of(key));
             let is_taken = now
                 .txn
                 .get(vec![key.clone()], false)
@@ -106,7 +102,7 @@ impl TransactionState {
                 .pop()
                 .flatten()
                 .is_some();
-            return match index.filter(|_| is_taken) {
+            return match index_with(table, key).filter(|_| is_taken) {
                 Some(index) => Err(duplicate(table, &index.name, key, env)),
                 None => Ok(false),
             };
@@ -118,6 +114,10 @@ impl TransactionState {
             return Ok(true);
         }
         let wanted: Vec<Bytes> = references.iter().map(|reference| reference.key.clone()).collect();
+        // After a REINDEX, the old entries no longer tell which rows exist.
+        if wanted.iter().any(|key| index_with(table, key).is_none()) {
+            return Ok(false);
+        }
         let found = now.txn.get(wanted, false).await?;
         for (reference, value) in references.into_iter().zip(found) {
             let is_same = value.is_some() && (reference.entry.is_none() || reference.entry == value);
@@ -220,6 +220,12 @@ impl Engine {
         now.txn.rollback().await;
         passed
     }
+}
+
+/// The index to which a key of this table belongs, unless it was dropped or rebuilt.
+fn index_with<'t>(table: &'t Table, key: &[u8]) -> Option<&'t Index> {
+    let id = keys::index_of(key)?;
+    table.indexes.iter().find(|index| index.id == id)
 }
 
 pub(super) fn duplicate(table: &Table, index: &str, key: &[u8], env: &Env) -> SqlError {

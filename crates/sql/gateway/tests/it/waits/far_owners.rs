@@ -29,6 +29,21 @@ async fn a_lost_race_is_a_violation_even_without_a_replay() {
 }
 
 #[tokio::test]
+async fn a_reference_is_checked_again_in_the_rebuilt_index() {
+    let script = "
+        b: CREATE TABLE part (id serial PRIMARY KEY, whole int REFERENCES t (u))
+        a: BEGIN; REINDEX TABLE t; DELETE FROM t WHERE id = 1
+        b: BEGIN; INSERT INTO part (whole) VALUES (1)
+        a: COMMIT
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT => error 23503
+        b: BEGIN; INSERT INTO part (whole) VALUES (2)
+        a: BEGIN; REINDEX TABLE t; COMMIT
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT
+        a: SELECT whole FROM part => 2";
+    run(script).await;
+}
+
+#[tokio::test]
 async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
     let holders = [
         "LOCK item",

@@ -163,6 +163,23 @@ async fn a_reindex_in_a_block_holds_up_writers_but_no_weak_lock_or_grant() {
     sessions.verify().await;
 }
 
+/// ROLLBACK TO rules out a replay, which would hide a collision.
+#[tokio::test]
+async fn a_reindex_reserves_several_ids_around_those_of_others() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE INDEX ON t (n); CREATE INDEX ON t (u, n)
+        c: BEGIN; CREATE INDEX undone ON t (n)
+        b: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE INDEX i ON t (n, u); CREATE INDEX j ON t (n, id)
+        c: ROLLBACK
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; REINDEX TABLE t
+        a: COMMIT
+        b: COMMIT
+        c: SELECT count(*) FROM pg_index WHERE indrelid = 't'::regclass AND indisvalid => 6";
+    sessions.run(script).await;
+    sessions.verify().await;
+}
+
 #[tokio::test]
 async fn a_reindex_waits_only_for_another_of_the_same_index() {
     let mut sessions = Sessions::read_committed().await;

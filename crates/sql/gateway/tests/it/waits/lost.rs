@@ -125,6 +125,16 @@ async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excl
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// The second REINDEX gives up the id of the first, which the other's new index has too.
+#[tokio::test]
+async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id() {
+    let first = "SAVEPOINT s; ROLLBACK TO s; REINDEX TABLE t; REINDEX TABLE t";
+    // At this level it takes the next id even if a renewal has just restored the reservation.
+    let meanwhile = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; CREATE INDEX ON t (n)";
+    let ended = lose_locks(first, meanwhile, "SELECT FROM t WHERE id = 0").await;
+    assert_eq!(ended, "error 40001");
+}
+
 #[tokio::test]
 async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
     let mut sessions = Sessions::over_fake().await;

@@ -116,9 +116,13 @@ pub(super) fn is_enforced(table: &Table, key: &ForeignKey, env: &Env) -> bool {
 }
 
 impl Writer<'_> {
-    /// Whether a foreign key applies to the changes of this table.
+    /// Whether a foreign key applies to a change of this table. If not, it is noted as bypassed.
     pub(super) fn enforces(&self, key: &ForeignKey) -> bool {
-        is_enforced(&self.table, key, &self.env)
+        let applies = is_enforced(&self.table, key, &self.env);
+        if !applies {
+            self.run.transaction.bypassed_keys.lock().insert(key.oid);
+        }
+        applies
     }
 
     /// Queues the checks of a new or updated row: its foreign keys and deferrable unique keys.

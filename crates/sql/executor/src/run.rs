@@ -8,8 +8,8 @@ use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Memory;
+use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::{Addition, Lock};
 use parking_lot::Mutex;
 
@@ -74,6 +74,8 @@ pub struct TransactionScope {
     pub deferred: Mutex<Checks>,
     /// What SET CONSTRAINTS has said about which checks are deferred.
     pub constraints: Mutex<crate::ConstraintModes>,
+    /// The foreign keys that some of its writes have bypassed, as in a replica's session.
+    pub bypassed_keys: Mutex<BTreeSet<Oid>>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
     /// How many rows it has written.
@@ -108,6 +110,7 @@ impl TransactionScope {
             pending_sequences: PendingSequences::default(),
             deferred: Mutex::default(),
             constraints: Mutex::default(),
+            bypassed_keys: Mutex::default(),
             written_tables: Mutex::default(),
             changes: RowChanges::default(),
             locks: Locks::default(),

@@ -240,3 +240,11 @@ async fn a_token_hides_no_violation() {
     lose_race(token, "INSERT INTO child VALUES (10)", "23505").await;
     lose_race(token, "DELETE FROM t WHERE id = 1", "23503").await;
 }
+
+#[tokio::test]
+async fn an_orphan_that_has_bypassed_its_key_is_no_violation() {
+    let orphan = "
+        SET LOCAL session_replication_role = replica; INSERT INTO child VALUES (1, 99);
+        SET LOCAL session_replication_role = origin";
+    lose_race(orphan, "UPDATE t SET u = 9 WHERE id = 1", "40001").await;
+}

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Effects, SequenceState};
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::{ForeignKey, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_transaction::logged;
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
@@ -102,13 +103,6 @@ impl Engine {
             return Ok(());
         };
         let references: Vec<_> = open.catalog.references_to(parent.oid).collect();
-        // Nothing records which rows were written while their foreign key was disabled.
-        if references
-            .iter()
-            .any(|(child, key)| child.disabled_keys.contains(&key.oid) && open.has_written(child.storage))
-        {
-            return Ok(());
-        }
         tracing::trace!(target: PATHS, path = "unlocked-rechecked");
         let guards = keys::guard(&rows_of(parent).0);
         open.workspace
@@ -126,7 +120,9 @@ impl Engine {
             if open.shared_table(child.storage).is_some() {
                 while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
                     let rows: Vec<Bytes> = written.into_iter().filter_map(|(_, row)| row).collect();
-                    run.check_references(child, key, rows, &committed, &env).await?;
+                    run.check_references(child, key, rows, &committed, &env)
+                        .await
+                        .map_err(|error| unless_bypassed(error, open, key))?;
                 }
                 continue;
             }
@@ -146,9 +142,23 @@ impl Engine {
                     break;
                 }
                 let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
-                run.check_references(child, key, rows, &committed, &env).await?;
+                run.check_references(child, key, rows, &committed, &env)
+                    .await
+                    .map_err(|error| unless_bypassed(error, open, key))?;
             }
         }
         Ok(())
     }
+}
+
+/// Nothing records which rows have bypassed a foreign key. An orphan may be one of them, so it
+/// proves no violation, and the commit stays refused.
+fn unless_bypassed(error: SqlError, open: &TransactionState, key: &ForeignKey) -> SqlError {
+    if error.code != state::FOREIGN_KEY_VIOLATION || !open.scope.bypassed_keys.lock().contains(&key.oid) {
+        return error;
+    }
+    Refusal::Outdated.error().detail(format!(
+        "A referenced row has changed, and this transaction has bypassed the foreign key \"{}\".",
+        key.name
+    ))
 }

@@ -44,12 +44,18 @@ impl EngineSession {
             if let Some(start) = start {
                 result = self.lock_after(&frame, result).await;
                 restarts = !result.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
-            } else if let Some(open) = &self.open
+            }
+            earlier = frame.run.take_effects();
+            // After the wait the whole statement restarts, and its triggers would take a session's
+            // advisory locks a second time.
+            if let Some(open) = &mut self.open
+                && !may_restart
+                && earlier.are_harmless()
                 && (result.is_err() || frame.run.has_skipped())
             {
                 open.await_removers(&frame, result.as_ref().err()).await?;
+                open.has_awaited_in_triggers = true;
             }
-            earlier = frame.run.take_effects();
             if !restarts {
                 break;
             }
@@ -74,7 +80,7 @@ impl EngineSession {
         let result = self.before_commit().await;
         if let Some(open) = &self.open
             && open.is_read_committed()
-            && !open.locks_writes()
+            && open.has_awaited_in_triggers
             && open.log.is_complete()
             && contender.refusals.total < MAX_REPETITIONS
             && !result.as_ref().is_err_and(has_ended_wait)

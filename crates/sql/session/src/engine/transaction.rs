@@ -76,6 +76,8 @@ pub(super) struct TransactionState {
     pub(super) log: ReplayLog,
     /// What the deferred triggers of its commit have done, for all its runs.
     pub(super) trigger_effects: Option<Box<Effects>>,
+    /// The deferred triggers of its autocommit statement have awaited the removers of obstacles.
+    pub(super) has_awaited_in_triggers: bool,
     /// Which of its statements has done what.
     pub(super) origins: Mutex<Origins>,
     pub(super) redo: Redo,
@@ -230,6 +232,7 @@ impl Engine {
             session: OnceLock::new(),
             discardable: None,
             trigger_effects: None,
+            has_awaited_in_triggers: false,
             log: ReplayLog::new(self.memory_in(&budget).hold()),
             budget,
             origins: Mutex::default(),

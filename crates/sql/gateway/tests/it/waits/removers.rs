@@ -256,3 +256,14 @@ async fn the_deferred_trigger_of_an_autocommit_statement_waits_for_a_deletion() 
         Sessions::read_committed().await.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn a_deferred_trigger_that_meets_a_deletion_takes_its_advisory_lock_once() {
+    let script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_lock(7); INSERT INTO t VALUES (NEW.id, 0); RETURN NEW; END'
+        a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; DELETE FROM t WHERE id = 1
+        b: INSERT INTO child VALUES (1) => error 23505
+        b: SELECT pg_advisory_unlock(7), pg_advisory_unlock(7) => t|f";
+    Sessions::with_far_owner().await.run(script).await;
+}

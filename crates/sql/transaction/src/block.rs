@@ -8,6 +8,8 @@
 //! Numbers are little-endian. Only blocks with the flag STAMPED have the part in brackets. Those of
 //! a layer lack it, and are stored: their format must stay readable.
 
+use std::iter::once;
+
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -181,6 +183,17 @@ impl Block {
         if at != bytes.len() || at != info.raw_bytes {
             return Err(damaged("a block has the wrong length"));
         }
+        // Temporary files have no checksums, and their keys go into further blocks.
+        if is_stamped {
+            let keys = entries.iter().map(|entry| &bytes[entry.key..entry.value]);
+            if !once(&*info.first)
+                .chain(keys)
+                .chain(once(&*info.last))
+                .is_sorted()
+            {
+                return Err(damaged("the keys of a block are out of order"));
+            }
+        }
         Ok(Self {
             bytes,
             is_stamped,
@@ -249,6 +262,18 @@ mod tests {
                 found,
                 [("a".into(), version(Some("xy"))), ("b".into(), version(None))]
             );
+        }
+    }
+
+    #[test]
+    fn a_damaged_key_of_a_run_is_an_error() {
+        let mut writer = BlockWriter::new(true, 1);
+        let (info, stored) = writer.add("k".into(), &[version(None)]).unwrap();
+        for (key, is_sound) in [(b'a', false), (b'k', true), (b'z', false)] {
+            let mut bytes = stored.to_vec();
+            // LZ4 keeps the last bytes as they are.
+            *bytes.last_mut().unwrap() = key;
+            assert_eq!(Block::decode(bytes.into(), &info).is_ok(), is_sound);
         }
     }
 

@@ -14,8 +14,8 @@
 //! | only adds rows | is not asked for, so that loads run concurrently |
 //!
 //! A lost race for an added key is a plain 23505, which the commit can report. That does not hold
-//! for a *handled* key, which is written under ON CONFLICT or an exception handler. Such keys are noted,
-//! and a lost race for one stays a conflict.
+//! for a *handled* key, which is written under ON CONFLICT or an exception handler. Such keys are
+//! noted, and a lost race for one stays a conflict.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,5 +1,5 @@
 //! Under READ COMMITTED, a statement waits for the remover of an obstacle, and then restarts. A
-//! streamed COPY and deferred checks cannot restart as a whole, so they repeat only what has failed.
+//! streamed COPY and deferred checks cannot restart as a whole, so they repeat only what failed.
 
 use std::sync::Arc;
 

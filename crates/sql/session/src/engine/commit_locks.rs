@@ -111,7 +111,7 @@ impl TransactionState {
         for lock in noted {
             match &lock {
                 SchemaLock::Part(object, part) => locks.extend(self.part_turn(*object, *part)),
-                SchemaLock::Row(object, row) => locks.extend(self.row_turn(*object, row)),
+                SchemaLock::Row(object, row, mode) => locks.extend(self.row_turn(*object, row, *mode)),
                 _ => {}
             }
             let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock else {
@@ -177,7 +177,7 @@ impl TransactionState {
         // It may hold a descriptor already, beside the transaction that it is about to wait for.
         let described = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Descriptor(oid, _) => Some(*oid),
-            SchemaLock::Part(oid, _) | SchemaLock::Row(oid, _) => self.with_turns(*oid).map(|_| *oid),
+            SchemaLock::Part(oid, _) | SchemaLock::Row(oid, ..) => self.with_turns(*oid).map(|_| *oid),
             SchemaLock::Relation(..) | SchemaLock::Sequence(_) => None,
         });
         let mut watched: Vec<_> = BTreeSet::from_iter(described)

@@ -68,7 +68,7 @@ fn merge_positions(versions: [&Value; 3]) -> Option<Value> {
         .collect()
 }
 
-/// `identity`: the fields that tell the parts in a list apart. Items that agree in them are one part.
+/// `identity`: the fields that tell a list's parts apart. Items that agree in them are one part.
 fn merge_list(identity: &[&str], versions: [&Value; 3]) -> Option<Value> {
     let lists = versions.map(|list| list.as_array().map(Vec::as_slice).unwrap_or_default());
     let key_of = |item: &Value| Value::from_iter(identity.iter().map(|name| item[*name].clone())).to_string();

@@ -187,8 +187,10 @@ impl<'a> Side<'a> {
     }
 
     /// Whether the other side has added an object to a group of which this one has changed all.
-    fn has_missed(&self, other: &Side<'_>) -> bool {
-        self.catalog.surveys.iter().any(|survey| {
+    /// `combines`: as in PostgreSQL, `ON ALL` means only the objects that its statement has seen.
+    fn has_missed(&self, other: &Side<'_>, combines: bool) -> bool {
+        let counts = |survey: &&Survey| !combines || matches!(survey, Survey::Role(_));
+        self.catalog.surveys.iter().filter(counts).any(|survey| {
             let mut stored = other.stored();
             stored.any(|(old, new)| survey.includes(new) && old.is_none_or(|old| !survey.includes(old)))
         })
@@ -243,7 +245,7 @@ pub fn merge(
         && !own.changed.iter().any(is_mixed)
         && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
-        && !own.has_missed(&other)
+        && !own.has_missed(&other, combines)
         && !own.lacks_defaults(&other, combines)
         && !own.lacks_publications(&other)
         && !other.lacks_publications(&own)

@@ -278,3 +278,13 @@ async fn a_replaced_routine_and_a_new_label_fail_no_open_user() {
         b: INSERT INTO y VALUES ('b'); TABLE x; TABLE y => a|1 b|2";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_grant_on_all_tables_passes_a_later_one() {
+    let script = "
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; GRANT SELECT ON ALL TABLES IN SCHEMA public TO PUBLIC
+        b: CREATE TABLE x ()
+        a: COMMIT
+        b: SELECT name FROM unnest(ARRAY['t', 'x']) name WHERE has_table_privilege('public', name, 'SELECT') => t";
+    read_committed(script).await;
+}

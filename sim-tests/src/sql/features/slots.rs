@@ -27,7 +27,8 @@ pub(super) const SETUP: &str = "
 const TICK: &str = "UPDATE ticker SET n = n + 1, label = 'tick ' || n + 1 || ':' WHERE id = 0 RETURNING n";
 const CREATE: &str = "SELECT pg_create_logical_replication_slot('ticks', 'pgoutput')";
 const DROP: &str = "SELECT pg_drop_replication_slot('ticks')";
-/// The message of an update ends with the label and the added columns. Other messages give an empty text.
+/// The message of an update ends with the label and the added columns. Other messages give an
+/// empty text.
 const PEEK: &str = "
     SELECT lsn, split_part(encode(data, 'escape'), 'tick ', 2)
     FROM pg_logical_slot_peek_binary_changes('ticks', NULL, NULL,

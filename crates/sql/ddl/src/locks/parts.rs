@@ -36,6 +36,7 @@ impl Ddl<'_> {
     }
 
     /// The row with an object's name, owner and privileges, as in `pg_class` or `pg_type`.
+    /// Nodes of 0.1.25 take the same turn for a relation's privileges, so its key must stay.
     pub(crate) fn lock_own_row(&self, object: Oid) {
         self.lock_part(object, object);
     }
@@ -44,7 +45,7 @@ impl Ddl<'_> {
         self.lock_row(object, format!("column {}", column.id));
     }
 
-    /// The attributes of a composite type with their comments, which PostgreSQL locks as a relation.
+    /// A composite type's attributes and their comments, which PostgreSQL locks as a relation.
     pub(crate) fn lock_attributes(&self, object: &Object) {
         if object.as_type().is_some() {
             self.lock_row(object.oid(), "attributes".to_owned());
@@ -103,7 +104,7 @@ impl Ddl<'_> {
         }
     }
 
-    /// Indexes share the storage, owner and schema of their table. The last concerns only their names.
+    /// Indexes share their table's storage, owner and schema. The last concerns only their names.
     fn lock_indexes(&self, old: &Table, new: &Table) {
         for index in &old.indexes {
             if old.storage != new.storage || old.owner != new.owner {

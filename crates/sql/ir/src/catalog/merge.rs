@@ -197,7 +197,8 @@ impl<'a> Side<'a> {
     }
 
     /// Whether the other side has changed the default privileges for an object of this one.
-    /// With `combines`, only a removed grantee counts, because that role may have been dropped.
+    /// With `combines`, new entries do not count. A missing or changed one does, because its
+    /// grantee's name may stand for another role by now.
     fn lacks_defaults(&self, other: &Side<'_>, combines: bool) -> bool {
         let differs = |schema: Oid, object: &Object| {
             let [old, new] = [self.base, &**other.catalog]
@@ -205,8 +206,8 @@ impl<'a> Side<'a> {
             let Some((old, new)) = old.zip(new).filter(|_| combines) else {
                 return old != new;
             };
-            let mut grantees = old.iter().map(|default| &default.granted.to);
-            grantees.any(|role| object.names(role) && new.iter().all(|kept| kept.granted.to != *role))
+            old.iter()
+                .any(|default| object.names(&default.granted.to) && !new.contains(default))
         };
         let mut created = self.stored().filter(|(old, _)| old.is_none());
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))

@@ -543,3 +543,15 @@ async fn a_new_table_has_the_default_privileges_that_its_statement_saw() {
     );
     pass_each_other("", &[case]).await;
 }
+
+#[tokio::test]
+async fn default_privileges_never_pass_to_a_new_role_of_the_same_name() {
+    let script = "
+        a: CREATE ROLE r; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO r
+        a: SET meridian.read_committed = on
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE TABLE x ()
+        b: ALTER ROLE r RENAME TO former
+        b: CREATE ROLE r; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO r
+        a: COMMIT => error 40001";
+    Sessions::by_default().await.run(script).await;
+}

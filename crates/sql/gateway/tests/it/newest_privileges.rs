@@ -129,3 +129,18 @@ async fn a_change_on_top_of_newer_privileges_loses_none() {
     let state = "SELECT relacl, (SELECT more FROM t) FROM pg_class WHERE relname = 't'";
     assert_eq!(answer(&admin, state).await, "{me=arwdDxt/me,ann=ad/me}|NULL");
 }
+
+#[tokio::test]
+async fn a_new_policy_never_runs_the_old_body_of_its_routine() {
+    let pair = Pair::open().await;
+    let (admin, ann) = sessions(&pair).await;
+    let define = "CREATE OR REPLACE FUNCTION f() RETURNS bool RETURN";
+    rows(&admin, &format!("{define} true")).await;
+    rows(&ann, "BEGIN; TABLE t").await;
+    rows(&admin, &format!("{define} false; GRANT INSERT ON t TO ann")).await;
+    assert_eq!(answer(&ann, "SELECT n FROM t WHERE f()").await, "1");
+    let protect = "ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (f())";
+    rows(&admin, protect).await;
+    assert_eq!(answer(&ann, "TABLE t").await, "error 40001");
+    assert_eq!(answer(&ann, "ROLLBACK; TABLE t").await, "");
+}

@@ -284,7 +284,8 @@ pub fn merge(
     Some(merged)
 }
 
-/// Whether `base` has all that an object of `latest` needs, with the same meaning.
+/// Whether `base` has all that an object of `latest` needs, with the same meaning. A new policy
+/// may rely on the new body of a routine, so the same parameters are not enough.
 pub(super) fn is_served_by(
     base: &Catalog,
     latest: &Arc<Catalog>,
@@ -292,7 +293,11 @@ pub(super) fn is_served_by(
     mentioned: Mentioned<'_>,
 ) -> bool {
     let mut needed = needs(latest, object, mentioned).into_iter();
-    needed.all(|oid| still_serves(object, oid, latest, base))
+    needed.all(|oid| {
+        let versions = base.object(oid).zip(latest.object(oid));
+        still_serves(object, oid, latest, base)
+            && versions.is_some_and(|(old, new)| old.as_routine().is_none() || is_defined_alike(old, new))
+    })
 }
 
 /// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:

@@ -302,15 +302,6 @@ impl HeldLocks {
         self.state.lock().next
     }
 
-    /// The rows and unique keys that it has locked against updates after a mark.
-    pub fn rows_since(&self, mark: usize) -> Vec<Bytes> {
-        let state = self.state.lock();
-        let rows = state.held.iter().filter(|(held, hold)| {
-            hold.number >= mark && held.mode >= LockMode::ForShare && keys::index_of(&held.key.0) > Some(0)
-        });
-        rows.map(|(held, _)| held.key.0.clone()).collect()
-    }
-
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;

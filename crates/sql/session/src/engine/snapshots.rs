@@ -20,19 +20,11 @@ use super::Engine;
 use super::block::Mark;
 use super::client::EngineSession;
 use super::conflict_queue::has_ended_wait;
-use super::locks::CHUNK;
 use super::replay::NoReplay;
 use super::transaction::{Concurrency, TransactionState};
 
 /// The state of a transaction before a statement, if it can return there without a replay.
-pub(super) struct StatementStart(Option<Saved>);
-
-struct Saved {
-    mark: Mark,
-    catalog: Arc<Catalog>,
-    cursor_undo: usize,
-    next_lock: usize,
-}
+pub(super) struct StatementStart(Option<(Mark, Arc<Catalog>, usize)>);
 
 impl Engine {
     /// Takes a new snapshot. Returns `false` if the transaction's schema changes do not fit with
@@ -47,33 +39,6 @@ impl Engine {
         open.is_refreshing = !open.follow_catalog(&latest);
         open.has_fresh_snapshot = open.begin.at.is_none();
         Ok(!open.is_refreshing)
-    }
-
-    /// Whether a row that was locked after a mark differs from that in the transaction's snapshot.
-    /// The `newest` write of a grant is only an upper bound.
-    async fn has_locked_changed_row(
-        &self,
-        open: &TransactionState,
-        mark: usize,
-        newest: u64,
-    ) -> SqlResult<bool> {
-        let rows = open.scope.held.rows_since(mark);
-        let begin = Begin {
-            min_start: Some(newest),
-            ..Begin::only_reading()
-        };
-        let present = self
-            .transactions
-            .begin_within(self.budget.clone(), begin, Vec::new())
-            .await?;
-        let seen = open.workspace.committed();
-        let mut has_changed = false;
-        for chunk in rows.chunks(CHUNK) {
-            has_changed = has_changed
-                || seen.get(chunk.to_vec(), false).await? != present.get(chunk.to_vec(), false).await?;
-        }
-        present.rollback().await;
-        Ok(has_changed)
     }
 
     /// The committed catalog of the present, and the timestamp of that snapshot.
@@ -173,32 +138,23 @@ impl EngineSession {
             return Ok(StatementStart(None));
         }
         let mark = open.mark(self.next_portal.to_string()).await?;
-        Ok(StatementStart(Some(Saved {
+        Ok(StatementStart(Some((
             mark,
-            catalog: open.catalog.clone(),
-            cursor_undo: self.cursors.begin_undo(),
-            next_lock: open.scope.held.mark(),
-        })))
+            open.catalog.clone(),
+            self.cursors.begin_undo(),
+        ))))
     }
 
     /// Comes after it. Returns whether it was outdated, and must run again in the snapshot that the
     /// transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
-        let is_reading = self.any_portal(|_, portal| portal.is_reading());
+        let keeps_snapshot = start.0.is_none() && self.any_portal(|_, portal| portal.is_reading());
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
-        let mut outdated = open.scope.held.take_outdated();
-        if is_reading && let Some(newest) = outdated {
-            // Spooling may take long and exceed a quota, so only a certain conflict is worth it.
-            let has_conflict = match start.0.as_ref().map(|saved| saved.next_lock) {
-                Some(mark) => Box::pin(self.engine.has_locked_changed_row(open, mark, newest)).await?,
-                None => false,
-            };
-            outdated = has_conflict.then_some(newest);
-        }
+        let outdated = open.scope.held.take_outdated().filter(|_| !keeps_snapshot);
         outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
-        let Some(saved) = start.0 else {
+        let Some((mark, catalog, undo)) = start.0 else {
             let has_advanced = outdated.is_some() && Box::pin(self.advance()).await?.is_ok();
             self.open
                 .iter()
@@ -209,14 +165,14 @@ impl EngineSession {
             return Ok(has_advanced);
         };
         if outdated.is_some() {
-            open.roll_back_to(&saved.mark, saved.catalog).await?;
-            open.scope.changes.restart_at(&saved.mark.rows);
-            self.cursors.undo(saved.cursor_undo, &self.context.objects)?;
+            open.roll_back_to(&mark, catalog).await?;
+            open.scope.changes.restart_at(&mark.rows);
+            self.cursors.undo(undo, &self.context.objects)?;
         }
-        open.release(&saved.mark)?;
+        open.release(&mark)?;
         if outdated.is_some() {
             self.contention.restarts();
-            if is_reading {
+            if self.any_portal(|_, portal| portal.is_reading()) {
                 Box::pin(self.spool_portals()).await;
             }
             Box::pin(self.refresh()).await?;

@@ -430,9 +430,9 @@ async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
         b: UPDATE t SET n = 11 WHERE id = 1
         a: UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n => 12
         a: MOVE 39999 c; FETCH ALL c => 40000|
-        a: COMMIT; SET temp_file_limit = '4MB'
-        a: BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
+        a: COMMIT
         b: INSERT INTO child VALUES (1)
+        a: BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
         b: DELETE FROM child
         a: INSERT INTO child VALUES (1)
         a: MOVE 39999 c; FETCH ALL c => 40000|

@@ -265,6 +265,20 @@ impl HeldLocks {
         state.held.len() + state.unconfirmed.len()
     }
 
+    /// The same without those that only an earlier attempt of the running statement has asked for.
+    pub fn count_claimed(&self) -> usize {
+        let state = self.state.lock();
+        let spare = match state.spare.is_empty() {
+            true => 0,
+            false => state
+                .held
+                .values()
+                .filter(|hold| state.spare.contains(&hold.number))
+                .count(),
+        };
+        state.held.len() + state.unconfirmed.len() - spare
+    }
+
     /// Whether it holds a lock that a statement uses.
     pub(crate) fn claim(&self, wanted: &Lock, tenure: Tenure) -> bool {
         self.state.lock().claim(wanted, tenure)

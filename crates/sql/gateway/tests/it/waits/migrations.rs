@@ -288,3 +288,21 @@ async fn a_grant_on_all_tables_passes_a_later_one() {
         b: SELECT name FROM unnest(ARRAY['t', 'x']) name WHERE has_table_privilege('public', name, 'SELECT') => t";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_restarted_statement_keeps_the_locks_on_its_many_objects() {
+    let schemas: Vec<String> = (1..=512).map(|number| format!("s{number}")).collect();
+    let schemas = schemas.join(", ");
+    let script = format!(
+        "
+        a: DO $$ BEGIN FOR i IN 1..512 LOOP EXECUTE 'CREATE SCHEMA s' || i; END LOOP; END $$
+        b: BEGIN; DROP SCHEMA s1
+        a: BEGIN; DROP SCHEMA IF EXISTS {schemas} => waits
+        b: COMMIT
+        a resumes
+        b: CREATE TABLE s2.x () => waits
+        a: ROLLBACK
+        b resumes"
+    );
+    read_committed(&script).await;
+}

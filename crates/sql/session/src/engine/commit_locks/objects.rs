@@ -23,7 +23,7 @@ const MAX_HELD: usize = 512;
 impl TransactionState {
     /// Adds the locks for its changes since `earlier`. As in PostgreSQL, schemas precede tables.
     fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
-        let room = MAX_HELD.saturating_sub(self.scope.held.count());
+        let room = MAX_HELD.saturating_sub(self.scope.held.count_claimed());
         if room == 0 {
             return of_tables;
         }

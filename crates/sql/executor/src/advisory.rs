@@ -106,7 +106,7 @@ pub(crate) enum AdvisoryCall {
 }
 
 /// These calls without the locks and unlocks that cancel each other.
-fn net_changes(calls: VecDeque<AdvisoryCall>) -> Vec<AdvisoryCall> {
+pub(crate) fn net_changes(calls: VecDeque<AdvisoryCall>) -> Vec<AdvisoryCall> {
     let (mut changes, mut balances) = (Vec::new(), BTreeMap::<SessionLock, isize>::new());
     for call in calls {
         match call {

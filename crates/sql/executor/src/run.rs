@@ -13,7 +13,7 @@ use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::{Addition, Lock};
 use parking_lot::Mutex;
 
-use crate::advisory::AdvisoryCall;
+use crate::advisory::{AdvisoryCall, net_changes};
 use crate::cache::ResultCache;
 use crate::checks::PostponedChecks;
 use crate::counts::RowChanges;
@@ -137,15 +137,12 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Keeps only `setval` and commands, for a run that takes its own sequence values and locks.
+    /// For a run that takes its own sequence values, and again the locks that were released.
     #[must_use]
     pub fn only_unrepeatable(mut self) -> Self {
         self.sequences.retain(SequenceCall::sets_shared);
-        Self {
-            sequences: self.sequences,
-            commands: self.commands,
-            ..Self::default()
-        }
+        self.advisory = net_changes(self.advisory.into());
+        self
     }
 
     /// Whether a run that does not know them would at most leave gaps in sequences.

@@ -45,9 +45,10 @@ impl EngineSession {
                 result = self.lock_after(&frame, result).await;
                 restarts = !result.as_ref().is_err_and(has_ended_wait) && self.restarts(start).await?;
             }
+            frame.run.release_unreported().await?;
             earlier = frame.run.take_effects();
-            // After the wait the whole statement restarts, and its triggers would take a session's
-            // advisory locks a second time.
+            // After the wait the whole statement restarts. It may then fire no trigger, and a
+            // lasting effect would stay without its cause.
             if let Some(open) = &mut self.open
                 && !may_restart
                 && earlier.are_harmless()

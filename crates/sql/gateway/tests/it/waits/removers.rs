@@ -267,3 +267,17 @@ async fn a_deferred_trigger_that_meets_a_deletion_takes_its_advisory_lock_once()
         b: SELECT pg_advisory_unlock(7), pg_advisory_unlock(7) => t|f";
     Sessions::with_far_owner().await.run(script).await;
 }
+
+#[tokio::test]
+async fn a_deferred_trigger_takes_its_advisory_lock_once_despite_a_refused_commit() {
+    let script = "
+        a: CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_lock(7); UPDATE t SET n = n * 2 WHERE id = 1; RETURN NEW; END'
+        a: CREATE CONSTRAINT TRIGGER f AFTER INSERT ON child DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION f()
+        a: BEGIN; UPDATE t SET n = 3 WHERE id = 1
+        b: INSERT INTO child VALUES (1) => waits
+        a: COMMIT
+        b resumes
+        b: SELECT n FROM t WHERE id = 1 => 6
+        b: SELECT pg_advisory_unlock(7), pg_advisory_unlock(7) => t|f";
+    Sessions::read_committed().await.run(script).await;
+}

@@ -297,7 +297,7 @@ async fn a_restarted_statement_keeps_the_locks_on_its_many_objects() {
         "
         a: DO $$ BEGIN FOR i IN 1..512 LOOP EXECUTE 'CREATE SCHEMA s' || i; END LOOP; END $$
         b: BEGIN; DROP SCHEMA s1
-        a: BEGIN; DROP SCHEMA IF EXISTS {schemas} => waits
+        a: BEGIN; DO $$ BEGIN DROP SCHEMA IF EXISTS {schemas}; END $$ => waits
         b: COMMIT
         a resumes
         b: CREATE TABLE s2.x () => waits

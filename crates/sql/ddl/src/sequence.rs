@@ -94,6 +94,12 @@ impl Ddl<'_> {
         options: &[SequenceOption],
     ) -> SqlResult<()> {
         refuse_identity_options(options)?;
+        if options
+            .iter()
+            .any(|option| matches!(option, SequenceOption::OwnedBy(_)))
+        {
+            self.lock_attachment(old.oid);
+        }
         let mut new = old.clone();
         if let Some(value) = self.set_sequence_options(&mut new, options, false)? {
             return self.restart(new, Some(value)).await;

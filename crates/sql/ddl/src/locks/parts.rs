@@ -52,6 +52,11 @@ impl Ddl<'_> {
         }
     }
 
+    /// The schema, the owner and the column of a sequence.
+    pub(crate) fn lock_attachment(&self, sequence: Oid) {
+        self.lock_row(sequence, "attachment".to_owned());
+    }
+
     /// The comment on an object. The lock on a table or view covers it already.
     pub(crate) fn lock_comment(&self, object: Oid) {
         if self
@@ -94,6 +99,12 @@ impl Ddl<'_> {
         }
         if let Some((old, new)) = old.as_table().zip(new.as_table()) {
             self.lock_indexes(old, new);
+        }
+        if let Some((old, new)) = old.as_sequence().zip(new.as_sequence())
+            && !old.is_attached_like(new)
+            && !matches!(statement, ast::Ddl::Role(_))
+        {
+            self.lock_attachment(oid);
         }
         if old.all_columns() != new.all_columns() {
             self.lock_attributes(old);

@@ -53,6 +53,13 @@ pub struct Sequence {
     pub comment: Option<String>,
 }
 
+impl Sequence {
+    /// Whether the fields that must fit those of its table are the same in another version.
+    pub fn is_attached_like(&self, other: &Self) -> bool {
+        (self.schema, &self.owner, self.owned_by) == (other.schema, &other.owner, other.owned_by)
+    }
+}
+
 fn is_first_generation(generation: &u32) -> bool {
     *generation == 0
 }

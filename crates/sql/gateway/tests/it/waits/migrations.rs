@@ -218,6 +218,11 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
         twice("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'"),
         twice("DROP FUNCTION IF EXISTS f()"),
         ("ALTER TYPE e ADD VALUE 'b'", "DROP TYPE e", ""),
+        (
+            "ALTER SEQUENCE q OWNED BY t.n",
+            "ALTER SEQUENCE q SET SCHEMA s",
+            "error 0A000",
+        ),
         twice("DROP SEQUENCE IF EXISTS q"),
         ("CREATE TABLE y (a int)", "CREATE SEQUENCE y", "error 42P07"),
         ("CREATE VIEW v AS TABLE x", "DROP TABLE x", "error 2BP01"),

@@ -63,6 +63,15 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
         [Object::Table(base), Object::Table(ours), Object::Table(theirs)] => {
             Object::Table(tables::combine(base, ours, theirs)?)
         }
+        // Two changes of the options do not merge, because each has its own generation.
+        [
+            Object::Sequence(base),
+            Object::Sequence(ours),
+            Object::Sequence(theirs),
+        ] => {
+            let commutes = base.is_attached_like(ours) || base.is_attached_like(theirs);
+            Object::Sequence(fields::merge(base, ours, theirs).filter(|_| commutes)?)
+        }
         [base, ours, theirs] => {
             let commutes = has_independent_fields(base) && !may_have_stale_default(ours, theirs)
                 || is_defined_alike(base, ours)

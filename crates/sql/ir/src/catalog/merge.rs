@@ -63,6 +63,7 @@ impl Survey {
 enum Claim<'a> {
     Schema(&'a str),
     Extension(&'a str),
+    Publication(&'a str),
     /// Of a relation or type in a schema. Tables and views are both.
     Name(Oid, &'a str),
     /// With the types of the inputs.
@@ -79,6 +80,11 @@ impl Claim<'_> {
                     .or(catalog.type_in(schema, name))
                     .is_some();
             }
+            Self::Publication(_) => {
+                return catalog
+                    .object(PG_CATALOG)
+                    .is_some_and(|holder| claims(holder).contains(self));
+            }
             Self::Schema(name) => Term::Schema(name.to_owned()),
             Self::Extension(name) => Term::Extension(name.to_owned()),
             Self::Routine(_, name, _) => Term::Routine(name.to_owned()),
@@ -92,6 +98,8 @@ fn claims(object: &Object) -> Vec<Claim<'_>> {
     let mut all: Vec<_> = object.numbers().into_iter().map(Claim::Number).collect();
     if let Object::Schema(schema) = object {
         all.push(Claim::Schema(&schema.name));
+        let publications = schema.publications.iter();
+        all.extend(publications.map(|found| Claim::Publication(&found.name)));
         all.extend(
             schema
                 .extensions

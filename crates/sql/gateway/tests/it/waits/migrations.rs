@@ -223,6 +223,7 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
             "ALTER SEQUENCE q SET SCHEMA s",
             "error 0A000",
         ),
+        ("CREATE PUBLICATION p", "CREATE PUBLICATION p", "error 42710"),
         twice("DROP SEQUENCE IF EXISTS q"),
         ("CREATE TABLE y (a int)", "CREATE SEQUENCE y", "error 42P07"),
         ("CREATE VIEW v AS TABLE x", "DROP TABLE x", "error 2BP01"),

@@ -98,7 +98,7 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
         let are_unmixed = publications
             .iter()
             .all(|found| ours.publications().contains(found) || theirs.publications().contains(found));
-        if !are_unmixed || !are_distinct(publications.iter().map(|found| &found.name)) {
+        if !are_unmixed {
             return None;
         }
     }

@@ -15,6 +15,8 @@ mod uses;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_sql_executor::SchemaLock;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
@@ -56,6 +58,7 @@ impl<'a> Ddl<'a> {
         if edit.roles.all().eq(before.all()) {
             return Ok(());
         }
+        self.lock_roles(statement, &dropped);
         for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
             if edit
                 .roles
@@ -85,6 +88,24 @@ impl<'a> Ddl<'a> {
         self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
         self.has_changed_database = true;
         Ok(())
+    }
+
+    /// Locks names as if they were rows of `pg_authid`, which dependents lock FOR KEY SHARE.
+    fn lock_roles(&self, statement: &RoleStatement, dropped: &[String]) {
+        use LockMode::{ForKeyShare, ForNoKeyUpdate, ForUpdate};
+        let (names, mode) = match statement {
+            RoleStatement::Create { name, .. } => (vec![name.value.clone()], ForNoKeyUpdate),
+            RoleStatement::Alter { role, .. } => (Vec::from_iter(self.role_named(role)), ForNoKeyUpdate),
+            RoleStatement::Rename { name, to } => {
+                (vec![name.value.clone(), to.value.clone()], ForNoKeyUpdate)
+            }
+            RoleStatement::Comment { name, .. } => (vec![name.value.clone()], ForKeyShare),
+            RoleStatement::Drop { .. } => (dropped.to_vec(), ForUpdate),
+            // PostgreSQL 15 locks no role for a membership.
+            RoleStatement::Membership(_) => return,
+        };
+        let locks = &self.run.transaction.locks;
+        locks.add_schema_locks(names.into_iter().map(|name| SchemaLock::Role(name, mode)));
     }
 
     /// The record of the roles, with its value. The commit fails if others change it.

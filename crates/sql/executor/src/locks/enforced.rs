@@ -105,6 +105,8 @@ pub enum SchemaLock {
     Row(Oid, String, LockMode),
     /// On a sequence with a new generation. Only READ COMMITTED takes it.
     Sequence(Oid),
+    /// On the name of a role that the statement changes. Only READ COMMITTED takes it.
+    Role(String, LockMode),
 }
 
 impl State {

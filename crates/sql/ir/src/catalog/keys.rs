@@ -19,6 +19,7 @@
 //! PREFIX 'd' 0xfffffffd 2                 the identifier that replication connections are told
 //! PREFIX 'd' 0xfffffffd 3                 a recent timestamp with its LSN
 //! PREFIX 'd' 0xfffffffe name 0 process    how many sessions a role has there, under a connection limit
+//! PREFIX 'd' 0xfffffffe 0 name            never written: locked to change a role, or to depend on it
 //! PREFIX 'd' 0xffffffff name              the settings of a role; without a name, those of all roles
 //! PREFIX 'n'                              the next number for an object
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
@@ -158,6 +159,13 @@ pub fn role_settings(role: &str) -> Bytes {
 /// The prefix of the keys under which processes count the sessions of a role.
 pub fn role_sessions(role: &str) -> Vec<u8> {
     [&within_database(u32::MAX - 1), role.as_bytes(), b"\0"].concat()
+}
+
+/// The key on which all databases lock the name of a role. It is never written.
+pub fn role_lock(role: &str) -> Bytes {
+    [&within_database(u32::MAX - 1)[..], b"\0", role.as_bytes()]
+        .concat()
+        .into()
 }
 
 /// The liveness lease of a SQL node.

@@ -7,6 +7,7 @@
 //! passes only if nobody holds them. That saves a round trip.
 
 mod objects;
+mod roles;
 mod turn;
 
 use std::cmp::Reverse;
@@ -23,6 +24,8 @@ use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::limits::MAX_TXN_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
+use self::objects::Change;
+use self::roles::RoleLocks;
 use self::turn::is_turn;
 pub(super) use self::turn::take_for_change;
 use super::Engine;
@@ -104,6 +107,7 @@ impl TransactionState {
             SchemaLock::Relation(..)
             | SchemaLock::Part(..)
             | SchemaLock::Row(..)
+            | SchemaLock::Role(..)
             | SchemaLock::Sequence(_) => None,
         });
         let changed: BTreeSet<_> = described.collect();
@@ -178,12 +182,16 @@ impl TransactionState {
         let described = noted.iter().filter_map(|lock| match lock {
             SchemaLock::Descriptor(oid, _) => Some(*oid),
             SchemaLock::Part(oid, _) | SchemaLock::Row(oid, ..) => self.with_turns(*oid).map(|_| *oid),
-            SchemaLock::Relation(..) | SchemaLock::Sequence(_) => None,
+            SchemaLock::Relation(..) | SchemaLock::Role(..) | SchemaLock::Sequence(_) => None,
         });
         let mut watched: Vec<_> = BTreeSet::from_iter(described)
             .into_iter()
             .map(|oid| KeyRange::point(Key(keys::descriptor(oid))))
             .collect();
+        let change = Change {
+            earlier: &env.catalog,
+            roles: RoleLocks::of(&noted, env, &self.catalog),
+        };
         let mut locks = self.schema_locks(noted);
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
@@ -216,7 +224,7 @@ impl TransactionState {
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
         let grant = self
-            .take_with_objects(engine, &env.catalog, locks, watched, waiting, is_concurrent)
+            .take_with_objects(engine, &change, locks, watched, waiting, is_concurrent)
             .await?;
         if let Some(grant) = grant.filter(|grant| grant.newest.0 > snapshot) {
             held.note_outdated(grant.newest.0);
@@ -249,6 +257,7 @@ impl TransactionState {
             SchemaLock::Relation(..)
             | SchemaLock::Part(..)
             | SchemaLock::Row(..)
+            | SchemaLock::Role(..)
             | SchemaLock::Descriptor(..) => None,
         });
         let shared = committed.filter(|sequence| !self.before.is_temporary_schema(sequence.schema));

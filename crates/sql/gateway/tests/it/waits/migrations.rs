@@ -224,6 +224,8 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
             "error 0A000",
         ),
         ("CREATE PUBLICATION p", "CREATE PUBLICATION p", "error 42710"),
+        ("CREATE ROLE r", "CREATE ROLE r", "error 42710"),
+        ("GRANT SELECT ON t TO r", "DROP ROLE r", "error 2BP01"),
         twice("DROP SEQUENCE IF EXISTS q"),
         ("CREATE TABLE y (a int)", "CREATE SEQUENCE y", "error 42P07"),
         ("CREATE VIEW v AS TABLE x", "DROP TABLE x", "error 2BP01"),
@@ -242,6 +244,18 @@ async fn changes_of_one_name_object_or_dependency_wait_for_each_other() {
         );
         sessions.run(&script).await;
     }
+}
+
+#[tokio::test]
+async fn a_grant_waits_for_the_removal_of_its_grantee() {
+    let script = "
+        b: CREATE ROLE leaver
+        a: BEGIN; DROP ROLE leaver
+        b: BEGIN; GRANT SELECT ON t TO leaver => waits
+        a: COMMIT
+        b resumes => error 42704
+        b: ROLLBACK";
+    read_committed(script).await;
 }
 
 #[tokio::test]

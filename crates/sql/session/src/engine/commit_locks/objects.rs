@@ -11,6 +11,7 @@ use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
 
+use super::roles::RoleLocks;
 use super::{follows_table, sequence_turn};
 use crate::engine::Engine;
 use crate::engine::catalog_merge::mentioned;
@@ -20,14 +21,21 @@ use crate::engine::transaction::TransactionState;
 /// trip for each object, and use up the room for the locks on its rows.
 const MAX_HELD: usize = 512;
 
+/// The schema change of one statement.
+pub(super) struct Change<'a> {
+    /// The catalog before it.
+    pub(super) earlier: &'a Arc<Catalog>,
+    pub(super) roles: RoleLocks<'a>,
+}
+
 impl TransactionState {
-    /// Adds the locks for its changes since `earlier`. As in PostgreSQL, schemas precede tables.
-    fn with_object_locks(&self, of_tables: Vec<Lock>, earlier: &Arc<Catalog>) -> Vec<Lock> {
+    /// Adds the locks for a change. As in PostgreSQL, schemas precede tables.
+    fn with_object_locks(&self, of_tables: Vec<Lock>, change: &Change<'_>) -> Vec<Lock> {
         let room = MAX_HELD.saturating_sub(self.scope.held.count_claimed());
         if room == 0 {
             return of_tables;
         }
-        let objects = ObjectLocks::of(earlier, &self.catalog, &mentioned);
+        let objects = ObjectLocks::of(change.earlier, &self.catalog, &mentioned);
         let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
         let mut schemas = Vec::new();
         for (oid, mode) in objects.modes.into_iter().take(room) {
@@ -50,6 +58,7 @@ impl TransactionState {
         for name in objects.names.into_iter().take(room) {
             last.push(lock_on(name, LockMode::ForUpdate));
         }
+        last.extend(change.roles.locks().take(room));
         [schemas, tables, last].concat()
     }
 
@@ -58,16 +67,17 @@ impl TransactionState {
     pub(super) async fn take_with_objects(
         &self,
         engine: &Engine,
-        earlier: &Arc<Catalog>,
+        change: &Change<'_>,
         mut locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
         is_concurrent: bool,
     ) -> SqlResult<Option<Grant>> {
-        let all = self.with_object_locks(locks.clone(), earlier);
+        let all = self.with_object_locks(locks.clone(), change);
         locks.retain(|lock| !self.scope.held.has(lock));
         let mut with_guard = watched.clone();
         with_guard.push(KeyRange::point(Key(keys::catalog_guard())));
+        with_guard.extend(change.roles.watched());
         let grant = self
             .take_with_index_ids(all, with_guard, waiting, is_concurrent)
             .await?;
@@ -81,6 +91,8 @@ impl TransactionState {
         };
         let now = engine.store.begin(begin).await?;
         let latest = engine.load_catalog(&*now, &self.before).await;
+        let seen = self.workspace.committed();
+        let has_outdated_role = change.roles.are_outdated(&seen, &*now).await;
         now.rollback().await;
         let latest = latest?;
         let is_outdated = match latest.version == self.before.version {
@@ -88,7 +100,7 @@ impl TransactionState {
             true => !locks.is_empty(),
             false => catalog::merge(&self.before, &self.catalog, &latest, &mentioned, true).is_none(),
         };
-        if is_outdated {
+        if has_outdated_role? || is_outdated {
             return Ok(grant);
         }
         // The guard may hide a write of the other keys, so the owners are asked without it.

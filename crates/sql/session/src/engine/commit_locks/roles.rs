@@ -1,0 +1,107 @@
+//! READ COMMITTED: the locks on the roles that a statement changes, or gives a new dependent.
+//! They only decide who waits. The commit still checks the record of the roles, and removals.
+
+use std::collections::BTreeSet;
+
+use meridian_sql_executor::{SchemaLock, lock_on};
+use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::error::state;
+use meridian_sql_types::roles::Record;
+use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::{Key, KeyRange, Lock, LockMode};
+
+pub(super) struct RoleLocks<'a> {
+    record: Option<&'a dyn Record>,
+    changed: Vec<(String, LockMode)>,
+    /// The committed roles that a permanent object or the database names for the first time.
+    needed: BTreeSet<&'a str>,
+}
+
+impl<'a> RoleLocks<'a> {
+    /// Those of the statement that has turned the catalog of `env` into `after`.
+    pub(super) fn of(noted: &[SchemaLock], env: &'a Env, after: &'a Catalog) -> Self {
+        let (before, roles) = (&*env.catalog, &env.context.roles);
+        let changed = noted.iter().filter_map(|lock| match lock {
+            SchemaLock::Role(name, mode) => Some((name.clone(), *mode)),
+            _ => None,
+        });
+        let mut needed = BTreeSet::new();
+        if !roles.is_unrestricted() {
+            needed.extend(after.database.roles().filter(|role| !before.database.names(role)));
+            for new in after.differing(before) {
+                if !after.is_temporary_schema(new.schema()) {
+                    let old = before.object(new.oid());
+                    let known: BTreeSet<&str> = old.into_iter().flat_map(|old| old.roles()).collect();
+                    needed.extend(new.roles().filter(|role| !known.contains(role)));
+                }
+            }
+            let committed = roles.committed().unwrap_or(roles);
+            needed.retain(|role: &&str| committed.get(role).is_some());
+        }
+        Self {
+            record: env.context.directory.0.record(),
+            changed: changed.collect(),
+            needed,
+        }
+    }
+
+    pub(super) fn locks(&self) -> impl Iterator<Item = Lock> {
+        let changed = self
+            .changed
+            .iter()
+            .map(|(role, mode)| lock_on(keys::role_lock(role), *mode));
+        let needed = self
+            .needed
+            .iter()
+            .map(|role| lock_on(keys::role_lock(role), LockMode::ForKeyShare));
+        changed.chain(needed)
+    }
+
+    /// The key that a conflicting change of these roles writes.
+    pub(super) fn watched(&self) -> Option<KeyRange> {
+        let key = match self.changed.is_empty() {
+            true => self.needed.first().map(|_| keys::applied_removal()),
+            false => self.record.map(|record| record.key()),
+        };
+        key.map(|key| KeyRange::point(Key(key)))
+    }
+
+    /// Whether the statement must run again, because `now` has one of its roles in another state
+    /// than its snapshot `seen`. Fails if a needed role has gone between the two.
+    pub(super) async fn are_outdated(
+        &self,
+        seen: &dyn Transaction,
+        now: &dyn Transaction,
+    ) -> SqlResult<bool> {
+        let Some(record) = self.record.filter(|_| self.watched().is_some()) else {
+            return Ok(false);
+        };
+        let old = seen.get(vec![record.key()], false).await?.pop().flatten();
+        let new = now.get(vec![record.key()], false).await?.pop().flatten();
+        if old == new {
+            return Ok(false);
+        }
+        let (old, new) = (record.decode(old)?, record.decode(new)?);
+        if self
+            .changed
+            .iter()
+            .any(|(role, _)| old.get(role) != new.get(role))
+        {
+            return Ok(true);
+        }
+        match self
+            .needed
+            .iter()
+            .find(|role| old.exists(role) && !new.exists(role))
+        {
+            Some(role) => {
+                let what = format!("role \"{role}\" was concurrently dropped");
+                Err(SqlError::new(state::UNDEFINED_OBJECT, what))
+            }
+            None => Ok(false),
+        }
+    }
+}

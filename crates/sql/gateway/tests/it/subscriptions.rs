@@ -303,6 +303,22 @@ async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
 }
 
 #[tokio::test]
+async fn the_second_creator_of_a_name_waits_for_the_first() {
+    let server = node_without_key().await;
+    let (first, second) = (server.connect().await, server.connect().await);
+    for client in [&first, &second] {
+        rows(client, "SET meridian.read_committed = on").await;
+    }
+    let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)";
+    rows(&first, &format!("BEGIN; {create}")).await;
+    let commit = async {
+        eventually(&first, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
+        rows(&first, "COMMIT").await;
+    };
+    assert_eq!(tokio::join!(answer(&second, create), commit).0, "error 42710");
+}
+
+#[tokio::test]
 async fn the_commit_of_a_block_wakes_the_job_that_starts_workers() {
     let cluster = FakeCluster::new();
     let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)";

@@ -1,5 +1,6 @@
 //! CREATE, ALTER and DROP SUBSCRIPTION. They write the definition in the session's transaction.
 
+use meridian_sql_executor::{Waiting, lock_on};
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::subscriptions::{Position, Subscription};
 use meridian_sql_ir::catalog::{Database, keys};
@@ -12,11 +13,13 @@ use meridian_sql_parser::ast::{
 use meridian_sql_publisher::Subscriber;
 use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_replication::subscriber::source::Source;
+use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::{Key, KeyRange, LockMode};
 
 use super::batch::target_table;
 use super::options::{self, Options};
@@ -43,8 +46,9 @@ impl EngineSession {
             return Err(SqlError::read_only(tag));
         }
         self.refresh_roles().await?;
-        let found = self.subscription_named(name).await?;
-        if found.is_none() && !matches!(action, SubscriptionAction::Create { .. }) {
+        let is_new = matches!(action, SubscriptionAction::Create { .. });
+        let found = self.lock_subscription(name, is_new).await?;
+        if found.is_none() && !is_new {
             let what = format!("subscription \"{name}\" does not exist");
             if *action != (SubscriptionAction::Drop { if_exists: true }) {
                 return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
@@ -104,6 +108,38 @@ impl EngineSession {
             keys::subscription(open.catalog.database.number, name),
         );
         load(&*txn, key).await
+    }
+
+    /// The subscription with this name. Under READ COMMITTED, a statement that can succeed first
+    /// waits for other changes of the name. `is_new`: it needs the name to be free.
+    async fn lock_subscription(&mut self, name: &str, is_new: bool) -> SqlResult<Option<Subscription>> {
+        let found = self.subscription_named(name).await?;
+        let context = self.context.clone();
+        let open = self.transaction().await?;
+        if !open.is_read_committed()
+            || found.is_some() == is_new
+            || !context.roles.is_superuser(&context.user)
+        {
+            return Ok(found);
+        }
+        let key = keys::subscription(open.catalog.database.number, name);
+        // A lock on the definition itself would hold up the jobs that write it.
+        let turn = lock_on([&key[..], b"\0"].concat().into(), LockMode::ForUpdate);
+        let watched = vec![KeyRange::point(Key(key))];
+        let shown = context.backend.show_wait(WaitEvent::Relation);
+        let grant = open
+            .scope
+            .held
+            .take(vec![turn], watched, Waiting::of(&context))
+            .await?;
+        drop(shown);
+        let newest = grant.map_or(0, |grant| grant.newest.0);
+        if open.locking_snapshot().is_none_or(|snapshot| newest <= snapshot) {
+            return Ok(found);
+        }
+        open.scope.held.note_outdated(newest);
+        Box::pin(self.refresh()).await?;
+        self.subscription_named(name).await
     }
 
     /// Replaces a definition. `audited`: the line for the audit log.

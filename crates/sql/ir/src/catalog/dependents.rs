@@ -59,6 +59,14 @@ impl Catalog {
         objects.filter_map(|object| object.as_table())
     }
 
+    /// False only if no definition of `dependent` has the name of `object`.
+    pub(super) fn may_name(&self, dependent: &Object, object: &Object) -> bool {
+        self.mentions(object).is_none_or(|mentions| {
+            let mut texts = dependent.definitions().into_iter();
+            texts.any(|text| words(text).any(|found| mentions.contains(&word(found))))
+        })
+    }
+
     /// For a cast, the objects that define its types. Whatever uses it has values of them.
     fn converted_types(&self, object: &Object) -> Vec<Oid> {
         let cast = object.as_routine().filter(|found| found.as_cast().is_some());

@@ -501,6 +501,45 @@ async fn a_rename_passes_grants_on_the_objects_that_use_the_name() {
 }
 
 #[tokio::test]
+async fn a_rename_passes_new_uses_by_oid() {
+    let setup = "CREATE TYPE s.e AS ENUM ('a'); CREATE DOMAIN s.d AS int; CREATE TABLE s.y (a int); \
+        CREATE FUNCTION s.f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'";
+    let has_type = "(SELECT pg_typeof(v) = 's.r'::regtype FROM s.x)";
+    let cases = [
+        (
+            "ALTER TYPE s.e RENAME TO r",
+            "CREATE TABLE s.x (id serial, v s.e); INSERT INTO s.x (v) VALUES ('a')",
+            has_type,
+        ),
+        (
+            "CREATE TABLE s.x (v s.d); INSERT INTO s.x VALUES (1)",
+            "ALTER DOMAIN s.d RENAME TO r",
+            has_type,
+        ),
+        (
+            "ALTER FUNCTION s.f RENAME TO h",
+            "CREATE TRIGGER g BEFORE INSERT ON s.y FOR EACH ROW EXECUTE FUNCTION s.f()",
+            "EXISTS (SELECT FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE proname = 'h')",
+        ),
+    ];
+    pass_each_other(setup, &cases).await;
+}
+
+#[tokio::test]
+async fn a_new_view_never_keeps_the_old_name_of_a_function() {
+    let script = "
+        a: CREATE FUNCTION f() RETURNS int RETURN 1
+        a: BEGIN; ALTER FUNCTION f RENAME TO g
+        b: CREATE VIEW v AS SELECT f()
+        a: COMMIT
+        b: TABLE v => 1
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE VIEW w AS SELECT g()
+        b: ALTER FUNCTION g RENAME TO h
+        a: COMMIT => error 40001";
+    read_committed(script).await;
+}
+
+#[tokio::test]
 async fn changes_without_a_common_catalog_row_do_not_wait() {
     let script = "
         a: CREATE VIEW v AS TABLE t; CREATE TYPE pair AS (a int)

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 
-use super::needs::needs;
+use super::needs::{is_type_or_routine, needs};
 use super::{Claim, Mentioned, Side};
 use crate::catalog::{Catalog, Object, PG_CATALOG, keys};
 
 /// What a statement locks besides the tables and views that it changes.
 #[derive(Default)]
 pub struct ObjectLocks {
-    /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, EXCLUSIVE on what it renames,
-    /// and ACCESS EXCLUSIVE on what it drops. Stored definitions name their dependencies.
+    /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, and ACCESS EXCLUSIVE on what
+    /// it drops. EXCLUSIVE on a schema or sequence that it renames, because definitions name those.
     pub modes: BTreeMap<Oid, LockMode>,
     /// The keys of the names that it takes.
     pub names: BTreeSet<Bytes>,
@@ -75,6 +75,8 @@ fn mode_of_change(old: &Object, after: &Catalog) -> Option<LockMode> {
     let generation = |object: &Object| object.as_sequence().map(|sequence| sequence.generation);
     match after.object(old.oid()).map(Arc::as_ref) {
         None => Some(LockMode::AccessExclusive),
+        // A new dependent that waited for a rename would no longer find the name.
+        Some(new) if is_type_or_routine(new) => Some(LockMode::AccessShare),
         Some(new) if (old.name(), old.schema()) != (new.name(), new.schema()) => Some(LockMode::Exclusive),
         // A new generation waits for the sequence's users first, who may drop it meanwhile.
         Some(new) if generation(old) != generation(new) => None,

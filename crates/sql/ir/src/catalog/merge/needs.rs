@@ -36,6 +36,11 @@ fn type_objects(catalog: &Catalog, object: &Object) -> Vec<Oid> {
     nested.filter_map(|ty| catalog.type_holder(ty)).collect()
 }
 
+/// Columns, signatures and triggers hold these by OID, so only SQL text depends on their names.
+pub(super) fn is_type_or_routine(object: &Object) -> bool {
+    matches!(object, Object::Enum(_) | Object::Type(_) | Object::Routine(_))
+}
+
 /// Whether `dependent`, which was defined with the object `needed` of the catalog `assumed`, is
 /// just as valid with that of `actual`.
 pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, actual: &Catalog) -> bool {
@@ -44,8 +49,9 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
     };
     // The sequence of a column has the owner of its table.
     let follows_owner = dependent.as_sequence().is_some() && old.as_table().is_some();
-    if old.name() != new.name() || old.schema() != new.schema() || follows_owner && old.owner() != new.owner()
-    {
+    let has_stale_name = (old.name(), old.schema()) != (new.name(), new.schema())
+        && (!is_type_or_routine(old) || assumed.may_name(dependent, old));
+    if has_stale_name || follows_owner && old.owner() != new.owner() {
         return false;
     }
     // Values hold their fields by position, so even a further one matters.

@@ -174,7 +174,7 @@ impl<'a> Ddl<'a> {
         Box::pin(ddl.follow_types()).await?;
         // A definition that cannot be bound is passed over, but not because of an interrupt.
         interrupt::check()?;
-        ddl.store(ddl.may_spare_writers(tree)).await?;
+        ddl.store(Some(tree)).await?;
         ddl.note_locks(tree, named?);
         Ok(Done {
             has_changed: ddl.has_changed_database || ddl.has_stored,
@@ -245,9 +245,9 @@ impl<'a> Ddl<'a> {
         }
     }
 
-    /// Stores the changed descriptors. `may_spare_writers`: a table keeps its version, which its
-    /// writers check, if they have nothing to do in another way.
-    async fn store(&mut self, may_spare_writers: bool) -> SqlResult<()> {
+    /// Stores the changed descriptors. A table keeps its version, which its writers check, if the
+    /// `finished` statement spares them.
+    async fn store(&mut self, finished: Option<&ast::Ddl>) -> SqlResult<()> {
         if self.changed.is_empty() {
             return Ok(());
         }
@@ -268,7 +268,7 @@ impl<'a> Ddl<'a> {
                 (oid == PUBLIC).then(|| Arc::new(Object::Schema(tombstone)))
             });
             match object.as_deref() {
-                Some(object) if may_spare_writers && self.is_written_as_before(oid) => {
+                Some(object) if finished.is_some_and(|statement| self.spares_writers(statement, oid)) => {
                     let descriptor = catalog::encode_descriptor(object)?;
                     self.run.txn.put(keys::descriptor(oid), descriptor).await?;
                 }

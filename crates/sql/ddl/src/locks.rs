@@ -51,8 +51,11 @@ impl Ddl<'_> {
             }
         }
         for table in self.before.differing_tables(&self.catalog) {
-            if !(self.may_spare_writers(statement) && self.is_written_as_before(table.oid)) {
+            if !self.spares_writers(statement, table.oid) {
                 need((table.oid, for_version));
+            } else if matches!(statement, ast::Ddl::Routine(_)) {
+                // A rewritten default merges only with labels, such as privileges.
+                need((table.oid, ShareUpdateExclusive));
             }
             let own = table.foreign_keys.iter().map(|key| (table, key));
             for (child, key) in own.chain(self.before.references_to(table.oid)) {
@@ -119,22 +122,25 @@ impl Ddl<'_> {
         }
     }
 
-    /// Whether a statement may leave the version of a table as it is. Others may store an unchanged
-    /// descriptor in order to stop its writers, as ALTER DOMAIN does.
-    pub(super) fn may_spare_writers(&self, statement: &ast::Ddl) -> bool {
-        match statement {
+    /// Whether this is a table whose writers can ignore the statement, so that its version stays.
+    /// Some statements store an unchanged descriptor in order to stop them, as ALTER DOMAIN does.
+    pub(super) fn spares_writers(&self, statement: &ast::Ddl, oid: Oid) -> bool {
+        let Some((old, new)) = self.before.table(oid).zip(self.catalog.table(oid)) else {
+            return false;
+        };
+        let may_spare = match statement {
             _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
+            // A writer on a node of 0.1.25 takes any other rewritten text for a new rule or type.
+            ast::Ddl::Routine(ast::RoutineStatement::Relocate { .. }) => {
+                return old.is_written_like_but_for_defaults(new)
+                    && self.before.has_same_types(&self.catalog, old);
+            }
             ast::Ddl::AlterTable(alter) => alter.actions.iter().all(|action| mode_of_action(action) < Share),
             ast::Ddl::AlterObject(alter) => matches!(alter.kind, ObjectKind::Index | ObjectKind::Table),
             ast::Ddl::Comment(_) | ast::Ddl::Grant(_) | ast::Ddl::Policy(_) => true,
             _ => false,
-        }
-    }
-
-    /// Whether this is a table whose writers can ignore what the statement has changed in it.
-    pub(super) fn is_written_as_before(&self, oid: Oid) -> bool {
-        let versions = self.before.table(oid).zip(self.catalog.table(oid));
-        versions.is_some_and(|(old, new)| old.is_written_like(new))
+        };
+        may_spare && old.is_written_like(new)
     }
 
     /// The mode for both tables of a foreign key that was dropped, retyped or validated.

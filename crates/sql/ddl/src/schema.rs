@@ -34,7 +34,7 @@ impl Ddl<'_> {
         let elements = ordered_elements(elements, name)?;
         let oid = self.oid().await?;
         self.put(Object::Schema(Schema::new(oid, name.to_owned(), owner.clone())));
-        self.store(false).await?;
+        self.store(None).await?;
         self.create_elements(oid, owner, &elements).await
     }
 
@@ -58,7 +58,7 @@ impl Ddl<'_> {
                 )
             };
             Box::pin(nested.statement(element)).await?;
-            nested.store(false).await?;
+            nested.store(None).await?;
             self.taken = nested.taken;
             self.catalog = nested.catalog;
             self.notices.extend(nested.notices);

@@ -67,7 +67,7 @@ impl Ddl<'_> {
     /// Fires the triggers of tables, which see the statement's changes so far.
     async fn fire_truncate(&mut self, tables: &[Oid], timing: Timing) -> SqlResult<()> {
         for table in tables {
-            self.store(false).await?;
+            self.store(None).await?;
             Box::pin(self.run.fire_truncate(*table, timing, &self.env())).await?;
         }
         Ok(())

@@ -51,6 +51,15 @@ impl Table {
         self.for_writers() == other.for_writers()
     }
 
+    /// The same, apart from the defaults of columns.
+    pub fn is_written_like_but_for_defaults(&self, other: &Self) -> bool {
+        let [mut ours, mut theirs] = [self, other].map(Self::for_writers);
+        for column in ours.columns.iter_mut().chain(&mut theirs.columns) {
+            column.default = None;
+        }
+        ours == theirs
+    }
+
     /// The descriptor without privileges, comments, hints, and the validity of constraints.
     fn for_writers(&self) -> Self {
         let mut table = self.clone();

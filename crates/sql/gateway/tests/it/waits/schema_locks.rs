@@ -540,6 +540,14 @@ async fn a_new_view_never_keeps_the_old_name_of_a_function() {
 }
 
 #[tokio::test]
+async fn the_rename_of_a_function_in_a_default_passes_writers() {
+    let setup = "CREATE FUNCTION s.f() RETURNS int RETURN 1; CREATE TABLE s.x (a int DEFAULT s.f())";
+    let (rename, insert) = ("ALTER FUNCTION s.f RENAME TO h", "INSERT INTO s.x DEFAULT VALUES");
+    let has_both = "(SELECT a FROM s.x) = s.h()";
+    pass_each_other(setup, &[(rename, insert, has_both), (insert, rename, has_both)]).await;
+}
+
+#[tokio::test]
 async fn changes_without_a_common_catalog_row_do_not_wait() {
     let script = "
         a: CREATE VIEW v AS TABLE t; CREATE TYPE pair AS (a int)

@@ -571,6 +571,16 @@ async fn a_table_moves_beside_a_comment_on_its_index() {
 }
 
 #[tokio::test]
+async fn the_name_and_the_options_of_a_sequence_pass_each_other() {
+    let case = (
+        "ALTER SEQUENCE s.q RESTART 7 INCREMENT 10",
+        "ALTER SEQUENCE s.q RENAME TO r",
+        "nextval('s.r') + nextval('s.r') = 24",
+    );
+    pass_each_other("CREATE SEQUENCE s.q", &[case]).await;
+}
+
+#[tokio::test]
 async fn different_publications_pass_each_other() {
     let setup = "DROP PUBLICATION IF EXISTS p, q; CREATE TABLE s.x (a int); CREATE TABLE s.y (a int)";
     let case = (

@@ -88,6 +88,7 @@ fn name_key(claim: &Claim<'_>) -> Option<Bytes> {
     Some(match claim {
         Claim::Schema(name) => keys::object_name(b's', name, &[]),
         Claim::Extension(name) => keys::object_name(b'e', name, &[]),
+        Claim::Publication(name) => keys::object_name(b'p', name, &[]),
         Claim::Name(schema, name) => keys::object_name(b'n', name, &[*schema]),
         Claim::Routine(schema, name, inputs) => keys::object_name(
             b'r',

@@ -571,7 +571,17 @@ fn only_changes_of_different_publications_are_combined() {
     .map(holding);
     let both = holding(vec![named(1, "p"), named(2, "q")]);
     assert_eq!(combine(&none, &first, &second), Some(both));
-    assert_eq!(combine(&none, &first, &namesake), None);
+    let merges_with_first = |other: &Object| {
+        let base = Catalog::new(7, [none.clone()]);
+        let [ours, theirs] = [&first, other].map(|holder| {
+            let mut catalog = base.clone();
+            catalog.insert(holder.clone());
+            Arc::new(catalog)
+        });
+        merge(&base, &ours, &theirs, &|_, _| Vec::new(), true).is_some()
+    };
+    assert!(merges_with_first(&second));
+    assert!(!merges_with_first(&namesake));
     let mut extended = named(1, "p");
     extended.members.push((PARENT, Oid(3)));
     assert_eq!(

@@ -44,8 +44,11 @@ impl ClusterVersion {
     pub const CATALOG_GUARD: Self = Self(11);
     /// SQL nodes leave markers of strong table locks, and expect PostgreSQL's weaker lock modes.
     pub const WEAK_LOCKS: Self = Self(12);
+    /// A locker can await holders without queueing, and SQL's writers commit beside renames and
+    /// changes of publications.
+    pub const ONLINE_CHANGES: Self = Self(13);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::WEAK_LOCKS;
+    pub const SUPPORTED: Self = Self::ONLINE_CHANGES;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

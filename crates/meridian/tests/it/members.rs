@@ -54,7 +54,7 @@ impl Machine {
     /// With a file that has to list the whole cluster.
     fn of_version_7(names: &[&str]) -> Self {
         let machine = Self::created(names);
-        machine.write(&machine.text().replace("version = 12", "version = 7"));
+        machine.write(&machine.text().replace("version = 13", "version = 7"));
         machine
     }
 
@@ -298,7 +298,7 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     drop((a, b));
     let raised = machine.text();
     assert!(
-        raised.contains("version = 12") && raised.contains(r#"voters = ["a"]"#),
+        raised.contains("version = 13") && raised.contains(r#"voters = ["a"]"#),
         "{raised}"
     );
 
@@ -311,13 +311,13 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
     drop(a);
 
     // This program is the older one for the next version.
-    machine.write(&raised.replace("version = 12", "version = 999"));
+    machine.write(&raised.replace("version = 13", "version = 999"));
     let said = machine.run(&["serve", "--node", "b"]).unwrap_err();
     assert!(said.contains("use a newer program"), "{said}");
     machine.write(&raised);
     fs::write(
         machine.path("a/CLUSTER_ID"),
-        mark.replace("version 12", "version 999"),
+        mark.replace("version 13", "version 999"),
     )
     .unwrap();
     let said = machine.run(&["serve", "--node", "a"]).unwrap_err();
@@ -327,7 +327,7 @@ async fn the_operator_raises_the_version_of_an_older_cluster() {
 #[tokio::test]
 async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     let machine = Machine::created(&["a"]);
-    let older = machine.text().replace("version = 12", "version = 2");
+    let older = machine.text().replace("version = 13", "version = 2");
     machine.write(&older);
     let id = meridian::config::File::parse(&older).unwrap().cluster.id.unwrap();
     let (_, version) = include_str!("../../fixtures/2.CLUSTER_ID")
@@ -341,7 +341,7 @@ async fn a_cluster_of_version_2_keeps_it_until_the_operator_raises_it() {
     assert_eq!(client.cluster_status().await.unwrap().nodes[0].cluster_version, 2);
     assert_eq!(machine.text(), older);
     assert_eq!(client.raise_cluster_version().await.unwrap(), 12);
-    assert!(machine.text().contains("version = 12"));
+    assert!(machine.text().contains("version = 13"));
 }
 
 #[tokio::test]

@@ -54,6 +54,8 @@ pub enum Feature {
     CatalogGuard,
     /// Every table lock leaves a marker of its mode, so compatible holders need not conflict.
     WeakLocks,
+    /// Renames, changes of publications and concurrent index builds do not lock writers out.
+    OnlineChanges,
 }
 
 impl Feature {
@@ -80,6 +82,7 @@ impl Feature {
             Self::NodeLiveness => ClusterVersion::NODE_LIVENESS,
             Self::CatalogGuard => ClusterVersion::CATALOG_GUARD,
             Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
+            Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
         }
     }
 

@@ -6,6 +6,8 @@ use meridian_types::{Lsn, NodeName, Position, StreamId};
 
 /// A lagging feed has so many rounds to catch up before the replica tries another checkpoint.
 const LAGGING_ROUNDS: usize = 8;
+/// The pause between such checkpoints doubles up to so many rounds.
+const MAX_LAGGING_ROUNDS: usize = 64;
 
 /// The last entry of each stream in a checkpoint. Empty without one.
 pub(super) type Positions = BTreeMap<StreamId, Position>;
@@ -34,7 +36,7 @@ pub(super) struct Standing {
     /// trim without counting this replica.
     caught_up_at: Option<BTreeMap<StreamId, Lsn>>,
     is_recoverable: bool,
-    /// The rounds with a lagging feed since the last checkpoint that they caused.
+    /// The rounds with a lagging feed since the replica was last recoverable.
     lagging_rounds: usize,
 }
 
@@ -90,6 +92,9 @@ impl Standing {
         let is_recent = is_elastic && self.holds_start(&self.reported) == Some(true);
         self.is_recoverable =
             self.overtaken_by.is_empty() && (self.is_recoverable || is_confirmed || is_recent);
+        if self.is_recoverable {
+            self.lagging_rounds = 0;
+        }
         self.is_recoverable
     }
 
@@ -116,8 +121,12 @@ impl Standing {
         if !self.has_lagging_feed() {
             return false;
         }
-        self.lagging_rounds = (self.lagging_rounds + 1) % LAGGING_ROUNDS;
-        self.lagging_rounds == 0
+        self.lagging_rounds += 1;
+        let period = self
+            .lagging_rounds
+            .next_power_of_two()
+            .clamp(LAGGING_ROUNDS, MAX_LAGGING_ROUNDS);
+        self.lagging_rounds.is_multiple_of(period)
     }
 
     /// The round has found the range map current. Returns whether there is news to report.
@@ -188,19 +197,22 @@ mod tests {
     }
 
     #[test]
-    fn a_lagging_feed_asks_for_checkpoints_until_one_is_continued() {
+    fn a_lagging_feed_asks_for_ever_fewer_checkpoints_until_one_is_continued() {
         let requests = |standing: &mut Standing| {
-            (0..2 * LAGGING_ROUNDS)
+            (1..200)
                 .filter(|_| standing.count_lagging_round())
-                .count()
+                .collect::<Vec<_>>()
         };
         let mut standing = Standing::default();
         standing.note_caught_up(|| [(StreamId(1), Lsn(900))].into());
-        report(&mut standing, 900);
-        standing.note_verdict(&"c".into(), Verdict::Overtaken);
-        assert_eq!(requests(&mut standing), 2);
-        report(&mut standing, 901);
-        assert_eq!(requests(&mut standing), 0);
+        for lsn in [900, 910] {
+            report(&mut standing, lsn);
+            standing.note_verdict(&"c".into(), Verdict::Overtaken);
+            assert_eq!(requests(&mut standing), [8, 16, 32, 64, 128, 192]);
+            report(&mut standing, lsn + 1);
+            assert!(standing.judge(&journals(), true));
+            assert!(requests(&mut standing).is_empty());
+        }
     }
 
     #[test]

@@ -349,6 +349,8 @@ async fn changes_of_ranges_are_complete_when_their_commands_return() {
     }
     let run = run_at(&address, &["-e", "pin 1"], b"").await;
     assert!(run.stderr.contains("there is no range r1"), "{run:?}");
+    let run = run_at(&address, &["-e", "pin 0"], b"").await;
+    assert!(run.stderr.contains("r0 holds the range map"), "{run:?}");
 }
 
 #[tokio::test]

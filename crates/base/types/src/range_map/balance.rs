@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::changes::refused;
+use super::changes::{refused, unknown_range};
 use super::{ChangeRefused, RangeMap, Reshape};
 use crate::mutation::{Rule, is_broken};
 use crate::{Key, NodeName, RangeId, Timestamp};
@@ -38,7 +38,7 @@ impl RangeMap {
     /// Keeps automatic changes away from a range, or allows them again.
     pub fn with_pin(&self, range: RangeId, is_pinned: bool) -> Result<Self, ChangeRefused> {
         if self.entries.iter().all(|entry| entry.id != range) {
-            return refused(format!("there is no range {range}"));
+            return unknown_range(range);
         }
         let mut next = self.next();
         let has_changed = match is_pinned {

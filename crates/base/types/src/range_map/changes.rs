@@ -99,6 +99,14 @@ pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, ChangeRefused> {
     Err(ChangeRefused(why.into()))
 }
 
+pub(super) fn unknown_range<T>(range: RangeId) -> Result<T, ChangeRefused> {
+    match range {
+        // The status lists the meta stream under this number.
+        RangeId(0) => refused("r0 holds the range map and no keys, so it cannot be moved or pinned"),
+        _ => refused(format!("there is no range {range}")),
+    }
+}
+
 impl RangeMap {
     /// Makes the node the preferred owner of the range, and pins it there. The present owner then
     /// hands the range over.
@@ -108,7 +116,7 @@ impl RangeMap {
         }
         let mut next = self.next();
         let Some(entry) = next.entries.iter_mut().find(|entry| entry.id == range) else {
-            return refused(format!("there is no range {range}"));
+            return unknown_range(range);
         };
         let Some(index) = entry.candidates.iter().position(|name| name == to) else {
             return refused(format!("{to} is not an adjudicator that may own range {range}"));

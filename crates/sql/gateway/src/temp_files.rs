@@ -1,6 +1,7 @@
 //! The files that statements spill to. They are anonymous, so the operating system removes them
 //! when they are closed, also after a crash.
 
+use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -47,7 +48,38 @@ struct Unnamed(Arc<Opening>);
 /// A file that is opened lazily.
 struct Opening {
     directory: PathBuf,
-    file: Mutex<Option<File>>,
+    file: Mutex<Option<CheckedFile>>,
+}
+
+/// A file that returns a block as it was written, or fails. Its blocks may become committed rows.
+struct CheckedFile {
+    file: File,
+    /// By the offsets of the blocks. They stay in memory, so that a lost write is found too.
+    checksums: BTreeMap<u64, u32>,
+}
+
+impl CheckedFile {
+    fn create(directory: &Path) -> io::Result<Self> {
+        Ok(Self {
+            file: open(directory)?,
+            checksums: BTreeMap::new(),
+        })
+    }
+
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.checksums.insert(offset, crc32c::crc32c(bytes));
+        self.file.write_all_at(bytes, offset)
+    }
+
+    fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        let mut bytes = vec![0; len];
+        self.file.read_exact_at(&mut bytes, offset)?;
+        if self.checksums.get(&offset) != Some(&crc32c::crc32c(&bytes)) {
+            tracing::error!(offset, len, "a temporary file of SQL is damaged");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a block is damaged"));
+        }
+        Ok(bytes.into())
+    }
 }
 
 fn open(directory: &Path) -> io::Result<File> {
@@ -59,12 +91,12 @@ fn open(directory: &Path) -> io::Result<File> {
 impl Unnamed {
     fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut CheckedFile) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, io::Result<T>> {
         let opening = self.0.clone();
         let work = move || match &mut *opening.file.lock() {
             Some(file) => work(file),
-            closed => work(closed.insert(open(&opening.directory)?)),
+            closed => work(closed.insert(CheckedFile::create(&opening.directory)?)),
         };
         Box::pin(async move { spawn_blocking(work).await? })
     }
@@ -77,15 +109,12 @@ impl TempFile for Unnamed {
             if let Some(space) = Space::of(&opening.directory) {
                 space.check_spare(bytes.len() as u64)?;
             }
-            file.write_all_at(&bytes, offset)
+            file.write(offset, &bytes)
         })
     }
 
     fn read(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
-        self.blocking(move |file| {
-            let mut bytes = vec![0; len];
-            file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())
-        })
+        self.blocking(move |file| file.read(offset, len))
     }
 }
 
@@ -112,5 +141,18 @@ mod tests {
         assert_eq!(file.read(100, 5).await.unwrap(), "later");
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
         assert!(space(directory.path().join("missing"), None).is_err());
+    }
+
+    #[test]
+    fn a_damaged_or_outdated_block_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut checked = CheckedFile::create(directory.path()).unwrap();
+        checked.write(0, b"first").unwrap();
+        checked.write(0, b"later").unwrap();
+        assert_eq!(checked.read(0, 5).unwrap(), "later");
+        for stored in [b"lager", b"first"] {
+            checked.file.write_all_at(stored, 0).unwrap();
+            assert_eq!(checked.read(0, 5).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        }
     }
 }

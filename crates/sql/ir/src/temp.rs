@@ -165,9 +165,13 @@ pub fn file_error(error: io::Error) -> SqlError {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => state::DISK_FULL,
         _ => state::IO_ERROR,
     };
-    SqlError::new(code, format!("could not use a temporary file: {error}")).hint(
-        "Raise work_mem, or see that the server's directory for temporary files is writable and has room.",
-    )
+    let hint = match error.kind() {
+        io::ErrorKind::InvalidData => "Run the transaction again, and check the server's disk.",
+        _ => {
+            "Raise work_mem, or see that the server's directory for temporary files is writable and has room."
+        }
+    };
+    SqlError::new(code, format!("could not use a temporary file: {error}")).hint(hint)
 }
 
 struct MemoryFiles;

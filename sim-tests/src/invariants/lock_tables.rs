@@ -68,9 +68,10 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Whether these locks exclude each other.
+/// Whether the first lock holds up the other.
 pub(super) fn conflict(one: &Claim, other: &Claim) -> bool {
     one.locker.session != other.locker.session
+        && !one.locker.is_bystander()
         && one.lock.key == other.lock.key
         && one.lock.mode.conflicts_with(other.lock.mode)
 }

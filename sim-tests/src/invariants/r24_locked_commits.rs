@@ -4,11 +4,11 @@
 //! - If its mode excludes writes, the transaction does not write its key. Exempt are a session that
 //!   holds the key in a mode that permits writes, and additions concurrent with locks for
 //!   additions or with ROW SHARE, which FOR KEY SHARE takes: an addition changes no key. The mirror
-//!   of a lock (R36) holds up no write.
+//!   of a lock (R36) holds up no write. On a key of SQL, SHARE UPDATE EXCLUSIVE permits writes too.
 //! - If its mode excludes checks, the transaction does not check exactly its key. Exempt is a
 //!   session that holds the key in a mode that excludes writes.
 
-use meridian_types::{KeyRange, Lock, LockMode};
+use meridian_types::{KeyRange, Lock, LockMode, is_table_key};
 
 use super::lock_tables::{Entry, Table, replay};
 use super::{Log, Violation};
@@ -43,7 +43,8 @@ fn forbids(held: &Entry<'_>, passed: &Passed, table: &Table<'_>) -> bool {
     let writes = passed.written.contains(key) || passed.deleted.iter().any(|keys| keys.contains(&key.0));
     let adds = passed.added.contains(key) || holds(|own| own == LockMode::ForAddition);
     let admits_additions = matches!(mode, LockMode::ForAddition | LockMode::RowShare);
-    let may_write = holds(LockMode::permits_writes) || (admits_additions && adds);
+    let is_online = is_table_key(&key.0) && holds(|own| own == LockMode::ShareUpdateExclusive);
+    let may_write = holds(LockMode::permits_writes) || is_online || (admits_additions && adds);
     let checks = passed.checked.contains(&KeyRange::point(key.clone()));
     (mode.excludes_writes() && writes && !may_write && !held.is_mirror)
         || (mode.excludes_checks() && checks && !holds(LockMode::excludes_writes))

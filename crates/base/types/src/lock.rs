@@ -113,6 +113,22 @@ impl LockerId {
     /// A SQL engine names this scope in a *cautious* commit, which stands in for locks on the keys
     /// that it writes: every mode of another session holds it up (R24).
     pub const CAUTIOUS_SCOPE: u64 = u64::from_be_bytes(*b"cautious");
+
+    const BYSTANDER_SCOPES: u64 = u64::from_be_bytes(*b"waits\0\0\0");
+    const BYSTANDER_NUMBERS: u64 = 0xff_ffff;
+
+    /// A *bystander* takes no lock and holds up nobody. Its request is done when the firm locks
+    /// that conflicted with it on arrival have ended (R23c). It needs cluster version 13, and a new
+    /// `number` for each wait.
+    pub fn bystander(session: u64, number: u64) -> Self {
+        let scope = Self::BYSTANDER_SCOPES | (number & Self::BYSTANDER_NUMBERS);
+        Self { session, scope }
+    }
+
+    /// Whether it is a [bystander](Self::bystander).
+    pub fn is_bystander(self) -> bool {
+        self.scope & !Self::BYSTANDER_NUMBERS == Self::BYSTANDER_SCOPES
+    }
 }
 
 /// A lock on one key.

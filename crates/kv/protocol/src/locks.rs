@@ -11,6 +11,9 @@
 //! A lock on a key before the range is a mirror of one that the key's owner has granted (R36). It
 //! waits for nothing, and only holds up checks.
 //!
+//! A [bystander](LockerId::bystander) waits only for the holders that came before it (R23c). Its
+//! grant is noted so that its repeated request is done, but it never joins the holders of the key.
+//!
 //! The table has no clock: call [`LockTable::advance`] before anything else in a step.
 
 mod commits;
@@ -127,9 +130,9 @@ struct Locker {
 
 /// The locks of one range. Times count from any fixed moment.
 ///
-/// Invariants: `holders` and `lockers` name the same locks, and `queues`, `waits` and `lockers` the
-/// same waits. No entry of a map is empty. Between calls, `changed` is empty and no wait can be
-/// granted.
+/// Invariants: `holders` and `lockers` name the same locks, except for those of bystanders, and
+/// `queues`, `waits` and `lockers` the same waits. No entry of a map is empty. Between calls,
+/// `changed` is empty and no wait can be granted.
 #[derive(Debug, Default)]
 pub struct LockTable {
     holders: BTreeMap<Key, Holders>,
@@ -217,7 +220,7 @@ impl LockTable {
             is_patient: true,
             is_firm: request.is_firm,
             since: self.now,
-            goes_ahead: false,
+            goes_ahead: locker.is_bystander(),
         };
         let mut step = LockStep::Done(Grant::default());
         match request.action {
@@ -230,7 +233,7 @@ impl LockTable {
                 step = LockStep::Done(self.take_free(requester, locks, wanted, newer));
             }
             LockAction::Take(wait) => {
-                requester.is_patient = wait == LockWait::Patiently;
+                requester.is_patient = wait == LockWait::Patiently || locker.is_bystander();
                 let chunk_len = if wait == LockWait::Together {
                     locks.len().max(1)
                 } else {
@@ -380,7 +383,7 @@ impl LockTable {
 fn obstructs(other: LockerId, locker: LockerId) -> bool {
     match turns::is_turn(other) {
         true => turns::is_turn(locker) && other != locker,
-        false => other.session != locker.session,
+        false => other.session != locker.session && !other.is_bystander(),
     }
 }
 

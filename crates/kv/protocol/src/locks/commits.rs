@@ -2,7 +2,7 @@
 //!
 //! | the commit | is held up by | unless its own session holds the key |
 //! |---|---|---|
-//! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass `ROW SHARE` and the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update |
+//! | writes or deletes a key | every mode but `ACCESS SHARE` and `FOR KEY SHARE`; additions pass `ROW SHARE` and the mode that they share | in a mode from `SHARE` to `ACCESS EXCLUSIVE`, or for update; a key of SQL also in `SHARE UPDATE EXCLUSIVE` |
 //! | checks a single key, as every writer of a table does | the modes from `SHARE` to `ACCESS EXCLUSIVE` | in a mode that holds up writes |
 //! | is [cautious](LockerId::CAUTIOUS_SCOPE), and writes a key | every mode, and a grace period | |
 
@@ -76,7 +76,11 @@ impl LockTable {
                 mode.excludes_writes()
                     && !(adds && matches!(mode, LockMode::ForAddition | LockMode::RowShare))
             };
-            if !self.has_mode(commit, key, LockMode::permits_writes) && self.meets(commit, key, excludes) {
+            // An online change writes the version of a table beside its writers.
+            let permits = |mode: LockMode| {
+                mode.permits_writes() || mode == LockMode::ShareUpdateExclusive && is_table_key(&key.0)
+            };
+            if !self.has_mode(commit, key, permits) && self.meets(commit, key, excludes) {
                 locked.get_or_insert(key);
             }
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_types::{Lock, LockerId};
 
 use super::queues::Requester;
-use super::{LockTable, Locker, WaitId, obstructs};
+use super::{LockTable, Locker, WaitId};
 
 /// For a session with up to so many locks, it is cheaper to see first whether any is waited for.
 const FEW_LOCKS: usize = 64;
@@ -33,10 +33,11 @@ impl LockTable {
             return Some(cycle.iter().map(|edge| edge.from).collect());
         }
         loop {
+            // As in PostgreSQL, the edge that is farthest from the newest wait gives way.
             let edge = self
                 .find_cycle(id, true)?
                 .into_iter()
-                .find(|edge| edge.is_in_queue)?;
+                .rfind(|edge| edge.is_in_queue)?;
             self.waits.get_mut(&edge.wait)?.requester.goes_ahead = true;
             self.note_keys_of(edge.wait);
         }
@@ -79,11 +80,14 @@ impl LockTable {
                 } else {
                     begin
                 };
-                // The first wait skips the origin's own locks, which later ones must find.
-                if id != first {
+                // The first wait skips the origin's own locks, which later ones must find. So does
+                // a bystander with the newer holders.
+                if id != first && !requester.locker.is_bystander() {
                     followed.insert(kind, end);
                 }
-                let holders = before.is_none().then(|| self.lasting_holders(requester, lock));
+                let holders = before
+                    .is_none()
+                    .then(|| self.lasting_holders(id, requester, lock));
                 let waiters = self.waiters_between(begin, end, requester.locker, lock);
                 let waiters = waiters.filter(|other| requester.is_patient || other.requester.is_firm);
                 let holders = holders.into_iter().flatten().map(|session| (session, false));
@@ -112,11 +116,11 @@ impl LockTable {
     }
 
     /// The sessions whose locks conflict with this one, and will not yield to the requester.
-    fn lasting_holders(&self, requester: Requester, lock: &Lock) -> impl Iterator<Item = u64> {
+    fn lasting_holders(&self, id: WaitId, requester: Requester, lock: &Lock) -> impl Iterator<Item = u64> {
         let holders = self.holders.get(&lock.key).into_iter();
         holders
             .flat_map(|holders| holders.of(|mode| mode.conflicts_with(lock.mode)))
-            .filter(move |(_, hold)| obstructs(hold.locker, requester.locker))
+            .filter(move |(_, hold)| hold.blocks(id, requester.locker))
             .filter(move |(_, hold)| requester.is_patient || hold.is_firm)
             .map(|(_, hold)| hold.locker.session)
     }

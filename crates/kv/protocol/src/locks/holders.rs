@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_types::{Key, LOCK_YIELDS_AFTER, Lock, LockMode, LockerId};
 
 use super::queues::Requester;
-use super::{LockChange, LockTable, copy, lock_bytes, obstructs};
+use super::{LockChange, LockTable, WaitId, copy, lock_bytes, obstructs};
 
 /// A lock that is held.
 #[derive(Debug)]
@@ -14,9 +14,16 @@ pub(super) struct Hold {
     pub(super) is_firm: bool,
     /// `Duration::MAX` until a brief wait or a commit has met it.
     yields_at: Duration,
+    /// The newest wait of the table at its grant.
+    pub(super) after: WaitId,
 }
 
 impl Hold {
+    /// Whether it holds up this wait of a locker, if their modes conflict.
+    pub(super) fn blocks(&self, id: WaitId, locker: LockerId) -> bool {
+        obstructs(self.locker, locker) && (!locker.is_bystander() || self.is_firm && self.after < id)
+    }
+
     /// A brief wait or a commit meets the lock. Returns when it yields.
     pub(super) fn meet(&mut self, now: Duration) -> Duration {
         if !self.is_firm {
@@ -115,7 +122,9 @@ impl LockTable {
 
     pub(super) fn record(&mut self, requester: Requester, lock: Lock) {
         let Requester { locker, is_firm, .. } = requester;
-        if self.events.is_some() && !self.holds(locker, &lock) {
+        if locker.is_bystander() {
+            self.log(locker, &lock, LockChange::Left);
+        } else if self.events.is_some() && !self.holds(locker, &lock) {
             self.log_yielded(locker, &lock.key, self.now, |mode| mode.conflicts_with(lock.mode));
             let is_ahead = self.may_pass_waiters(requester, &lock.key);
             self.log(locker, &lock, LockChange::Granted { is_firm, is_ahead });
@@ -124,10 +133,14 @@ impl LockTable {
             return;
         }
         self.size_bytes += lock_bytes(&lock);
+        if locker.is_bystander() {
+            return;
+        }
         let hold = Hold {
             locker,
             is_firm,
             yields_at: Duration::MAX,
+            after: self.last_wait,
         };
         // Brief waits have to meet the new lock, or it would never yield to them.
         self.note_key(&lock.key);

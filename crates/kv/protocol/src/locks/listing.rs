@@ -13,6 +13,16 @@ const NEAREST: usize = 16;
 /// The size of an entry in a message, excluding its key and sessions.
 const ENTRY_BYTES: usize = 48;
 
+/// The order of the requests in a handover.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// Firm locks and bystanders, by their arrival.
+    Firm(WaitId),
+    Yielding,
+    Yielded,
+    Queued,
+}
+
 impl LockTable {
     /// The waits, and then the locks that are held, up to about `max_bytes`.
     pub fn list(&self, only_waiting: bool, max_bytes: usize) -> Vec<LockEntry> {
@@ -87,7 +97,7 @@ impl LockTable {
         let holders = self.holders.get(&lock.key).into_iter();
         let holders = holders
             .flat_map(|holders| holders.of(|mode| mode.conflicts_with(lock.mode)))
-            .filter(|(_, hold)| obstructs(hold.locker, requester.locker))
+            .filter(|(_, hold)| hold.blocks(id, requester.locker))
             .filter(|(_, hold)| requester.is_patient || !hold.has_yielded(self.now));
         others.extend(
             holders
@@ -111,25 +121,40 @@ impl LockTable {
     /// Requests that rebuild the table when they are applied in their order. Turns are left out. A
     /// lock that has yielded is lost if another session has taken it.
     pub fn hand_over(&self) -> Vec<LockerRequest> {
-        let mut held: Vec<(Lock, &Hold)> = self.held().collect();
-        held.sort_by_key(|(_, hold)| (!hold.is_firm, hold.has_yielded(self.now)));
-        let held = held.into_iter().map(|(lock, hold)| LockerRequest {
-            locker: hold.locker,
-            action: LockAction::Renew,
-            locks: vec![lock],
-            is_firm: hold.is_firm,
+        let held = self.held().map(|(lock, hold)| {
+            let place = match hold.is_firm {
+                true => Place::Firm(hold.after),
+                false if hold.has_yielded(self.now) => Place::Yielded,
+                false => Place::Yielding,
+            };
+            let request = LockerRequest {
+                locker: hold.locker,
+                action: LockAction::Renew,
+                locks: vec![lock],
+                is_firm: hold.is_firm,
+            };
+            (place, request)
         });
-        let waits = self.waits.values().filter(|wait| wait.turn.is_none());
-        let waits = waits.map(|wait| LockerRequest {
-            locker: wait.requester.locker,
-            action: LockAction::Take(match wait.requester.is_patient {
-                true => LockWait::Patiently,
-                false => LockWait::Together,
-            }),
-            locks: wait.locks.clone(),
-            is_firm: wait.requester.is_firm,
+        let waits = self.waits.iter().filter(|(_, wait)| wait.turn.is_none());
+        let waits = waits.map(|(id, wait)| {
+            let request = LockerRequest {
+                locker: wait.requester.locker,
+                action: LockAction::Take(match wait.requester.is_patient {
+                    true => LockWait::Patiently,
+                    false => LockWait::Together,
+                }),
+                locks: wait.locks.clone(),
+                is_firm: wait.requester.is_firm,
+            };
+            match request.locker.is_bystander() {
+                true => (Place::Firm(*id), request),
+                false => (Place::Queued, request),
+            }
         });
-        held.chain(waits).collect()
+        // The sort is stable, so a bystander precedes the holders that came right after it.
+        let mut all: Vec<_> = waits.chain(held).collect();
+        all.sort_by_key(|(place, _)| *place);
+        all.into_iter().map(|(_, request)| request).collect()
     }
 }
 

@@ -150,7 +150,7 @@ impl LockTable {
         {
             let until = match requester.is_patient {
                 true => (holders.of(|mode| mode.conflicts_with(lock.mode)))
-                    .any(|(_, hold)| obstructs(hold.locker, requester.locker))
+                    .any(|(_, hold)| hold.blocks(id, requester.locker))
                     .then_some(Duration::MAX),
                 false => self.meet_holders(requester.locker, lock),
             };
@@ -337,7 +337,7 @@ impl LockTable {
             }
             let key = key.clone();
             if let Some(until) = self.blocked_until(id, requester, &Lock { key, mode }) {
-                blocked.push(kind);
+                blocked.extend((!requester.locker.is_bystander()).then_some(kind));
                 self.retry_at(id, until);
             } else if tried.insert(id) {
                 self.try_grant(id);

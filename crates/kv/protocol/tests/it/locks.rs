@@ -1,5 +1,6 @@
 //! The lock table, one rule at a time (R23, R24).
 
+mod bystanders;
 mod model;
 mod turns;
 
@@ -187,6 +188,17 @@ fn a_cycle_that_depends_on_the_order_of_a_queue_is_no_deadlock() {
     assert!(!range.gets(3, Patiently, "a", AccessShare));
     assert!(!range.gets(1, Patiently, "b", ForUpdate));
     assert_eq!(range.holders("a"), [1, 3]);
+}
+
+#[test]
+fn of_two_waits_that_could_go_ahead_the_newest_stays() {
+    let mut range = Range::new();
+    assert!(range.gets(1, Patiently, "a", AccessShare) && range.gets(2, Patiently, "b", AccessShare));
+    assert!(!range.gets(3, Patiently, "a", AccessExclusive));
+    assert!(!range.gets(4, Patiently, "b", AccessExclusive));
+    assert!(!range.gets(1, Patiently, "b", AccessShare));
+    assert!(!range.gets(2, Patiently, "a", AccessShare));
+    assert_eq!((range.holders("a"), range.holders("b")), (vec![1], vec![1, 2]));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod ahead;
 pub(super) mod expiry;
 mod guarded;
+mod holders;
 mod intermittent;
 mod take;
 

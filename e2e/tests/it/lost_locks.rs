@@ -189,8 +189,8 @@ async fn move_ranges(cluster: &Cluster, count: usize, to: &str) {
     let client = cluster.client_in("local");
     let owners = owning_nodes(&client).await;
     let begins_move = |range: &&u64| match cluster.try_kv_cli("local", &["move", &range.to_string(), to]) {
-        // Retired ranges have owners too.
-        Err(why) if why.contains("there is no range") => false,
+        // Retired ranges and the range map have owners too.
+        Err(why) if **range == 0 || why.contains("there is no range") => false,
         moved => moved.map(|_| true).unwrap(),
     };
     for range in owners.keys().filter(begins_move).take(count) {

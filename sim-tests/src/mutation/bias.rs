@@ -201,7 +201,9 @@ impl Mutation {
             Self::Rule(Rule::UnlockedReference) => {
                 ("SQL clients that copy children, no faults", sql::copying_children)
             }
-            Self::Rule(Rule::MergedPrivileges) => ("SQL clients that revoke, no faults", sql::revoking),
+            Self::Rule(
+                Rule::MergedPrivileges | Rule::MergedView | Rule::MergedSequence | Rule::MergedColumn,
+            ) => ("SQL clients that revoke, no faults", sql::revoking),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

@@ -320,6 +320,12 @@ pub enum Rule {
     UnlockedReference,
     /// SQL: the merge of two changes of a table keeps the privileges that either has set.
     MergedPrivileges,
+    /// SQL: such a merge also keeps the privileges of a view.
+    MergedView,
+    /// SQL: such a merge also keeps the privileges of a sequence.
+    MergedSequence,
+    /// SQL: such a merge also keeps the privileges of a column.
+    MergedColumn,
     /// R23b: the writes of rehearsed statements are undone before these run.
     RehearsalUndone,
     /// SQL: a writer that passes a new column adds it to its row events.
@@ -328,7 +334,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 142] = [
+    pub const ALL: [Self; 145] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -469,6 +475,9 @@ impl Rule {
         Self::UnlockedKey,
         Self::UnlockedReference,
         Self::MergedPrivileges,
+        Self::MergedView,
+        Self::MergedSequence,
+        Self::MergedColumn,
         Self::RehearsalUndone,
         Self::EventColumns,
     ];
@@ -616,6 +625,9 @@ impl Rule {
             Self::UnlockedKey => "unlocked-key",
             Self::UnlockedReference => "unlocked-reference",
             Self::MergedPrivileges => "merged-privileges",
+            Self::MergedView => "merged-view",
+            Self::MergedSequence => "merged-sequence",
+            Self::MergedColumn => "merged-column",
             Self::RehearsalUndone => "rehearsal-undone",
             Self::EventColumns => "event-columns",
         }

@@ -3,6 +3,8 @@
 //! Privileges and comments commute with any change that keeps what they belong to. The fields of a
 //! schema, an enum or a domain do not depend on each other, so any of them may change side by side.
 
+use meridian_types::mutation::{Rule, is_broken};
+
 use super::{are_distinct, claims, fields, tables};
 use crate::acl::Acl;
 use crate::catalog::{Domain, Object, Schema, TypeDefinition, UserType};
@@ -79,6 +81,15 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
             fields::merge(base, ours, theirs).filter(|_| commutes)?
         }
     };
+    let loses_theirs = match ours {
+        Object::View(_) => is_broken(Rule::MergedView),
+        Object::Sequence(_) => is_broken(Rule::MergedSequence),
+        Object::Table(_) => is_broken(Rule::MergedColumn) && !theirs.columns().eq(base.columns()),
+        _ => false,
+    };
+    if loses_theirs {
+        return Some(ours.clone());
+    }
     // One side may have granted for a column with a grant option that the other has revoked.
     if combined.acl() != base.acl() {
         combined.revoke_dependent_in_columns();

@@ -12,6 +12,7 @@
 //! | `transfers` | the sum of all accounts is constant, and none is overdrawn |
 //! | `names` | no two people have the same name, and none has a forbidden one |
 //! | `families` | every child has its parent |
+//! | `heirs` | so has a child in a table that is newer than the deletion of that parent |
 //! | `counters` | every increment counts once, and none has to be retried by its client |
 //! | `crowd` | a read sees every increment that was acknowledged before it |
 //! | `forms` | all rows fit the present schema, and none went into a table that was gone |
@@ -61,6 +62,7 @@ mod features;
 mod forms;
 mod gates;
 mod gauges;
+mod heirs;
 mod jobs;
 mod loads;
 mod lots;
@@ -376,6 +378,9 @@ impl Process {
         }
         if self.number == 1 {
             all.push(auditor::run(self).boxed_local());
+            if self.plan.change_every.is_some() && self.plan.works.contains(&Work::Families) {
+                all.push(heirs::run(self).boxed_local());
+            }
             all.extend(self.plan.feature.map(|feature| feature.run(self).boxed_local()));
         }
         all

@@ -53,6 +53,10 @@ impl Layout {
         cut_objects: 4,
         settings: &[],
     };
+    pub const WITHOUT_SQL: Self = Self {
+        has_sql: false,
+        ..Self::ONE_NODE
+    };
     pub const TWO_NODES: Self = Self {
         regions: 2,
         ..Self::ONE_NODE

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::SinkExt;
-use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::events::{Change, Decoder, Step, Value};
@@ -16,9 +15,8 @@ use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_util::sync::CancellationToken;
 
-use crate::limits::OpenGate;
+use crate::embedded::{Embedded, Layout};
 use crate::server::{Server, code, rows};
 
 struct Publisher {
@@ -68,23 +66,12 @@ impl Publisher {
             load_rows: 10,
             ..Options::default()
         };
-        let (cluster, micros) = (FakeCluster::new(), Arc::new(AtomicI64::new(1)));
-        let store = cluster.client_with(Builder::default().changes_tables());
+        let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+        let (store, micros) = (cluster.store(), Arc::new(AtomicI64::new(1)));
         let now = micros.clone();
         let clock = Arc::new(move || now.load(Relaxed));
         let engine = Engine::new(Arc::new(ClientStore::new(store.clone())), clock, options);
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-        let gate = Arc::new(OpenGate(engine.clone()));
-        tokio::spawn(meridian_postgres::serve_and_drain(
-            Default::default(),
-            std::time::Duration::ZERO,
-            socket,
-            gate,
-            None,
-            stop.clone(),
-        ));
-        let server = Server::at(address, cluster, stop);
+        let server = Server::of_engine(cluster, engine.clone()).await;
         let session = server.connect().await;
         rows(&session, "CREATE TABLE t (id int PRIMARY KEY, v text)").await;
         rows(&session, &format!("CREATE PUBLICATION p {publication}")).await;

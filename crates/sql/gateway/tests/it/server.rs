@@ -64,13 +64,14 @@ impl Server {
 
     /// The only engine of a new embedded cluster. Its clock stands still, and it runs no jobs.
     pub async fn with_engine(options: Options) -> (Self, Arc<Engine>) {
-        let layout = Layout {
-            has_sql: false,
-            ..Layout::ONE_NODE
-        };
-        let cluster = Arc::new(Embedded::start(layout).await);
+        let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
         let store = ClientStore::new(cluster.store());
         let engine = Engine::new(Arc::new(store), Arc::new(|| 0), options);
+        (Self::of_engine(cluster, engine.clone()).await, engine)
+    }
+
+    /// Serves an engine that uses this cluster.
+    pub async fn of_engine(cluster: Arc<Embedded>, engine: Arc<Engine>) -> Self {
         let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -78,15 +79,20 @@ impl Server {
             Default::default(),
             std::time::Duration::ZERO,
             socket,
-            Arc::new(OpenGate(engine.clone())),
+            Arc::new(OpenGate(engine)),
             None,
             stop.clone(),
         ));
+        Self::beside(cluster, address, stop)
+    }
+
+    /// A server that runs already, and uses this cluster.
+    pub fn beside(cluster: Arc<Embedded>, address: SocketAddr, stop: CancellationToken) -> Self {
         let cluster = Cluster::OwnEngine {
             cluster,
             _stops: stop.drop_guard(),
         };
-        (Self { address, cluster }, engine)
+        Self { address, cluster }
     }
 
     /// A server over a new store in memory, for a test that needs [`Self::fake`].

@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::SinkExt;
 use futures::future::{BoxFuture, join};
-use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
@@ -19,9 +18,8 @@ use meridian_types::{LockEntry, LockerId};
 use tokio::sync::{Mutex, Notify};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_util::sync::CancellationToken;
 
-use crate::limits::OpenGate;
+use crate::embedded::{Embedded, Layout};
 use crate::nodes::answer;
 use crate::server::{Server, code, error, rows};
 use crate::waits::script::eventually;
@@ -83,7 +81,8 @@ struct Cluster {
 impl Cluster {
     /// With a table of 200 rows, and a session on each node.
     async fn open(parameters: &str) -> (Self, Client, Client) {
-        let (cluster, mut engines, mut servers) = (FakeCluster::new(), Vec::new(), Vec::new());
+        let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+        let (mut engines, mut servers) = (Vec::new(), Vec::new());
         let listings = Arc::<Listings>::default();
         for is_first in [true, false] {
             let options = Options {
@@ -96,24 +95,14 @@ impl Cluster {
                 load_rows: 10,
                 ..Options::default()
             };
-            let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+            let store = ClientStore::new(cluster.store());
             let store: Arc<dyn Store> = if is_first {
                 Arc::new(PausingStore(store, listings.clone()))
             } else {
                 Arc::new(store)
             };
             let engine = Engine::new(store, Arc::new(|| 1), options);
-            let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-            tokio::spawn(meridian_postgres::serve_and_drain(
-                Default::default(),
-                Duration::ZERO,
-                socket,
-                Arc::new(OpenGate(engine.clone())),
-                None,
-                stop.clone(),
-            ));
-            servers.push(Server::at(address, cluster.clone(), stop));
+            servers.push(Server::of_engine(cluster.clone(), engine.clone()).await);
             engines.push(engine);
         }
         let (a, b) = (

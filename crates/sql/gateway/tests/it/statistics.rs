@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::roles::{Directory, Role, Roles, SharedDirectory};
 use meridian_sql::session::{Execution, Prepared, Session};
 use meridian_sql::{Context, Datum, SqlResult};
 use meridian_sql_gateway::ClientStore;
+
+use crate::embedded::{Embedded, Layout};
 
 struct Users(Arc<Roles>);
 
@@ -29,17 +30,17 @@ impl Directory for Users {
 }
 
 struct Cluster {
-    store: FakeCluster,
     micros: Arc<AtomicI64>,
     nodes: Vec<Arc<Engine>>,
     /// `a` and `c` on the first node and `b` on the second are administrators. `guest` is none.
     sessions: BTreeMap<&'static str, EngineSession>,
+    embedded: Embedded,
 }
 
 impl Cluster {
-    fn new() -> Self {
+    async fn start() -> Self {
         let mut cluster = Self {
-            store: FakeCluster::new(),
+            embedded: Embedded::start(Layout::WITHOUT_SQL).await,
             micros: Arc::default(),
             nodes: Vec::new(),
             sessions: BTreeMap::new(),
@@ -69,7 +70,7 @@ impl Cluster {
             ..Role::default()
         });
         let users = SharedDirectory(Arc::new(Users(Arc::new(Roles::new(roles)))));
-        let store = ClientStore::new(self.store.client_with(Builder::default().changes_tables()));
+        let store = ClientStore::new(self.embedded.store());
         let micros = self.micros.clone();
         let clock = Arc::new(move || micros.fetch_add(1, Relaxed));
         Engine::with_budget(Arc::new(store), clock, Options::default(), users, Arc::default())
@@ -104,7 +105,7 @@ impl Cluster {
     /// The keys of all stored statistics.
     async fn records(&self) -> Vec<Key> {
         let tables = KeyRange::prefix([keys::PREFIX, b"t"].concat().into());
-        let found = self.store.client().scan(tables, ScanOptions::default()).await;
+        let found = self.embedded.store().scan(tables, ScanOptions::default()).await;
         let found = found.unwrap().into_iter().map(|row| row.key);
         found
             .filter(|key| keys::index_of(&key.0) == Some(u32::MAX))

@@ -1,10 +1,11 @@
 //! ANALYZE, and what the catalog shows of it.
 
 use super::Cluster;
+use crate::embedded::overwrite;
 
 /// A table `t` with 100 rows.
 async fn with_table() -> Cluster {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::start().await;
     cluster
         .run(
             "a: CREATE TABLE t (id int PRIMARY KEY, kind text, n int)
@@ -56,7 +57,7 @@ async fn columns_targets_and_options_take_effect() {
 
 #[tokio::test]
 async fn a_sample_of_a_larger_table_estimates_it() {
-    Cluster::new()
+    Cluster::start().await
         .run(
             "a: CREATE TABLE t AS SELECT i, i % 500 AS n, i % 10 = 0 AS b FROM generate_series(1, 8000) i
              a: SET default_statistics_target = 5; ANALYZE t
@@ -70,7 +71,7 @@ async fn a_sample_of_a_larger_table_estimates_it() {
 
 #[tokio::test]
 async fn all_kinds_of_values_are_kept_but_wide_and_unordered_ones() {
-    Cluster::new()
+    Cluster::start().await
         .run(
             r#"a: CREATE TYPE mood AS ENUM ('sad', 'ok')
                a: CREATE TABLE t (m mood, ms mood[], j json, jb jsonb, wide text, d numeric, day date, nothing int)
@@ -170,7 +171,7 @@ async fn an_unreadable_record_is_ignored_and_replaced() {
         let mut cluster = with_table().await;
         cluster.run("a: ANALYZE t").await;
         let key = cluster.records().await.remove(damaged);
-        cluster.store.client().put(key, "damaged").await.unwrap();
+        overwrite(&cluster.embedded.store(), &key, b"damaged").await;
         cluster.restart();
         cluster
             .run(

@@ -6,7 +6,7 @@ use super::{Cluster, execute, rows};
 
 /// A table `t` with these parameters and 1,000 rows.
 async fn with_table(parameters: &str) -> Cluster {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::start().await;
     let script = format!(
         "a: CREATE TABLE t (id int PRIMARY KEY, n int) {parameters}; CREATE INDEX ON t (n)
          a: INSERT INTO t SELECT i, 0 FROM generate_series(1, 1000) i

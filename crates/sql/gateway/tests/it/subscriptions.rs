@@ -28,6 +28,7 @@ use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
 
 use self::publisher::{LATER, PASSWORD, Publisher};
+use crate::embedded::{Embedded, Layout};
 use crate::nodes::answer;
 use crate::server::{Server, rows};
 
@@ -54,19 +55,19 @@ fn store(cluster: &FakeCluster) -> Arc<ClientStore> {
 
 /// A node that runs subscriptions without a key file, which an embedded cluster always has.
 async fn node_without_key() -> Server {
-    let cluster = FakeCluster::new();
+    let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
     let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
     tokio::spawn(meridian_sql_gateway::serve(
         options.subscriptions("one".to_owned(), None),
         socket,
-        cluster.client_with(Builder::default().changes_tables()),
+        cluster.store(),
         None,
         None,
         stop.clone(),
     ));
-    Server::at(address, cluster, stop)
+    Server::beside(cluster, address, stop)
 }
 
 #[tokio::test]

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::roles::{Directory, Role, Roles, SharedDirectory};
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
+
+use crate::embedded::{Embedded, Layout, overwrite};
 
 struct Users(Arc<Roles>);
 
@@ -25,7 +26,7 @@ impl Directory for Users {
 }
 
 /// An engine with a temporary table of an ended session, and a dropped table.
-async fn with_garbage(cluster: &FakeCluster) -> Arc<Engine> {
+async fn with_garbage(cluster: &Embedded) -> Arc<Engine> {
     let alice = Role {
         name: "alice".to_owned(),
         is_superuser: true,
@@ -33,9 +34,7 @@ async fn with_garbage(cluster: &FakeCluster) -> Arc<Engine> {
         ..Role::default()
     };
     let users = SharedDirectory(Arc::new(Users(Arc::new(Roles::new([alice])))));
-    let store = Arc::new(ClientStore::new(
-        cluster.client_with(Builder::default().changes_tables()),
-    ));
+    let store = Arc::new(ClientStore::new(cluster.store()));
     let engine = Engine::with_budget(store, Arc::new(|| 0), Options::default(), users, Arc::default());
     let mut session = engine.session("alice", &[]).unwrap();
     let text = "CREATE TEMP TABLE x (a int); INSERT INTO x VALUES (1);
@@ -49,10 +48,10 @@ async fn with_garbage(cluster: &FakeCluster) -> Arc<Engine> {
 }
 
 /// How many rows all tables have.
-async fn rows(cluster: &FakeCluster) -> usize {
+async fn rows(cluster: &Embedded) -> usize {
     let tables = KeyRange::prefix([keys::PREFIX, b"t"].concat().into());
     let found = cluster
-        .client()
+        .store()
         .scan(tables, ScanOptions::default())
         .await
         .unwrap();
@@ -62,7 +61,7 @@ async fn rows(cluster: &FakeCluster) -> usize {
 
 #[tokio::test]
 async fn temporary_and_dropped_tables_are_freed_in_a_cluster_with_users() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let engine = with_garbage(&cluster).await;
     assert_eq!(rows(&cluster).await, 3);
     engine.collect_garbage().await.unwrap();
@@ -71,14 +70,14 @@ async fn temporary_and_dropped_tables_are_freed_in_a_cluster_with_users() {
 
 #[tokio::test]
 async fn a_failure_holds_up_nothing_else_and_is_tried_again() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let engine = with_garbage(&cluster).await;
-    let (client, version) = (cluster.client(), Key(keys::catalog_version()));
+    let (client, version) = (cluster.store(), Key(keys::catalog_version()));
     let intact = client.get(version.clone()).await.unwrap().unwrap();
-    client.put(version.clone(), "damaged").await.unwrap();
+    overwrite(&client, &version, b"damaged").await;
     engine.collect_garbage().await.unwrap_err();
     assert_eq!(rows(&cluster).await, 1, "only the temporary table is left");
-    client.put(version, intact).await.unwrap();
+    overwrite(&client, &version, &intact).await;
     engine.collect_garbage().await.unwrap();
     assert_eq!(rows(&cluster).await, 0);
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meridian_client::Key;
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Key};
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::{self, Basis, Catalog, keys};
 use meridian_sql::engine::{Engine, EngineSession, Options};
@@ -15,12 +15,15 @@ use meridian_sql_gateway::ClientStore;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-fn store(cluster: &FakeCluster) -> ClientStore {
-    ClientStore::new(cluster.client_with(Builder::default().changes_tables()))
+use crate::embedded::{Embedded, Layout};
+use crate::server::AnyCluster;
+
+fn store(cluster: &impl AnyCluster) -> ClientStore {
+    ClientStore::new(cluster.sql_client())
 }
 
 /// A session on a new node.
-fn node(cluster: &FakeCluster) -> EngineSession {
+fn node(cluster: &impl AnyCluster) -> EngineSession {
     let engine = Engine::new(Arc::new(store(cluster)), Arc::new(|| 0), Options::default());
     engine.session("ann", &[]).unwrap()
 }
@@ -121,7 +124,7 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
             if rng.random_bool(0.1) {
                 // A node of an earlier release leaves no record.
                 let record = Key(keys::catalog_change(last.version.try_into().unwrap()));
-                let client = cluster.client_with(Builder::default().changes_tables());
+                let client = cluster.sql_client();
                 client.delete(record).await.unwrap();
             }
             let base = seen.iter().rev().nth(rng.random_range(0..6)).unwrap_or(last);
@@ -259,7 +262,7 @@ async fn statements_about_one_object_visit_no_others_on_any_node() {
 
 #[tokio::test]
 async fn a_plan_lasts_until_something_changes_that_it_has_read_or_missed() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (node(&cluster), node(&cluster));
     let query = "SELECT f(a) FROM t WHERE a > 0";
     let schema = "CREATE SCHEMA first; CREATE TABLE t AS SELECT 1 AS a;
@@ -294,7 +297,8 @@ async fn a_plan_lasts_until_something_changes_that_it_has_read_or_missed() {
 
 #[tokio::test]
 async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
-    let mut session = node(&FakeCluster::new());
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut session = node(&cluster);
     let schema = r#"
         CREATE SCHEMA s; CREATE TYPE s.mood AS ENUM ('ok'); CREATE TYPE pair AS (m s.mood[], n int);
         CREATE TYPE span AS RANGE (subtype = int, multirange_type_name = s.spans);
@@ -325,7 +329,7 @@ async fn the_index_finds_dependents_that_do_not_name_what_they_need() {
 
 #[tokio::test]
 async fn a_new_schema_hides_the_type_of_a_variable() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let session = &mut node(&cluster);
     let create = "CREATE DOMAIN d AS int; CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql \
         AS $$ DECLARE x d := '01'; BEGIN RETURN x::text; END $$; SET search_path = early, public";
@@ -341,7 +345,7 @@ async fn a_new_schema_hides_the_type_of_a_variable() {
 /// DROP ROLE and RENAME make this search. These engines have no record of roles for them to change.
 #[tokio::test]
 async fn the_search_for_the_uses_of_a_role_visits_no_other_objects() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let session = &mut node(&cluster);
     let uses = "CREATE TABLE a (n int); GRANT SELECT (n) ON a TO bob;
         CREATE TABLE b (n int); ALTER TABLE b OWNER TO bob";
@@ -393,7 +397,7 @@ async fn a_table_that_ends_with_its_transaction_conflicts_with_no_schema_change(
 
 #[tokio::test]
 async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (node(&cluster), node(&cluster));
     run(&mut here, "CREATE TEMP TABLE old (a int)").await;
     run(&mut here, "CREATE TEMP TABLE x (a int); DROP TABLE x").await;
@@ -426,7 +430,7 @@ async fn a_serializable_writer_fails_only_if_a_schema_change_takes_the_rows_that
         ("DROP TABLE u", true),
         ("ALTER TABLE u ADD b int", false),
     ] {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let (mut here, mut there) = (node(&cluster), node(&cluster));
         run(
             &mut here,
@@ -446,7 +450,8 @@ async fn a_serializable_writer_fails_only_if_a_schema_change_takes_the_rows_that
 
 #[tokio::test]
 async fn the_index_finds_the_users_of_an_extension_that_do_not_name_it() {
-    let session = &mut node(&FakeCluster::new());
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let session = &mut node(&cluster);
     let schema = "CREATE EXTENSION hstore; CREATE TABLE t (id int, h hstore[]);
         CREATE VIEW by_column AS SELECT h[1] = 'a=>b' AS b FROM t;
         CREATE VIEW by_function AS SELECT akeys('a=>b') AS k;
@@ -461,7 +466,7 @@ async fn the_index_finds_the_users_of_an_extension_that_do_not_name_it() {
 
 #[tokio::test]
 async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (node(&cluster), node(&cluster));
     run(
         &mut here,
@@ -486,9 +491,13 @@ async fn a_serializable_writer_with_a_token_has_no_write_skew_through_a_view() {
 
 /// The error code of a serializable writer of `t` that runs `block`, if another transaction reads
 /// `t` and commits `change` first.
-async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
-    let cluster = FakeCluster::new();
-    let (mut here, mut there) = (node(&cluster), node(&cluster));
+async fn code_after_change(cluster: &Embedded, block: &str, change: &str) -> Option<&'static str> {
+    let (mut here, mut there) = (node(cluster), node(cluster));
+    run(
+        &mut here,
+        "DROP SCHEMA IF EXISTS public, s, z CASCADE; CREATE SCHEMA public",
+    )
+    .await;
     let schema = "CREATE TABLE t (a int); CREATE VIEW v AS SELECT 1 AS a; CREATE VIEW above AS TABLE v;
         CREATE FUNCTION f() RETURNS int IMMUTABLE RETURN 1; CREATE TABLE filled (a int DEFAULT f());
         CREATE FUNCTION of_both() RETURNS int LANGUAGE plpgsql
@@ -512,6 +521,7 @@ async fn code_after_change(block: &str, change: &str) -> Option<&'static str> {
 
 #[tokio::test]
 async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let view = "CREATE OR REPLACE VIEW v AS SELECT 2 AS a";
     let routine = "CREATE OR REPLACE FUNCTION f() RETURNS int IMMUTABLE RETURN 2";
     for (block, change) in [
@@ -526,7 +536,7 @@ async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
         ("INSERT INTO filled DEFAULT VALUES RETURNING a", routine),
     ] {
         assert_eq!(
-            code_after_change(block, change).await,
+            code_after_change(&cluster, block, change).await,
             Some("40001"),
             "{block}: {change}"
         );
@@ -535,6 +545,7 @@ async fn a_serializable_block_has_no_write_skew_through_a_view_or_routine() {
 
 #[tokio::test]
 async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let restricted = "SET ROLE pg_read_all_data; TABLE s.one; RESET ROLE";
     for (block, change) in [
         (
@@ -549,12 +560,17 @@ async fn a_serializable_block_has_no_write_skew_through_a_name_or_policy() {
         (restricted, "ALTER POLICY p ON s.one USING (true)"),
         (restricted, "ALTER TABLE s.one DISABLE ROW LEVEL SECURITY"),
     ] {
-        assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
+        assert_eq!(
+            code_after_change(&cluster, block, change).await,
+            Some("40001"),
+            "{change}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_serializable_block_has_no_write_skew_through_the_name_of_a_column() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (block, change) in [
         (
             "SELECT a FROM pair",
@@ -569,17 +585,26 @@ async fn a_serializable_block_has_no_write_skew_through_the_name_of_a_column() {
             "ALTER VIEW duo RENAME COLUMN a TO z; ALTER VIEW duo RENAME COLUMN b TO a",
         ),
     ] {
-        assert_eq!(code_after_change(block, change).await, Some("40001"), "{change}");
+        assert_eq!(
+            code_after_change(&cluster, block, change).await,
+            Some("40001"),
+            "{change}"
+        );
     }
     let unreplayable = "SELECT a FROM pair; SAVEPOINT s; ROLLBACK TO s";
     for action in ["ADD z int", "DROP b", "RENAME b TO z", "ALTER c TYPE text"] {
         let change = format!("ALTER TABLE pair {action}");
-        assert_eq!(code_after_change(unreplayable, &change).await, None, "{change}");
+        assert_eq!(
+            code_after_change(&cluster, unreplayable, &change).await,
+            None,
+            "{change}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let unreplayable = "SELECT a, f() FROM v; SAVEPOINT s; ROLLBACK TO s";
     for change in [
         "COMMENT ON VIEW v IS 'one'; GRANT SELECT ON v TO PUBLIC",
@@ -588,10 +613,14 @@ async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() 
         "ALTER FUNCTION f() COST 5",
         "DROP FUNCTION of_both()",
     ] {
-        assert_eq!(code_after_change(unreplayable, change).await, None, "{change}");
+        assert_eq!(
+            code_after_change(&cluster, unreplayable, change).await,
+            None,
+            "{change}"
+        );
     }
     let wider = "CREATE OR REPLACE VIEW v AS SELECT 1 AS a, 2 AS b";
-    assert_eq!(code_after_change("SELECT a FROM v", wider).await, None);
+    assert_eq!(code_after_change(&cluster, "SELECT a FROM v", wider).await, None);
 }
 
 #[tokio::test]
@@ -623,7 +652,7 @@ async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_ver
 
 #[tokio::test]
 async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (node(&cluster), node(&cluster));
     run(
         &mut here,
@@ -662,7 +691,7 @@ async fn a_temporary_table_conflicts_with_no_schema_change_that_has_a_token() {
 #[tokio::test]
 async fn a_schema_change_with_a_token_keeps_its_other_conflicts() {
     for meanwhile in ["INSERT INTO t VALUES (1)", "TRUNCATE u"] {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let (mut here, mut there) = (node(&cluster), node(&cluster));
         run(
             &mut here,

@@ -14,6 +14,24 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::embedded::{Embedded, Layout};
 use crate::limits::OpenGate;
 
+/// Either kind of cluster, for the helpers that tests of both share.
+pub trait AnyCluster {
+    /// A key-value client. Its transactions may change tables.
+    fn sql_client(&self) -> meridian_client::Client;
+}
+
+impl AnyCluster for Embedded {
+    fn sql_client(&self) -> meridian_client::Client {
+        self.store()
+    }
+}
+
+impl AnyCluster for FakeCluster {
+    fn sql_client(&self) -> meridian_client::Client {
+        self.client_with(Builder::default().changes_tables())
+    }
+}
+
 /// A server with its own empty database.
 pub struct Server {
     pub address: SocketAddr,
@@ -150,7 +168,7 @@ impl Server {
     pub fn store(&self) -> meridian_client::Client {
         match &self.cluster {
             Cluster::Embedded(cluster) | Cluster::OwnEngine { cluster, .. } => cluster.store(),
-            Cluster::Fake { store, .. } => store.client_with(Builder::default().changes_tables()),
+            Cluster::Fake { store, .. } => store.sql_client(),
         }
     }
 

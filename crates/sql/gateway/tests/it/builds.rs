@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, KeyRange, ScanOptions};
+use meridian_client::{KeyRange, ScanOptions};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::error::state;
 use meridian_sql::session::{Execution, Session};
@@ -18,6 +18,9 @@ use meridian_sql::store::Store;
 use meridian_sql::{Datum, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use watched::{Moment, WatchedStore};
+
+use crate::embedded::{Embedded, Layout};
+use crate::server::AnyCluster;
 
 /// All keys of the rows and entries of SQL begin with these bytes.
 const ENTRIES: &[u8] = &[0xff, b'S', b't'];
@@ -132,11 +135,11 @@ fn allowed(text: &str, result: SqlResult<Vec<Vec<Datum>>>) -> bool {
 }
 
 /// The entries of each index of the only table, by the numbers of the indexes.
-async fn entries(cluster: &FakeCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>> {
+async fn entries(cluster: &impl AnyCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>> {
     let range = KeyRange::prefix(ENTRIES.to_vec().into());
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let rows = cluster
-        .client()
+        .sql_client()
         .scan(range, ScanOptions::default())
         .await
         .unwrap();
@@ -153,7 +156,7 @@ async fn entries(cluster: &FakeCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u
 /// Builds an index while others write, and returns whether that was possible.
 async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool {
     let cluster = FakeCluster::new();
-    let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+    let store = || ClientStore::new(cluster.sql_client());
     let writing = engine(store(), 0);
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c text);
@@ -231,7 +234,7 @@ async fn a_writer_from_before_an_index_commits_at_any_moment_of_its_build() {
     for kind in ["", "UNIQUE"] {
         for turn in 1..40 {
             let cluster = FakeCluster::new();
-            let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+            let store = || ClientStore::new(cluster.sql_client());
             let writing = engine(store(), 0);
             let mut user = writing.session("me", &[]).unwrap();
             let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int);
@@ -278,6 +281,7 @@ async fn a_writer_with_a_token_replaces_the_same_backfilled_entries() {
 }
 
 async fn write_before_backfill(commit: &str) {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (write, commits) in [
         ("DELETE FROM t WHERE id < 3", true),
         ("UPDATE t SET a = id + 10 WHERE id < 3", true),
@@ -297,11 +301,10 @@ async fn write_before_backfill(commit: &str) {
         ),
         ("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (9, 2)", false),
     ] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let store = || ClientStore::new(cluster.sql_client());
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
-        let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int);
+        let schema = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int);
             INSERT INTO t VALUES (0, NULL), (1, 1), (2, 2), (3, 3)";
         run(&mut user, schema).await.unwrap();
         let create = "CREATE UNIQUE INDEX ASYNC built ON t (a) INCLUDE (b)";
@@ -325,7 +328,7 @@ async fn write_before_backfill(commit: &str) {
 async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statements() {
     for commit in ["COMMIT", "SHOW meridian.commit_token; COMMIT"] {
         let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let store = || ClientStore::new(cluster.sql_client());
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
         for text in [
@@ -356,7 +359,7 @@ async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
         "UPDATE t SET b = 1 WHERE id = 1; SHOW meridian.commit_token",
     ] {
         let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+        let store = || ClientStore::new(cluster.sql_client());
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
         for text in [
@@ -378,11 +381,8 @@ async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
 
 #[tokio::test]
 async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
-    let cluster = FakeCluster::new();
-    let writing = engine(
-        ClientStore::new(cluster.client_with(Builder::default().changes_tables())),
-        0,
-    );
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let writing = engine(ClientStore::new(cluster.sql_client()), 0);
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int); CREATE UNIQUE INDEX gone ON t (a);
         INSERT INTO t VALUES (1, 1)";

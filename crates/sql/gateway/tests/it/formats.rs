@@ -5,9 +5,12 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use meridian_client::fake::FakeCluster;
-use meridian_client::{Builder, Client, KeyRange, ScanOptions};
+use meridian_client::{KeyRange, ScanOptions};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
+
+use crate::embedded::{Embedded, Layout, overwrite};
+use crate::server::AnyCluster;
 
 /// All keys of SQL begin with these bytes.
 const PREFIX: &[u8] = &[0xff, b'S'];
@@ -61,13 +64,13 @@ const QUERIES: &[&str] = &[
     "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint ORDER BY 1",
 ];
 
-async fn rows(cluster: &FakeCluster, text: &str) -> Vec<String> {
+async fn rows(cluster: &impl AnyCluster, text: &str) -> Vec<String> {
     run(cluster, text)
         .await
         .unwrap_or_else(|error| panic!("{text}: {error:?}"))
 }
 
-async fn error_code(cluster: &FakeCluster, text: &str) -> String {
+async fn error_code(cluster: &impl AnyCluster, text: &str) -> String {
     run(cluster, text)
         .await
         .expect_err(text)
@@ -77,14 +80,14 @@ async fn error_code(cluster: &FakeCluster, text: &str) -> String {
         .to_owned()
 }
 
-async fn run(cluster: &FakeCluster, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+async fn run(cluster: &impl AnyCluster, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
     let served = meridian_sql_gateway::serve(
         Default::default(),
         socket,
-        cluster.client_with(Builder::default().changes_tables()),
+        cluster.sql_client(),
         None,
         None,
         shutdown.clone(),
@@ -120,12 +123,12 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(digits).collect()
 }
 
-async fn write_fixture(name: &str, cluster: &FakeCluster, answers: Vec<String>) {
+async fn write_fixture(name: &str, cluster: &impl AnyCluster, answers: Vec<String>) {
     let mut text = String::new();
     for row in answers {
         writeln!(text, "= {row}").unwrap();
     }
-    let client: Client = cluster.client();
+    let client = cluster.sql_client();
     let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         writeln!(text, "{} {}", hex(&row.key.0), hex(&row.value)).unwrap();
@@ -142,23 +145,34 @@ fn is_to_be_written(name: &str) -> bool {
 }
 
 /// A cluster with the data of a fixture, and the answers of the program that wrote it.
-async fn load(name: &str) -> (FakeCluster, Vec<String>) {
+async fn load(name: &str) -> (Embedded, Vec<String>) {
     let text = std::fs::read_to_string(path_of(name)).unwrap();
-    let cluster = FakeCluster::new();
-    let client = cluster.client();
-    let mut expected = Vec::new();
+    let (mut stored, mut expected) = (Vec::new(), Vec::new());
     for line in text.lines() {
         if let Some(row) = line.strip_prefix("= ") {
             expected.push(row.to_owned());
             continue;
         }
         let (key, value) = line.split_once(' ').unwrap();
-        client.put(bytes(key), bytes(value)).await.unwrap();
+        stored.push((bytes(key), bytes(value)));
     }
-    (cluster, expected)
+    (cluster_with(&stored).await, expected)
 }
 
-async fn answers(cluster: &FakeCluster) -> Vec<String> {
+async fn cluster_with(stored: &[(Vec<u8>, Vec<u8>)]) -> Embedded {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let client = cluster.store();
+    let written = client.transact(|txn| async move {
+        for (key, value) in stored {
+            txn.put(key.clone(), value.clone()).await?;
+        }
+        Ok(())
+    });
+    written.await.unwrap();
+    cluster
+}
+
+async fn answers(cluster: &impl AnyCluster) -> Vec<String> {
     let mut found = Vec::new();
     for query in QUERIES {
         found.extend(
@@ -174,7 +188,7 @@ async fn answers(cluster: &FakeCluster) -> Vec<String> {
 #[tokio::test]
 async fn tables_of_every_format_are_read_completely() {
     if is_to_be_written("1") {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         rows(&cluster, SCHEMA).await;
         write_fixture("1", &cluster, answers(&cluster).await).await;
     }
@@ -192,15 +206,15 @@ const INCLUDING: &str = "
     INSERT INTO t VALUES (1, 5, 'included', 1.50), (2, 5, NULL, NULL);";
 
 /// How many values of the store have the text of the first row of [`INCLUDING`].
-async fn copies(cluster: &FakeCluster) -> usize {
-    let client = cluster.client();
+async fn copies(cluster: &impl AnyCluster) -> usize {
+    let client = cluster.sql_client();
     let tables = KeyRange::prefix([PREFIX, b"t"].concat().into());
     let all = client.scan(tables, ScanOptions::default()).await.unwrap();
     let has_text = |value: &[u8]| value.windows(8).any(|part| part == b"included");
     all.iter().filter(|row| has_text(&row.value)).count()
 }
 
-async fn check_including(cluster: &FakeCluster) {
+async fn check_including(cluster: &impl AnyCluster) {
     let text = "SELECT id, b, c FROM t WHERE a = 5 ORDER BY id;
         INSERT INTO t VALUES (3, 0, 'included', 0) ON CONFLICT (b) DO UPDATE SET c = t.c RETURNING id;
         SELECT a, c FROM t WHERE b = 'included'";
@@ -213,7 +227,7 @@ async fn check_including(cluster: &FakeCluster) {
 #[tokio::test]
 async fn entries_with_included_columns_are_read() {
     if is_to_be_written("included") {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         rows(&cluster, INCLUDING).await;
         write_fixture("included", &cluster, Vec::new()).await;
     }
@@ -237,14 +251,11 @@ async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reinde
 }
 
 /// A cluster of the newest version with the same data.
-async fn with_raised_version(old: &FakeCluster) -> FakeCluster {
-    let raised = FakeCluster::new();
-    let (from, to) = (old.client(), raised.client());
-    let all = from.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
-    for row in all.await.unwrap() {
-        to.put(row.key, row.value).await.unwrap();
-    }
-    raised
+async fn with_raised_version(old: &FakeCluster) -> Embedded {
+    let range = KeyRange::prefix(PREFIX.to_vec().into());
+    let all = old.client().scan(range, ScanOptions::default()).await.unwrap();
+    let stored = all.iter().map(|row| (row.key.0.to_vec(), row.value.to_vec()));
+    cluster_with(&Vec::from_iter(stored)).await
 }
 
 /// Keys that are unpadded or hashed from cluster version 9 on.
@@ -255,7 +266,7 @@ const KEY_FORMS: &str = "
 ";
 const LONG_URL: &str = "INSERT INTO code VALUES ('c', repeat('long', 2000))";
 
-async fn check_key_forms(cluster: &FakeCluster) {
+async fn check_key_forms(cluster: &impl AnyCluster) {
     for (url, code) in [("'short'", "a "), ("repeat('long', 10)", "b")] {
         let query = format!("SELECT c FROM code WHERE url = {url}");
         assert_eq!(rows(cluster, &query).await, [code]);
@@ -276,7 +287,7 @@ async fn check_key_forms(cluster: &FakeCluster) {
 #[tokio::test]
 async fn unpadded_and_hashed_keys_are_read() {
     if is_to_be_written("key-forms") {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         rows(&cluster, KEY_FORMS).await;
         write_fixture("key-forms", &cluster, Vec::new()).await;
     }
@@ -310,7 +321,7 @@ async fn large_values_are_read_from_their_chunks() {
     // Two chunks, and a row that has only small values.
     let body = "repeat('ab', 131072) || 'end'";
     if is_to_be_written("large") {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let create = "CREATE TABLE t (id int PRIMARY KEY, body text, n int)";
         rows(
             &cluster,
@@ -325,7 +336,7 @@ async fn large_values_are_read_from_their_chunks() {
 }
 
 /// The rows of all views, for a session that reads dates otherwise than their author did.
-async fn view_rows(cluster: &FakeCluster) -> Vec<String> {
+async fn view_rows(cluster: &impl AnyCluster) -> Vec<String> {
     let mut found = Vec::new();
     for view in rows(
         cluster,
@@ -378,7 +389,7 @@ async fn definitions_of_version_1_keep_their_meaning() {
 #[tokio::test]
 async fn definitions_of_version_2_keep_their_meaning() {
     if is_to_be_written("definitions-2") {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         rows(
             &cluster,
             &std::fs::read_to_string("tests/formats/definitions.sql").unwrap(),
@@ -417,7 +428,7 @@ async fn expressions_that_are_refused_now_are_still_computed() {
 /// In 0.1.15, `btree_gist` had no `<->`.
 #[tokio::test]
 async fn a_users_operator_precedes_that_of_btree_gist() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let own = "CREATE OPERATOR <-> (leftarg = int, rightarg = int, function = int4pl)";
     rows(&cluster, &format!("{own}; CREATE EXTENSION btree_gist")).await;
     assert_eq!(rows(&cluster, "SELECT 5 <-> 8").await, ["13"]);
@@ -451,7 +462,7 @@ async fn expressions_of_indexes_change_their_meaning_only_with_a_reindex() {
 
 #[tokio::test]
 async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reindex() {
-    let raised = FakeCluster::new();
+    let raised = Embedded::start(Layout::WITHOUT_SQL).await;
     // Replacing the body leaves the entries that a release without the collation has computed.
     let schema = r#"
         CREATE TYPE label AS (s text COLLATE "en-x-icu"); CREATE DOMAIN english AS text COLLATE "en-x-icu";
@@ -487,20 +498,22 @@ async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reind
     }
 }
 
-async fn mark_indexes_as_old(cluster: &FakeCluster) {
-    let client = cluster.client_with(Builder::default().changes_tables());
+async fn mark_indexes_as_old(cluster: &impl AnyCluster) {
+    let client = cluster.sql_client();
     let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         if let Ok(text) = std::str::from_utf8(&row.value) {
             let old = text.replace(r#","passes_collations":true"#, "");
-            client.put(row.key, old).await.unwrap();
+            if old != text {
+                overwrite(&client, &row.key, old.as_bytes()).await;
+            }
         }
     }
 }
 
 #[tokio::test]
 async fn an_old_unique_index_refuses_only_the_keys_that_it_lacks() {
-    let raised = FakeCluster::new();
+    let raised = Embedded::start(Layout::WITHOUT_SQL).await;
     // Replacing the body leaves the entries that a release without the collation has computed.
     let schema = r#"
         CREATE FUNCTION folded(s text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT s';

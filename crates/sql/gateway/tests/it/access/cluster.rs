@@ -1,15 +1,13 @@
 //! A cluster with the users of the scripts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use meridian_access::catalogue::NewKey;
-use meridian_access::{Access, Audit, Catalogue};
-use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
-use meridian_client::{AccessChange, Builder, password_verifier};
-use meridian_clock::SystemClock;
-use tokio_util::sync::CancellationToken;
+use meridian_client::{AccessChange, password_verifier};
+use meridian_sql::Oid;
+use meridian_sql::catalog::{self, keys};
+use meridian_sql::store::{Begin, Store};
+use meridian_sql_gateway::ClientStore;
 
 use super::{EACH, TEAM};
 use crate::embedded::{Embedded, Layout};
@@ -38,70 +36,41 @@ fn users(others: &[&str]) -> Vec<AccessChange> {
 
 /// Starts an embedded cluster, and returns where to connect.
 pub(crate) async fn embedded() -> (Embedded, String) {
+    let (cluster, [node]) = nodes(&[]).await;
+    (cluster, node)
+}
+
+/// The same with so many SQL nodes, and with further users.
+pub(crate) async fn nodes<const N: usize>(others: &[&str]) -> (Embedded, [String; N]) {
     let cluster = Embedded::start(Layout {
+        regions: N.try_into().unwrap(),
         has_users: true,
         ..Layout::ONE_NODE
     })
     .await;
-    for change in users(&[]) {
+    for change in users(others) {
         cluster.change(change).await;
     }
-    let node = format!("host=127.0.0.1 port={}", cluster.nodes[0].port());
-    (cluster, node)
+    let nodes = std::array::from_fn(|node| format!("host=127.0.0.1 port={}", cluster.nodes[node].port()));
+    (cluster, nodes)
 }
 
-/// A store in memory, for tests that start SQL nodes when the store has data.
-pub(crate) struct Cluster {
-    pub(crate) store: FakeCluster,
-    access: Access,
-    shutdown: CancellationToken,
-}
-
-impl Cluster {
-    pub(crate) fn new() -> Self {
-        Self::with_users(&[])
-    }
-
-    /// The same with further users.
-    pub(crate) fn with_users(others: &[&str]) -> Self {
-        let mut catalogue = Catalogue::default();
-        for change in users(others) {
-            let key = NewKey {
-                bytes: bytes::Bytes::from_static(&[7; 32]),
-                is_private: true,
-            };
-            (catalogue, _) = catalogue.changed(Some(change), key).unwrap();
-        }
-        let clock = SystemClock::new(Duration::from_millis(1), Duration::from_millis(10));
-        let access = Access::new("node".into(), true, Arc::new(clock), Audit::default());
-        access.learn(catalogue);
-        Self {
-            store: FakeCluster::new(),
-            access,
-            shutdown: CancellationToken::new(),
-        }
-    }
-
-    /// Starts a SQL node, and returns where to connect.
-    pub(crate) async fn node(&self) -> String {
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = socket.local_addr().unwrap().port();
-        let (access, shutdown) = (Some(self.access.clone()), self.shutdown.clone());
-        let client = self.store.client_with(Builder::default().changes_tables());
-        tokio::spawn(meridian_sql_gateway::serve(
-            Default::default(),
-            socket,
-            client,
-            access,
-            None,
-            shutdown,
-        ));
-        format!("host=127.0.0.1 port={port}")
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.shutdown.cancel();
-    }
+/// Replaces a descriptor as an earlier release does: the catalog's new version has no record in the
+/// change log, so the nodes read all descriptors again.
+pub(crate) async fn edit_descriptor(cluster: &Embedded, oid: u32, edit: impl FnOnce(&str) -> String) {
+    let store = ClientStore::new(cluster.store());
+    let txn = store.begin(Begin::default()).await.unwrap();
+    let version = catalog::load(&*txn, &Arc::default()).await.unwrap().version;
+    let key = keys::descriptor(Oid(oid));
+    let stored = txn
+        .get(vec![key.clone()], false)
+        .await
+        .unwrap()
+        .remove(0)
+        .unwrap_or_default();
+    let edited = edit(std::str::from_utf8(&stored).unwrap());
+    txn.put(key, edited.into()).await.unwrap();
+    let record = catalog::version_record(version + 1);
+    txn.put(keys::catalog_version(), record).await.unwrap();
+    txn.commit().await.unwrap();
 }

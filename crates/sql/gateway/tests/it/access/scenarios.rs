@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::Builder;
-use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql_gateway::ClientStore;
 
-use super::cluster::{Cluster, embedded};
+use super::cluster::{edit_descriptor, embedded, nodes};
 use super::session::Session;
-use crate::embedded::Embedded;
+use crate::embedded::{Embedded, Layout};
 
 async fn open(node: &str, user: &str) -> Session {
     Session::open(node, user, "meridian").await.unwrap()
@@ -126,10 +124,8 @@ async fn a_session_that_ends_within_a_transaction_drops_no_temporary_table_of_an
         }
         session.sync().await.unwrap();
     }
-    let cluster = Cluster::new();
-    let store = Arc::new(ClientStore::new(
-        cluster.store.client_with(Builder::default().changes_tables()),
-    ));
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let store = Arc::new(ClientStore::new(cluster.store()));
     let engine = Engine::new(store, Arc::new(|| 0), Options::default());
     let mut gone = engine.session("stranger", &[]).unwrap();
     run(&mut gone, "begin; create temp table t (a int)").await;
@@ -163,8 +159,7 @@ async fn leakproof_conditions_pass_a_barrier_and_use_an_index() {
 
 #[tokio::test]
 async fn owners_and_limits_of_databases_hold_on_all_nodes() {
-    let cluster = Cluster::new();
-    let (one, two) = (cluster.node().await, cluster.node().await);
+    let (_cluster, [one, two]) = nodes(&[]).await;
     let admin = open(&one, "admin").await;
     assert_eq!(
         admin
@@ -198,22 +193,17 @@ async fn owners_and_limits_of_databases_hold_on_all_nodes() {
 /// sequences and grantors behind at OWNER TO.
 #[tokio::test]
 async fn privileges_that_earlier_versions_have_stored_hold() {
-    let cluster = Cluster::new();
-    let admin = open(&cluster.node().await, "admin").await;
+    let (cluster, node) = embedded().await;
+    let admin = open(&node, "admin").await;
     let create = "create table t (id serial); grant select on t to reader; select 't'::regclass::oid";
     let table = admin.run(create).await.trim_matches(['[', ']']).parse().unwrap();
-    let store = cluster.store.client();
-    let key = |oid| meridian_client::Key::from(keys::descriptor(meridian_sql::Oid(oid)));
-    let stored = store.get(key(table)).await.unwrap().unwrap();
-    let given = String::from_utf8(stored.to_vec()).unwrap();
-    let given = given.replace(r#""owner":"admin""#, r#""owner":"owner""#);
-    store.put(key(table), given).await.unwrap();
+    let give = |stored: &str| stored.replace(r#""owner":"admin""#, r#""owner":"owner""#);
+    edit_descriptor(&cluster, table, give).await;
     let schema = r#"{"kind":"schema","oid":11,"name":"pg_catalog","owner":"pg_database_owner","acl":[
         {"to":"","by":"pg_database_owner","privileges":"U"},
         {"to":"owner","by":"pg_database_owner","privileges":"C"}]}"#;
-    store.put(key(11), schema).await.unwrap();
+    edit_descriptor(&cluster, 11, |_| schema.to_owned()).await;
 
-    let node = cluster.node().await;
     let (admin, owner) = (open(&node, "admin").await, open(&node, "owner").await);
     assert_eq!(
         owner.run("insert into t default values; create schema a").await,

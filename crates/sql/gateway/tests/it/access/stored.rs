@@ -1,9 +1,8 @@
 //! Names, definitions and sequences as earlier versions have stored them.
 
-use meridian_sql::catalog::keys;
-
-use super::cluster::Cluster;
+use super::cluster::{edit_descriptor, embedded, nodes};
 use super::session::Session;
+use crate::embedded::Embedded;
 
 async fn expect(node: &str, steps: &[(&str, &str, &str)]) {
     for (user, statement, verdict) in steps {
@@ -12,22 +11,21 @@ async fn expect(node: &str, steps: &[(&str, &str, &str)]) {
     }
 }
 
-/// Replaces text in the descriptor of a relation. Only nodes that start afterwards see it.
-async fn edit(cluster: &Cluster, node: &str, relation: &str, old: &str, new: &str) {
+/// Replaces text in the descriptor of a relation.
+async fn edit(cluster: &Embedded, node: &str, relation: &str, old: &str, new: &str) {
     let admin = Session::open(node, "admin", "meridian").await.unwrap();
     let oid = admin.run(&format!("select '{relation}'::regclass::oid")).await;
-    let oid = meridian_sql::Oid(oid.trim_matches(['[', ']']).parse().unwrap());
-    let key = || meridian_client::Key::from(keys::descriptor(oid));
-    let store = cluster.store.client();
-    let stored = String::from_utf8(store.get(key()).await.unwrap().unwrap().to_vec()).unwrap();
-    assert!(stored.contains(old), "{stored}");
-    store.put(key(), stored.replace(old, new)).await.unwrap();
+    let oid = oid.trim_matches(['[', ']']).parse().unwrap();
+    let replace = |stored: &str| {
+        assert!(stored.contains(old), "{stored}");
+        stored.replace(old, new)
+    };
+    edit_descriptor(cluster, oid, replace).await;
 }
 
 #[tokio::test]
 async fn insert_is_enough_for_the_default_of_an_earlier_serial_column() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (cluster, node) = embedded().await;
     let create = "create table old (id serial); create table new (id serial);
         create table i (id int generated always as identity);
         grant insert on old, new, i to writer; grant create on schema public to writer";
@@ -52,13 +50,12 @@ async fn insert_is_enough_for_the_default_of_an_earlier_serial_column() {
         ("admin", "alter table i alter id set default 1", "42601"),
         ("admin", "alter table i alter id drop default", "42601"),
     ];
-    expect(&cluster.node().await, &steps).await;
+    expect(&node, &steps).await;
 }
 
 #[tokio::test]
 async fn a_subquery_in_a_default_reads_as_the_owner_of_its_table() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (cluster, node) = embedded().await;
     let pay = "create table pay as select 9000 n; grant create on schema public to owner";
     let create = "create table t (n int default 4711); grant insert on t to writer";
     expect(&node, &[("admin", pay, "ok"), ("owner", create, "ok")]).await;
@@ -71,13 +68,12 @@ async fn a_subquery_in_a_default_reads_as_the_owner_of_its_table() {
         ("writer", "insert into t default values", "ok"),
         ("owner", "table t", "[9000]"),
     ];
-    expect(&cluster.node().await, &steps).await;
+    expect(&node, &steps).await;
 }
 
 #[tokio::test]
 async fn columns_with_long_names_are_found_by_their_truncated_ones() {
-    let cluster = Cluster::new();
-    let node = cluster.node().await;
+    let (cluster, node) = embedded().await;
     let create = "create table t as select 1 wide; create view v as select 1 wide;
         create table twins as select 1 wide1, 2 wide2";
     expect(&node, &[("admin", create, "ok")]).await;
@@ -86,7 +82,6 @@ async fn columns_with_long_names_are_found_by_their_truncated_ones() {
         edit(&cluster, &node, relation, "wide", &long).await;
     }
     edit(&cluster, &node, "v", "/*2*/", "").await;
-    let node = cluster.node().await;
     for (statement, verdict) in [
         ("select @, t.@, (t).@ from t", "[1|1|1]"),
         ("select * from t join v using (@)", "[1]"),
@@ -117,8 +112,7 @@ async fn columns_with_long_names_are_found_by_their_truncated_ones() {
 #[tokio::test]
 async fn names_of_databases_and_roles_are_not_truncated() {
     let long = "n".repeat(70);
-    let cluster = Cluster::with_users(&[&long]);
-    let node = cluster.node().await;
+    let (_cluster, [node]) = nodes(&[&long]).await;
     let admin = Session::open(&node, "admin", "meridian").await.unwrap();
     for (statement, verdict) in [
         ("create database @1", "ok"),
@@ -141,7 +135,7 @@ async fn names_of_databases_and_roles_are_not_truncated() {
 
 #[tokio::test]
 async fn a_later_type_does_not_take_the_place_of_a_built_in_one_in_a_view() {
-    let cluster = Cluster::new();
+    let (_cluster, node) = embedded().await;
     let create = "grant create on schema public to stranger; set search_path = public, pg_catalog;
         create view v as select 'a'::text, 'text'::regtype::oid";
     let steps = [
@@ -149,5 +143,5 @@ async fn a_later_type_does_not_take_the_place_of_a_built_in_one_in_a_view() {
         ("stranger", "create type public.text as enum ('b')", "ok"),
         ("admin", "table v", "[a|25]"),
     ];
-    expect(&cluster.node().await, &steps).await;
+    expect(&node, &steps).await;
 }

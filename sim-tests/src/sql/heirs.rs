@@ -21,8 +21,8 @@ const RESET: &str = "
     DROP TABLE IF EXISTS heir; CREATE TABLE IF NOT EXISTS founder (id int PRIMARY KEY);
     INSERT INTO founder VALUES (1) ON CONFLICT DO NOTHING";
 const NEW_TABLE: &str = "
-    CREATE TABLE IF NOT EXISTS heir (founder int REFERENCES founder ON DELETE CASCADE);
-    INSERT INTO heir (SELECT id FROM founder)";
+    CREATE TABLE IF NOT EXISTS heir (founder int PRIMARY KEY REFERENCES founder ON DELETE CASCADE);
+    INSERT INTO heir (SELECT id FROM founder) ON CONFLICT DO NOTHING";
 const ORPHANS: &str = "SELECT count(*) FROM heir WHERE founder NOT IN (SELECT id FROM founder)";
 
 /// A statement whose answer was lost can take effect in a later round.

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::script::Sessions;
 use crate::nodes::answer;
+use crate::server::error;
 
 /// What the holder does first, what another transaction commits, and what the holder does then.
 const CASES: [(&str, &str, &str); 17] = [
@@ -92,6 +93,12 @@ const OTHER: &str = "INSERT INTO t VALUES (9)";
 
 /// Returns the holder's last answer.
 async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
+    let sessions = after_lost_locks(first, meanwhile).await;
+    answer(sessions.client("a"), &format!("{then}; COMMIT")).await
+}
+
+/// The transaction of the holder `a` is still open.
+async fn after_lost_locks(first: &str, meanwhile: &str) -> Sessions {
     let mut sessions = Sessions::over_fake().await;
     sessions
         .run("a: SET meridian.read_committed = on\nb: SET meridian.read_committed = on")
@@ -110,7 +117,7 @@ async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
         committed = other.batch_execute(&meanwhile) => committed.unwrap(),
         () = lose => {}
     }
-    answer(holder, &format!("{then}; COMMIT")).await
+    sessions
 }
 
 #[tokio::test]
@@ -131,8 +138,15 @@ async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id()
     let first = "SAVEPOINT s; ROLLBACK TO s; REINDEX TABLE t; REINDEX TABLE t";
     // At this level it takes the next id even if a renewal has just restored the reservation.
     let meanwhile = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; CREATE INDEX ON t (n)";
-    let ended = lose_locks(first, meanwhile, "SELECT FROM t WHERE id = 0").await;
-    assert_eq!(ended, "error 40001");
+    let sessions = after_lost_locks(first, meanwhile).await;
+    let holder = sessions.client("a");
+    // The catalogs merge here, so only the commit's look at the dropped ids is left to refuse.
+    let indexes = "SELECT count(*) FROM pg_index WHERE indrelid = 't'::regclass";
+    assert_eq!(answer(holder, indexes).await, "3");
+    let refused = error(holder, "COMMIT").await;
+    let why = "Another transaction has changed the indexes of the table.";
+    assert_eq!((refused.code().code(), refused.detail()), ("40001", Some(why)));
+    sessions.verify().await;
 }
 
 #[tokio::test]

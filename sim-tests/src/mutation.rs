@@ -233,6 +233,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::SharedMarker => "SQL: exclusive holders of a row miss shared holders that commit first",
         Rule::UnawaitedReference => "R23b: a reference whose lock was not awaited is not checked again",
         Rule::CompatibleChange => "SQL: a writer passes new indexes and constraints without a refit",
+        Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",
         Rule::EventColumns => "SQL: row events lack a column that was added before their commit",
         Rule::KeyShare => "SQL: the holder of FOR KEY SHARE passes a change of its row's key",
         Rule::VoidReserved => "SQL: values that were reserved ahead outlive setval and RESTART",

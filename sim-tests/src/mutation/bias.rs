@@ -194,6 +194,9 @@ impl Mutation {
                 "SQL clients, new indexes and constraints, no faults",
                 sql::constraining,
             ),
+            Self::Rule(Rule::LostColumn) => {
+                ("SQL clients, dropped columns, no faults", sql::dropping_columns)
+            }
             Self::Rule(Rule::EventColumns) => ("SQL clients with a slot, no faults", sql::publishing),
             Self::Rule(Rule::KeyShare) => ("SQL clients that share keys, no faults", sql::sharing_keys),
             Self::Rule(Rule::VoidReserved) => ("SQL clients that set a sequence, no faults", sql::paying),

@@ -330,11 +330,13 @@ pub enum Rule {
     RehearsalUndone,
     /// SQL: a writer that passes a new column adds it to its row events.
     EventColumns,
+    /// SQL: a writer does not pass the loss of a column that it has given a value.
+    LostColumn,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 145] = [
+    pub const ALL: [Self; 146] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -480,6 +482,7 @@ impl Rule {
         Self::MergedColumn,
         Self::RehearsalUndone,
         Self::EventColumns,
+        Self::LostColumn,
     ];
 
     /// Its name on the command line.
@@ -630,6 +633,7 @@ impl Rule {
             Self::MergedColumn => "merged-column",
             Self::RehearsalUndone => "rehearsal-undone",
             Self::EventColumns => "event-columns",
+            Self::LostColumn => "lost-column",
         }
     }
 }

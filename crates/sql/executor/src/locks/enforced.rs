@@ -329,7 +329,7 @@ impl Locks {
             state.rely_on_indexes(storage);
         }
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
-            used.writes.stores_rows |= event != Event::Delete;
+            used.writes.note(event);
         }
     }
 

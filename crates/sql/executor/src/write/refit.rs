@@ -2,6 +2,8 @@
 //!
 //! Each row counts as one change, from its committed version to its last written one.
 
+mod lost_columns;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
+use self::lost_columns::LostColumns;
 use super::Writer;
 use crate::foreign_keys::{positions, values};
 use crate::key_types::unpad;
@@ -26,7 +29,7 @@ pub enum RefitPass {
     Remove,
     /// Writes those of the new versions.
     Add,
-    /// Checks the new constraints.
+    /// Checks the new constraints and the lost columns.
     Check,
 }
 
@@ -41,6 +44,7 @@ pub struct Refit<'r> {
     /// The catalog for which they were written, and its descriptor of the table.
     earlier: &'r Catalog,
     known: &'r Table,
+    lost: Option<LostColumns>,
 }
 
 impl<'r> Refit<'r> {
@@ -51,15 +55,19 @@ impl<'r> Refit<'r> {
         let known = known.ok_or_else(|| SqlError::internal("rows were written for an unknown table"))?;
         let owner = Acting::restricted_owner(table, env);
         let mut rules = run.session.definitions.rules(table, &owner)?;
+        let checks_domains = earlier.has_new_domain_rules(&env.catalog, known, table);
         rules.checks.retain(|(name, _)| {
             let check = table.checks.iter().find(|check| check.name == *name);
-            check.is_some_and(|check| !known.checks.contains(check))
+            check.map_or(checks_domains, |check| {
+                known.checks.iter().all(|old| old.oid != check.oid)
+            })
         });
         let writer = Writer::unregistered(run, owner, Arc::new(table.clone()), Arc::new(rules));
         Ok(Self {
             writer,
             earlier,
             known,
+            lost: LostColumns::new(run, known, table, earlier, env)?,
         })
     }
 
@@ -79,6 +87,9 @@ impl<'r> Refit<'r> {
         let mut unique = Vec::new();
         for ((key, new), old) in written.into_iter().zip(stored) {
             pace(1).await;
+            if let (RefitPass::Check, Some(lost), Some(new)) = (pass, &self.lost, &new) {
+                lost.check(run, committed, old.clone(), new.clone()).await?;
+            }
             let old = self.decode(committed, old).await?;
             let new = self.decode(&*run.txn, new).await?;
             let entries = match pass {

@@ -237,7 +237,7 @@ async fn conflicts_name_the_row() {
     a.batch_execute("INSERT INTO s.account VALUES ('eve', 'ok', 1)")
         .await
         .unwrap();
-    b.batch_execute("ALTER TABLE s.account DROP COLUMN n")
+    b.batch_execute("ALTER TABLE s.account DROP n, ADD n int")
         .await
         .unwrap();
     let conflict = error(&a, "COMMIT").await;

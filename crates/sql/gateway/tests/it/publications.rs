@@ -231,6 +231,16 @@ async fn a_writer_without_a_replay_brings_its_events_up_to_new_columns() {
             "ALTER TYPE mood ADD VALUE 'glad'; ALTER TABLE log ADD n int DEFAULT 3",
             "U log 1|-|3>1|sad|3",
         ),
+        (
+            "UPDATE log SET id = 2",
+            "ALTER TABLE log DROP m, ADD z int DEFAULT 4; ALTER TABLE log RENAME n TO k",
+            "U log 1|3|4>2|3|4",
+        ),
+        (
+            "INSERT INTO t VALUES (8)",
+            "ALTER TABLE t DROP v, REPLICA IDENTITY FULL",
+            "I t 8|7|-",
+        ),
     ] {
         rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
         rows(&b, change).await;

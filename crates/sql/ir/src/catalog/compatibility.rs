@@ -3,18 +3,35 @@
 //! New indexes and constraints can be applied to them afterwards, by a *refit*. Any difference that
 //! is not named here does not fit.
 
+mod columns;
+
 use meridian_sql_types::{Oid, Type};
 
-use super::{Catalog, Column, ForeignKey, Index, Object, Table};
+use super::{Catalog, Column, Event, ForeignKey, Index, Object, RowSecurity, Table, Trigger};
 use crate::acl::Acl;
 
 /// What a transaction has done to the rows of a table.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TableWrites {
-    /// It has inserted or updated rows.
-    pub stores_rows: bool,
+    /// A bit for each command that has changed rows.
+    commands: u8,
     /// It has deleted rows, or changed their unique keys.
     pub removes_keys: bool,
+}
+
+impl TableWrites {
+    /// Notes that a command has changed rows.
+    pub fn note(&mut self, command: Event) {
+        self.commands |= 1 << (command as u8);
+    }
+
+    fn has(self, command: Event) -> bool {
+        self.commands & (1 << (command as u8)) != 0
+    }
+
+    fn stores_rows(self) -> bool {
+        self.has(Event::Insert) || self.has(Event::Update)
+    }
 }
 
 /// How the schema changes of others concern a transaction's use of a table.
@@ -24,7 +41,7 @@ pub enum Compatibility {
     Unchanged,
     /// The transaction can commit as if it had come before the changes.
     Compatible,
-    /// Its commit must apply new indexes or constraints to its rows.
+    /// Its commit must apply new indexes or constraints to its rows, or look at their lost columns.
     NeedsRefit,
     /// Its statements have to run again.
     Incompatible,
@@ -102,20 +119,22 @@ impl Table {
 impl Catalog {
     /// Compares one of its tables with that of a later catalog. `writes`: `None` for a transaction
     /// that has only locked or referenced rows. `is_checked`: whether its commit checks entries of
-    /// the index with this id.
+    /// the index with this id. `is_named`: it has not only reached the table by foreign keys.
     pub fn compatibility(
         &self,
         later: &Self,
         old: &Table,
         writes: Option<TableWrites>,
         is_checked: impl Fn(u32) -> bool,
+        is_named: bool,
     ) -> Compatibility {
         let Some(new) = later.table(old.oid) else {
             return Compatibility::Incompatible;
         };
         let is_dropped = |index: &Index| new.indexes.iter().all(|kept| kept.id != index.id);
         // A migration may rename a table to stop its writers, and copy it in a later transaction.
-        if (old.storage, old.schema, &old.name) != (new.storage, new.schema, &new.name)
+        if is_named && (old.schema, &old.name) != (new.schema, &new.name)
+            || old.storage != new.storage
             || old
                 .indexes
                 .iter()
@@ -127,16 +146,15 @@ impl Catalog {
         let has_new_children = later.references_to(old.oid).any(|(_, key)| is_new(key));
         let is_alike = std::ptr::eq(old, new) || old.is_written_like(new);
         let fits = |writes: TableWrites| {
-            // A refit can add columns to row events, but neither commands nor old keys.
-            let identity = |table: &Table| table.identity_index().map(Index::column_ids);
-            self.publishes_like(later, old)
-                && (self.publications_of(old).is_empty() || identity(old) == identity(new))
-                && self.has_same_types(later, old)
+            self.events_fit(later, old, new, writes)
+                && self.values_fit(later, old)
                 && (is_alike || can_refit(old.for_writers(), new.for_writers(), writes))
         };
         let needs_refit = |writes: TableWrites| {
-            let has_rows = writes.stores_rows || writes.removes_keys;
+            let has_rows = writes.stores_rows() || writes.removes_keys;
             has_new_children && writes.removes_keys
+                || !is_alike && old.lost_columns(new).next().is_some()
+                || writes.stores_rows() && self.has_new_domain_rules(later, old, new)
                 || has_rows && !is_alike && has_new_rules(&old.for_writers(), &new.for_writers())
         };
         // The end of an online build writes the table's version too.
@@ -152,15 +170,66 @@ impl Catalog {
         }
     }
 
-    /// Whether the row events of one of its tables describe other columns than a later catalog has.
+    /// A refit can add and remove the columns of row events, but it knows no further commands, old
+    /// keys, or values of generated columns.
+    fn events_fit(&self, later: &Self, old: &Table, new: &Table, writes: TableWrites) -> bool {
+        if self.publications_of(old).is_empty() {
+            return later.publications_of(new).is_empty();
+        }
+        let has_old_keys = writes.has(Event::Update) || writes.has(Event::Delete);
+        let mut generated = old.columns.iter().filter(|column| column.generated.is_some());
+        self.publishes_like(later, old)
+            && later.is_publishable(new)
+            && (!has_old_keys || identity(old) == identity(new))
+            && generated.all(|column| new.column(column.id).is_none_or(|now| now.generated.is_some()))
+    }
+
+    /// Whether an INSERT that fits the table in a later catalog would store the same rows there.
+    pub fn inserts_like(&self, later: &Self, old: &Table) -> bool {
+        let is_alike = |old: &Table, new: &Table| {
+            (&old.owner, &old.row_security, &old.triggers) == (&new.owner, &new.row_security, &new.triggers)
+                && new
+                    .columns
+                    .iter()
+                    .all(|column| columns::is_filled_alike(old, column))
+        };
+        let new = later.table(old.oid);
+        new.is_some_and(|new| std::ptr::eq(old, new) || is_alike(&old.for_writers(), &new.for_writers()))
+            && self.has_same_types(later, old)
+    }
+
+    /// Whether the row events of one of its tables describe it otherwise than a later catalog does.
     pub fn has_outdated_events(&self, later: &Self, old: &Table) -> bool {
         let ty = |column: &Column| column.ty;
-        let differs = |new: &Table| old.columns.iter().map(ty).ne(new.columns.iter().map(ty));
+        let differs = |new: &Table| {
+            old.columns.iter().map(ty).ne(new.columns.iter().map(ty))
+                || old.lost_columns(new).next().is_some()
+                || (old.replica_identity, identity(old)) != (new.replica_identity, identity(new))
+        };
         !self.publications_of(old).is_empty() && later.table(old.oid).is_some_and(differs)
     }
 
     /// Whether the types and domains within the columns of a table are defined alike.
     pub fn has_same_types(&self, later: &Self, table: &Table) -> bool {
+        self.compare_types(later, table, |old, new| old == new)
+    }
+
+    /// Whether its stored values mean the same. They hold fields by position, and a type is dropped
+    /// only with its columns.
+    fn values_fit(&self, later: &Self, table: &Table) -> bool {
+        let shape = |column: &Column| (column.id, column.declared());
+        self.compare_types(later, table, |old, new| {
+            old.zip(new)
+                .is_none_or(|(old, new)| old.columns().map(shape).eq(new.columns().map(shape)))
+        })
+    }
+
+    fn compare_types(
+        &self,
+        later: &Self,
+        table: &Table,
+        is_alike: impl Fn(Option<&Object>, Option<&Object>) -> bool,
+    ) -> bool {
         self.object(table.oid).is_some_and(|object| {
             let nested = self.nested_types(object.used_types()).into_iter();
             let mut holders = nested.filter_map(|ty| self.type_holder(ty));
@@ -172,11 +241,17 @@ impl Catalog {
                         self.publications_of(table).is_empty()
                             || old.labels.iter().all(|label| labels.any(|kept| kept == label))
                     }
-                    [old, new] => old == new,
+                    [old, new] => is_alike(old, new),
                 },
             )
         })
     }
+}
+
+/// What row events hold of an old row: whether it is all of it, or else the ids of the columns.
+fn identity(table: &Table) -> (bool, Option<Vec<u32>>) {
+    let is_full = table.replica_identity == Some('f');
+    (is_full, table.identity_index().map(Index::column_ids))
 }
 
 /// Whether a table has got an index or a constraint.
@@ -218,15 +293,47 @@ fn has_same_entries(old: &Index, new: &Index) -> bool {
     reverted == *old && old.is_exclusion() == new.is_exclusion()
 }
 
-fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
+/// Whether no trigger has missed the rows. They may have fired one that is gone by now.
+fn triggers_fit(old: &Table, new: &Table, writes: TableWrites) -> bool {
+    let has_fired = |trigger: &Trigger, is_replica| {
+        old.triggers.iter().any(|known| {
+            let reverted = Trigger {
+                oid: known.oid,
+                name: known.name.clone(),
+                enabled: known.enabled,
+                constraint: known.constraint.clone(),
+                ..trigger.clone()
+            };
+            // Migrations drop and create a trigger to be repeatable.
+            (known.oid == trigger.oid || known.name == trigger.name)
+                && reverted == *known
+                && known.is_enabled(is_replica)
+        })
+    };
+    let is_concerned = |trigger: &&Trigger| trigger.events.iter().any(|event| writes.has(*event));
+    new.triggers.iter().filter(is_concerned).all(|trigger| {
+        [false, true]
+            .into_iter()
+            .all(|is_replica| !trigger.is_enabled(is_replica) || has_fired(trigger, is_replica))
+    }) && old
+        .disabled_keys
+        .iter()
+        .all(|key| new.disabled_keys.contains(key))
+}
+
+fn can_refit(mut old: Table, mut new: Table, writes: TableWrites) -> bool {
+    for index in old.indexes.iter_mut().chain(&mut new.indexes) {
+        index.is_replica_identity = false;
+    }
     let entries_fit = old.indexes.first() == new.indexes.first()
         && new.indexes.iter().all(|index| {
             let known = old.indexes.iter().find(|known| known.id == index.id);
             known.is_none_or(|known| has_same_entries(known, index))
         });
-    // A migration may have copied the values of a column elsewhere before it has dropped it.
-    let columns_fit = old.columns.iter().all(|column| new.column(column.id).is_some())
-        && new.columns.iter().all(|column| column_fits(&old, column, writes));
+    let columns_fit = new
+        .columns
+        .iter()
+        .all(|column| columns::fits(&old, column, writes));
     let rest = |table: Table| Table {
         columns: Vec::new(),
         next_column: 0,
@@ -234,26 +341,17 @@ fn can_refit(old: Table, new: Table, writes: TableWrites) -> bool {
         next_index: 0,
         checks: Vec::new(),
         foreign_keys: Vec::new(),
+        disabled_keys: Vec::new(),
+        triggers: Vec::new(),
+        of_type: None,
+        is_unlogged: false,
+        replica_identity: None,
+        // Like privileges, these count when a statement runs.
+        owner: String::new(),
+        row_security: RowSecurity::default(),
         ..table
     };
-    entries_fit && columns_fit && rest(old) == rest(new)
-}
-
-fn column_fits(table: &Table, new: &Column, writes: TableWrites) -> bool {
-    let Some(old) = table.column(new.id) else {
-        // Like all older rows, the written ones have the column's missing value.
-        let needs_value = new.generated.is_some() || new.domain.is_some();
-        return !(needs_value && writes.stores_rows);
-    };
-    let reverted = Column {
-        ty: old.ty,
-        not_null: old.not_null,
-        default: old.default.clone(),
-        storage: old.storage,
-        compression: old.compression,
-        ..new.clone()
-    };
-    reverted == *old && old.keeps_values_as(new.ty)
+    entries_fit && columns_fit && triggers_fit(&old, &new, writes) && rest(old) == rest(new)
 }
 
 #[cfg(test)]
@@ -264,10 +362,8 @@ mod tests {
     #[test]
     fn an_insert_passes_the_end_of_a_build() {
         let oid = Oid(20_000);
-        let writes = TableWrites {
-            stores_rows: true,
-            ..TableWrites::default()
-        };
+        let mut writes = TableWrites::default();
+        writes.note(Event::Insert);
         let found = [false, true].map(|is_unique| {
             let [during, after] = [true, false].map(|is_building| {
                 let mut table = Table::new(oid, PUBLIC, "t".to_owned(), "me".to_owned());
@@ -281,7 +377,7 @@ mod tests {
                 catalog.insert(Object::Table(table));
                 catalog
             });
-            during.compatibility(&after, during.table(oid).unwrap(), Some(writes), |_| false)
+            during.compatibility(&after, during.table(oid).unwrap(), Some(writes), |_| false, true)
         });
         assert_eq!(found, [Compatibility::Compatible; 2]);
     }

@@ -146,7 +146,7 @@ fn take_name(bytes: &mut Bytes) -> Option<String> {
     Some(name)
 }
 
-fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
+pub(super) fn take_attribute(bytes: &mut Bytes) -> Option<Attribute> {
     let (name, ty) = (take_name(bytes)?, Oid(bytes.try_get_u32().ok()?));
     let (modifier, flags) = (bytes.try_get_i32().ok()?, bytes.try_get_u8().ok()?);
     let user_type = match flags & HAS_USER_TYPE {

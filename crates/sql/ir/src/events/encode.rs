@@ -222,6 +222,7 @@ impl Published {
             columns.push((column.is_key, value));
         }
         Ok(Redescription {
+            dropped: Vec::new(),
             description: self.description.clone(),
             columns,
         })

@@ -1,4 +1,4 @@
-//! Brings an open transaction's records up to the new and wider columns of their tables.
+//! Brings an open transaction's records up to the present columns of their tables.
 //!
 //! A subscriber must not get an older description after a newer one.
 
@@ -7,8 +7,12 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-/// The new form of a table's records. Their columns must be the first ones of it.
+use super::decode::take_attribute;
+
+/// The new form of a table's records. Their remaining columns must be the first ones of it.
 pub struct Redescription {
+    /// The names of the columns that they lose.
+    pub dropped: Vec<String>,
     pub(super) description: Bytes,
     /// For each column, whether it is a key, and its encoded value in rows that are older than it.
     pub(super) columns: Vec<(bool, Vec<u8>)>,
@@ -20,8 +24,8 @@ pub struct Rewriter {
     tables: BTreeMap<Oid, Redescription>,
     /// Begins with a record.
     buffer: BytesMut,
-    /// The table of the next rows, and how many columns they have.
-    current: Option<(Oid, usize)>,
+    /// The table of the next rows, and for each of their columns whether it remains.
+    current: Option<(Oid, Vec<bool>)>,
 }
 
 impl Rewriter {
@@ -49,20 +53,25 @@ impl Rewriter {
         if letter == b'R' {
             let oid = Oid(body.try_get_u32().ok()?);
             // Two names and the letter of the identity precede the number of columns.
-            let mut rest = body.splitn(3, |byte| *byte == 0).nth(2)?.get(1..)?;
-            self.current = Some((oid, rest.try_get_u32().ok()? as usize));
+            let mut rest = Bytes::copy_from_slice(body.splitn(3, |byte| *byte == 0).nth(2)?.get(1..)?);
+            let (form, mut kept) = (self.tables.get(&oid), Vec::new());
+            for _ in 0..rest.try_get_u32().ok()? {
+                let name = take_attribute(&mut rest)?.name;
+                kept.push(form.is_none_or(|form| !form.dropped.contains(&name)));
+            }
+            self.current = Some((oid, kept));
         }
-        let current = self.current.filter(|_| letter != b'T');
-        match current.and_then(|(oid, width)| Some((self.tables.get(&oid)?, width))) {
+        let current = self.current.as_ref().filter(|_| letter != b'T');
+        match current.and_then(|(oid, kept)| Some((self.tables.get(oid)?, kept))) {
             None => out.put_slice(record),
             Some((form, _)) if letter == b'R' => out.put_slice(&form.description),
-            Some((form, width)) => {
+            Some((form, kept)) => {
                 let mut new = vec![letter];
                 if matches!(letter, b'K' | b'D' | b'd') {
-                    body = form.widen(body, width, true, &mut new)?;
+                    body = form.convert(body, kept, true, &mut new)?;
                 }
                 if !matches!(letter, b'D' | b'd') {
-                    form.widen(body, width, false, &mut new)?;
+                    form.convert(body, kept, false, &mut new)?;
                 }
                 out.put_u32(u32::try_from(new.len()).ok()?);
                 out.append(&mut new);
@@ -73,22 +82,26 @@ impl Rewriter {
 }
 
 impl Redescription {
-    /// Copies a row of `width` columns and adds the others. Returns what follows it.
-    fn widen<'b>(
+    /// Copies the kept columns of a row and adds the new ones. Returns what follows it.
+    fn convert<'b>(
         &self,
         body: &'b [u8],
-        width: usize,
+        kept: &[bool],
         is_identity: bool,
         out: &mut Vec<u8>,
     ) -> Option<&'b [u8]> {
-        let mut rest = body;
-        for _ in 0..width {
+        let (mut rest, mut width) = (body, 0_usize);
+        for is_kept in kept {
+            let value = rest;
             if rest.try_get_u8().ok()? == b't' {
                 let length = rest.try_get_u32().ok()? as usize;
                 rest = rest.get(length..)?;
             }
+            if *is_kept {
+                out.put_slice(&value[..value.len() - rest.len()]);
+                width += 1;
+            }
         }
-        out.put_slice(&body[..body.len() - rest.len()]);
         for (is_key, value) in self.columns.get(width..)? {
             match is_identity && !is_key {
                 true => out.put_u8(b'n'),

@@ -90,6 +90,7 @@ impl TransactionState {
             .before
             .without_overlay()
             .unwrap_or_else(|| self.before.clone());
+        self.refined.has_met_changes = true;
         self.scope.locks.compare_uses(|used| {
             let storage = used.lock.storage;
             let Some(table) = before.table_stored_at(storage) else {
@@ -97,12 +98,22 @@ impl TransactionState {
             };
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
-            let found = before.compatibility(latest, table, writes, is_checked);
-            if writes.is_some() && found > used.compatibility {
+            let is_named = used.lock.mode != LockMode::RowShare || self.scope.locks.has_read(storage);
+            let found = before.compatibility(latest, table, writes, is_checked, is_named);
+            let new = latest.table(table.oid).unwrap_or(table);
+            if writes.is_some() && found != Compatibility::Unchanged {
                 let earlier = self.refined.changed_tables.entry(storage).or_default();
-                if found == Compatibility::NeedsRefit {
+                if used.compatibility == Compatibility::NeedsRefit {
+                    let first = earlier.as_ref().and_then(|earlier| earlier.table(table.oid));
+                    if first.is_some_and(|first| !first.shows_losses(table, new)) {
+                        return Compatibility::Incompatible;
+                    }
+                } else if found == Compatibility::NeedsRefit && found > used.compatibility {
                     *earlier = Some(before.clone());
                 }
+            }
+            if writes.is_some() && !before.inserts_like(latest, table) {
+                self.refined.with_other_inserts.insert(storage);
             }
             if writes.is_some()
                 && found.max(used.compatibility) != Compatibility::Incompatible
@@ -140,7 +151,7 @@ impl TransactionState {
         let (mut uses, late_grants) = (self.scope.locks.uses(), &self.refined.late_grants);
         for used in &mut uses {
             if let Some(Some(granted)) = late_grants.get(&used.lock.storage)
-                && used.compatibility == Compatibility::Unchanged
+                && !self.refined.with_other_inserts.contains(&used.lock.storage)
             {
                 used.lock.since = now.min(*granted).max(used.lock.since);
             }
@@ -151,6 +162,8 @@ impl TransactionState {
                 (Compatibility::Incompatible, _) => return None,
                 (_, LockMode::RowShare | LockMode::Share) => now,
                 (Compatibility::Compatible | Compatibility::NeedsRefit, LockMode::RowExclusive) => now,
+                // Even a change that leaves the descriptor as it was may write the version.
+                (Compatibility::Unchanged, LockMode::RowExclusive) if self.refined.has_met_changes => now,
                 // Every lock that writes the version conflicts with this one.
                 _ => used.lock.since,
             };
@@ -307,10 +320,14 @@ pub(super) struct Refined {
     /// After [`CoarseCheck::Gate`]: exclusive locks leave markers, and no rows are written back.
     pub(super) marks_locked_rows: bool,
     /// The tables whose locks only its commit has waited for. With a snapshot: its statements would
-    /// have done the same there, if the table is defined as before.
+    /// have done the same there, unless the table is among `with_other_inserts`.
     pub(super) late_grants: BTreeMap<u32, Option<u64>>,
-    /// The written tables that others have changed. For one with new indexes or constraints: the
-    /// last catalog that its rows fit.
+    /// Others have committed a newer catalog than its first one.
+    has_met_changes: bool,
+    /// The written tables in which an INSERT would store other rows by now.
+    with_other_inserts: BTreeSet<u32>,
+    /// The written tables that others have changed. For one that needs a refit: the last catalog
+    /// that its rows fit.
     changed_tables: BTreeMap<u32, Option<Arc<Catalog>>>,
     /// Those of them whose events are outdated.
     republished: BTreeSet<u32>,

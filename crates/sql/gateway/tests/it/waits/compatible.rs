@@ -175,7 +175,10 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             "CREATE TRIGGER r AFTER INSERT OR UPDATE OR DELETE ON x EXECUTE FUNCTION f()",
         ),
         ("XXX", "ALTER TABLE x ADD c int; UPDATE x SET c = a WHERE a > 2"),
-        ("XXX", "ALTER TABLE x RENAME a TO c"),
+        ("XX.", "ALTER TABLE x RENAME a TO c"),
+        ("XX.", "ALTER TABLE x DROP a"),
+        ("XXX", "ALTER TABLE x DROP b, ADD b int"),
+        (".X.", "CREATE TRIGGER r AFTER UPDATE ON x EXECUTE FUNCTION f()"),
         (
             "...",
             "CREATE INDEX ON x (a); ALTER TABLE x ADD CHECK (a < 4); UPDATE t SET n = 0",
@@ -204,6 +207,48 @@ async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change(
             sessions.run("b: DROP TABLE x CASCADE").await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_writer_passes_the_changes_of_what_it_does_not_need() {
+    let mut sessions = Sessions::by_default().await;
+    let setup = format!(
+        "
+        a: {TRIGGER} CREATE DOMAIN d AS int CHECK (VALUE > 0); CREATE TYPE pair AS (l int, r int)
+        a: CREATE TABLE x (id serial PRIMARY KEY, n d DEFAULT 1, p pair, parent int REFERENCES t)
+        a: ALTER TABLE x ADD at timestamptz DEFAULT now(), ADD twice int GENERATED ALWAYS AS (id * 2) STORED
+        a: CREATE INDEX ON x (at); CREATE TRIGGER r BEFORE INSERT ON x EXECUTE FUNCTION f()"
+    );
+    sessions.run(&setup).await;
+    for change in [
+        "ALTER TABLE x ALTER id SET NOT NULL",
+        "ALTER TABLE x RENAME CONSTRAINT x_pkey TO x_key",
+        "ALTER TABLE x RENAME at TO created",
+        "ALTER TABLE x DROP created",
+        "ALTER TABLE x ALTER twice DROP EXPRESSION",
+        "ALTER TABLE x REPLICA IDENTITY USING INDEX x_key",
+        "ALTER TABLE x SET UNLOGGED",
+        "ALTER TABLE x ADD more d",
+        "ALTER DOMAIN d ADD CHECK (VALUE < 99); INSERT INTO child VALUES (1)",
+        "ALTER TYPE pair RENAME TO couple; ALTER TABLE x ADD last int",
+        "DROP TYPE couple CASCADE",
+        "ALTER TABLE t RENAME TO renamed",
+        "ALTER TRIGGER r ON x RENAME TO q",
+        "ALTER TABLE x DISABLE TRIGGER ALL",
+        "DROP TRIGGER q ON x",
+        "ALTER TABLE x ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON x USING (true)",
+        "ALTER TABLE x OWNER TO pg_read_all_data",
+    ] {
+        let script = format!(
+            "
+            a: {BEGIN}; UPDATE x SET n = n + 1; INSERT INTO x (parent) VALUES (1)
+            b: {change}
+            a: COMMIT"
+        );
+        sessions.run(&script).await;
+    }
+    sessions.run("b: SELECT count(*), max(n) FROM x => 17|17").await;
+    sessions.verify().await;
 }
 
 #[tokio::test]

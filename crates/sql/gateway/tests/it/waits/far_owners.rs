@@ -51,6 +51,8 @@ async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
         "UPDATE t SET u = 9 WHERE id = 1",
         "LOCK item, t; CREATE TABLE other ()",
         "ALTER TABLE item ADD more int",
+        "ALTER TABLE item ADD other int; UPDATE item SET other = more",
+        "LOCK item; ALTER TABLE item DROP more",
     ];
     let scripts = holders.map(|holder| {
         format!(
@@ -62,7 +64,7 @@ async fn a_holder_that_spoils_nothing_only_delays_the_commit() {
             b resumes"
         )
     });
-    run(&(scripts.concat() + "\na: SELECT count(*) FROM item => 5")).await;
+    run(&(scripts.concat() + "\na: SELECT count(*) FROM item => 7")).await;
 }
 
 #[tokio::test]

@@ -116,8 +116,8 @@ impl TransactionState {
         !self.refined.changed_tables.is_empty()
     }
 
-    /// The tables with new indexes or constraints, each with the catalog that its rows fit.
-    fn outdated_tables(&self) -> SqlResult<Vec<(&Table, &Catalog)>> {
+    /// The tables that need a refit, each with the catalog that its rows fit.
+    pub(super) fn outdated_tables(&self) -> SqlResult<Vec<(&Table, &Catalog)>> {
         let mut tables = Vec::new();
         for used in self.scope.locks.uses() {
             let storage = used.lock.storage;

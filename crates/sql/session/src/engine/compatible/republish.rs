@@ -1,4 +1,4 @@
-//! The part of a refit that brings a writer's row events up to new and wider columns.
+//! The part of a refit that brings a writer's row events up to the present columns.
 
 use std::sync::Arc;
 
@@ -32,9 +32,20 @@ impl Engine {
         let env = Env::new(context.clone(), open.catalog.clone());
         let run = self.new_run(open, sequences, Effects::default());
         let mut rewriter = Rewriter::default();
+        let outdated = open.outdated_tables()?;
         for table in open.republished_tables()? {
             let form = Refit::new(&run, table, &open.catalog, &env)?.redescription()?;
-            rewriter.replace(table.oid, form.ok_or_else(changed_schema)?);
+            let mut form = form.ok_or_else(changed_schema)?;
+            if let Some((_, earlier)) = outdated.iter().find(|(known, _)| known.oid == table.oid)
+                && let Some(old) = earlier.table(table.oid)
+            {
+                let dropped = old
+                    .columns
+                    .iter()
+                    .filter(|column| table.column(column.id).is_none());
+                form.dropped = dropped.map(|column| column.name.clone()).collect();
+            }
+            rewriter.replace(table.oid, form);
         }
         let end = run.append_events(&[]).await?;
         let mut rest = (keys::event(0), keys::event(end));

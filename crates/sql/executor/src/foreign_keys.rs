@@ -21,6 +21,7 @@ use super::ExecutionContext;
 use super::duplicates::{shown, violation};
 use super::key_types::KeyTypes;
 use super::locks::has_firm_locks;
+use super::parents::referenced_keys;
 use super::referring::{Search, Source};
 use super::rows::row_key;
 use super::sort::HashKey;
@@ -194,7 +195,8 @@ impl ExecutionContext {
         Ok(())
     }
 
-    /// Checks a foreign key of written rows. An orphan in `committed` may stay one.
+    /// Checks a foreign key of written rows. An orphan in `committed` may stay one. If the
+    /// transaction has bypassed the key, no orphan is an error: it returns the keys that they miss.
     pub async fn check_references(
         &self,
         child: &Table,
@@ -202,7 +204,7 @@ impl ExecutionContext {
         stored: Vec<Bytes>,
         committed: &dyn Transaction,
         env: &Arc<Env>,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<Vec<Bytes>> {
         let ids = child
             .primary()
             .map(|index| index.column_ids())
@@ -221,6 +223,8 @@ impl ExecutionContext {
             });
         }
         checks.retain(|check| !key.is_exempt(&check.values));
+        let is_bypassed = self.transaction.bypassed_keys.lock().contains(&key.oid);
+        let mut tolerated = Vec::new();
         for orphan in self.without_present_parents(checks, env).await? {
             let found = committed.get(vec![row_key(child, &orphan.row)], false).await?;
             if let Some(bytes) = found.into_iter().next().flatten() {
@@ -229,10 +233,15 @@ impl ExecutionContext {
                     continue;
                 }
             }
-            self.check_parent(orphan.id, &orphan.values, &orphan.row, env)
-                .await?;
+            match is_bypassed {
+                true => tolerated.push(orphan),
+                false => {
+                    self.check_parent(orphan.id, &orphan.values, &orphan.row, env)
+                        .await?
+                }
+            }
         }
-        Ok(())
+        referenced_keys(&tolerated, env)
     }
 
     /// Leaves checks for the commit to repeat, if this statement's ranges are not validated.

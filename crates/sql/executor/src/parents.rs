@@ -233,6 +233,12 @@ struct Wanted<'a> {
     exists: bool,
 }
 
+/// The keys under which the rows would be that checks refer to.
+pub(crate) fn referenced_keys(checks: &[PendingCheck], env: &Env) -> SqlResult<Vec<Bytes>> {
+    let wanted = wanted_parents(checks, env)?;
+    Ok(wanted.into_iter().map(|parent| parent.key).collect())
+}
+
 /// The rows that checks refer to, once for each foreign key, and grouped by that.
 fn wanted_parents<'a>(checks: &[PendingCheck], env: &'a Env) -> SqlResult<Vec<Wanted<'a>>> {
     let (mut wanted, mut types) = (BTreeMap::new(), BTreeMap::new());

@@ -217,7 +217,7 @@ async fn an_autocommit_copy_waits_for_the_rows_of_its_default() {
 }
 
 /// Lets a streamed COPY into `child` lose to `change`, in a block that begins with `first`.
-async fn lose_race(first: &str, change: &str, code: &str) {
+async fn lose_race(first: &str, change: &str, expected: &str) {
     let mut sessions = Sessions::read_committed().await;
     sessions.run(&format!("a: BEGIN; {change}\nb: BEGIN")).await;
     sessions.client("b").batch_execute(first).await.unwrap();
@@ -225,20 +225,20 @@ async fn lose_race(first: &str, change: &str, code: &str) {
         copy_until_commit(&sessions, "child", rows(1_200, "1")).await,
         "1200"
     );
-    sessions.run(&format!("b: COMMIT => error {code}")).await;
+    sessions.run(&format!("b: COMMIT => {expected}")).await;
 }
 
 #[tokio::test]
 async fn an_upsert_of_another_key_hides_no_duplicate() {
     let upsert = "INSERT INTO child VALUES (1) ON CONFLICT DO NOTHING";
-    lose_race(upsert, "INSERT INTO child VALUES (10)", "23505").await;
+    lose_race(upsert, "INSERT INTO child VALUES (10)", "error 23505").await;
 }
 
 #[tokio::test]
 async fn a_token_hides_no_violation() {
     let token = "SHOW meridian.commit_token";
-    lose_race(token, "INSERT INTO child VALUES (10)", "23505").await;
-    lose_race(token, "DELETE FROM t WHERE id = 1", "23503").await;
+    lose_race(token, "INSERT INTO child VALUES (10)", "error 23505").await;
+    lose_race(token, "DELETE FROM t WHERE id = 1", "error 23503").await;
 }
 
 #[tokio::test]
@@ -246,5 +246,6 @@ async fn an_orphan_that_has_bypassed_its_key_is_no_violation() {
     let orphan = "
         SET LOCAL session_replication_role = replica; INSERT INTO child VALUES (1, 99);
         SET LOCAL session_replication_role = origin";
-    lose_race(orphan, "UPDATE t SET u = 9 WHERE id = 1", "40001").await;
+    lose_race(orphan, "UPDATE t SET u = 9 WHERE id = 1", "").await;
+    lose_race(orphan, "DELETE FROM t WHERE id = 1", "error 40001").await;
 }

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Effects, SequenceState};
-use meridian_sql_ir::catalog::{ForeignKey, keys};
+use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Begin, Scan, Transaction};
 use meridian_sql_transaction::logged;
-use meridian_sql_types::error::{Refusal, state};
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, SqlResult};
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
 use super::backfill::{own_value, row_key};
+use super::refit::changed_schema;
 use crate::engine::Engine;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
@@ -120,9 +120,8 @@ impl Engine {
             if open.shared_table(child.storage).is_some() {
                 while let Some(written) = open.workspace.next_writes(&mut rest, CHUNK).await? {
                     let rows: Vec<Bytes> = written.into_iter().filter_map(|(_, row)| row).collect();
-                    run.check_references(child, key, rows, &committed, &env)
-                        .await
-                        .map_err(|error| unless_bypassed(error, open, key))?;
+                    let missing = run.check_references(child, key, rows, &committed, &env).await?;
+                    check_missing(open, parent, missing)?;
                 }
                 continue;
             }
@@ -142,23 +141,35 @@ impl Engine {
                     break;
                 }
                 let rows: Vec<Bytes> = page.into_iter().map(|(_, row)| row).collect();
-                run.check_references(child, key, rows, &committed, &env)
-                    .await
-                    .map_err(|error| unless_bypassed(error, open, key))?;
+                let missing = run.check_references(child, key, rows, &committed, &env).await?;
+                check_missing(open, parent, missing)?;
             }
         }
         Ok(())
     }
 }
 
-/// Nothing records which rows have bypassed a foreign key. An orphan may be one of them, so it
-/// proves no violation, and the commit stays refused.
-fn unless_bypassed(error: SqlError, open: &TransactionState, key: &ForeignKey) -> SqlError {
-    if error.code != state::FOREIGN_KEY_VIOLATION || !open.scope.bypassed_keys.lock().contains(&key.oid) {
-        return error;
+/// Nothing records which rows have bypassed a foreign key. An orphan is one of them unless another
+/// transaction has removed the key that it misses, so the commit checks these keys.
+fn check_missing(open: &TransactionState, parent: &Table, missing: Vec<Bytes>) -> SqlResult<()> {
+    if missing.is_empty() {
+        return Ok(());
     }
-    Refusal::Outdated.error().detail(format!(
-        "A referenced row has changed, and this transaction has bypassed the foreign key \"{}\".",
-        key.name
-    ))
+    let mut uses = open.scope.locks.uses();
+    uses.retain(|used| used.lock.storage == parent.storage);
+    // A rebuilt index would not show what was removed from the old one.
+    let has_same_indexes = uses
+        .iter()
+        .all(|used| used.compatibility == Compatibility::Unchanged)
+        && open
+            .shared_table(parent.storage)
+            .is_some_and(|shared| shared.indexes == parent.indexes);
+    let first_use = uses.iter().map(|used| used.lock.since).min();
+    let since = first_use
+        .filter(|_| has_same_indexes)
+        .ok_or_else(changed_schema)?;
+    for key in missing {
+        open.workspace.check_key_since(key, since);
+    }
+    Ok(())
 }

@@ -57,6 +57,12 @@ impl Channel {
         Ok(prepared)
     }
 
+    /// Whether to presume a statement after all, now that preparing it has brought its names. Its
+    /// columns may change while it waits for a lock, and only a presumption can be taken back.
+    pub(crate) fn prefers_presumption(&self, prepared: &Prepared) -> bool {
+        prepared.columns.is_some() && self.session.context().settings.is_on("meridian.read_committed")
+    }
+
     /// Executes a statement. A commit goes on when the client has gone, so that its outcome is
     /// known.
     pub(crate) async fn execute(
@@ -94,7 +100,15 @@ impl Channel {
                 .and_then(|_| self.session.presume(statement, &[]));
             let prepared = match presumed {
                 Some(prepared) => prepared,
-                None => self.prepare(statement, &[]).await?,
+                None => {
+                    let prepared = self.prepare(statement, &[]).await?;
+                    let again = presumptions
+                        .next()
+                        .filter(|_| self.prefers_presumption(&prepared));
+                    again
+                        .and_then(|_| self.session.presume(statement, &[]))
+                        .unwrap_or(prepared)
+                }
             };
             if !prepared.parameters.is_empty() {
                 return Err(Stop::refused(

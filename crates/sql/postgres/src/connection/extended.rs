@@ -16,6 +16,14 @@ use crate::stop::Stop;
 use crate::values::{Format, parameters, result_formats};
 use crate::wire::request::{self, Bind, Request, Target};
 
+/// What has come of executing a statement by a presumed description.
+enum Presumption {
+    Executed,
+    /// The session has presumed nothing.
+    Missing,
+    TakenBack,
+}
+
 impl Connection {
     /// Handles a message of the extended protocol, except Flush and Sync.
     pub(super) async fn extended(&mut self, request: Request) -> Result<(), Stop> {
@@ -65,17 +73,58 @@ impl Connection {
                 ));
             }
         };
-        let mut presumptions = PRESUMPTIONS;
-        while let Some(statement) = statement.filter(|_| name.is_empty() && presumptions > 0)
+        let Some(statement) = statement else {
+            let empty = Prepared {
+                statement: Arc::new(Statement::empty(text)),
+                parameters: types,
+                columns: None,
+            };
+            return self.add_statement(name, Arc::new(empty));
+        };
+        let mut described = None;
+        loop {
+            let presumption = match name.is_empty() {
+                true => self.execute_presumed(statement, &types).await?,
+                false => Presumption::Missing,
+            };
+            let is_first = described.is_none();
+            let prepared = match (presumption, described.take()) {
+                (Presumption::Executed, _) => return Ok(()),
+                (Presumption::Missing, Some(prepared)) => prepared,
+                _ => {
+                    let timeout_ms = self.statement_timeout_ms();
+                    let preparing = self.channel.prepare(statement, &types);
+                    self.interrupts.guard(timeout_ms, preparing).await?
+                }
+            };
+            if !is_first || !self.channel.prefers_presumption(&prepared) {
+                return self.add_statement(name, prepared);
+            }
+            described = Some(prepared);
+        }
+    }
+
+    /// Handles Parse along with the messages up to Execute, if these have arrived.
+    async fn execute_presumed(
+        &mut self,
+        statement: &Arc<Statement>,
+        types: &[Oid],
+    ) -> Result<Presumption, Stop> {
+        let (mut presumptions, mut presumption) = (PRESUMPTIONS, Presumption::Missing);
+        while presumptions > 0
             && let Some(messages) = self.channel.io.take_execution()
         {
             let answered = self.channel.io.responses.bytes.len();
-            if let Some(prepared) = self.presume(statement, &types)?
+            let presumed = self.presume(statement, types)?;
+            if presumed.is_some() {
+                presumption = Presumption::TakenBack;
+            }
+            if let Some(prepared) = presumed
                 && let Some(limit) = self.bind_presumed(prepared, &messages)?
             {
                 match self.execute("", limit).await {
                     Err(Stop::Failed(error)) if is_misdescribed(&error) => presumptions -= 1,
-                    outcome => return outcome,
+                    outcome => return outcome.map(|()| Presumption::Executed),
                 }
             } else {
                 presumptions = 0;
@@ -85,19 +134,7 @@ impl Connection {
             self.channel.io.put_back(messages);
             self.named.remove_statement("", self.channel.session.context());
         }
-        let prepared = match statement {
-            Some(statement) => {
-                let timeout_ms = self.statement_timeout_ms();
-                let preparing = self.channel.prepare(statement, &types);
-                self.interrupts.guard(timeout_ms, preparing).await?
-            }
-            None => Arc::new(Prepared {
-                statement: Arc::new(Statement::empty(text)),
-                parameters: types,
-                columns: None,
-            }),
-        };
-        self.add_statement(name, prepared)
+        Ok(presumption)
     }
 
     fn add_statement(&mut self, name: String, prepared: Arc<Prepared>) -> Result<(), Stop> {

@@ -156,7 +156,12 @@ async fn a_query_whose_columns_change_while_it_waits_is_described_again() {
         a: BEGIN; ALTER TABLE t ADD other int DEFAULT 8
         b: SELECT * FROM t WHERE id = 1 FOR UPDATE => waits
         a: COMMIT
-        b resumes => 1|11|1|8";
+        b resumes => 1|11|1|8
+        a: CREATE TABLE late AS SELECT 1 AS n
+        a: BEGIN; ALTER TABLE late ADD more int DEFAULT 9
+        b: UPDATE late SET n = 2 RETURNING * => waits
+        a: COMMIT
+        b resumes => 2|9";
     sessions.run(script).await;
 }
 

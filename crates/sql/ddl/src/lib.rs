@@ -192,13 +192,15 @@ impl<'a> Ddl<'a> {
     /// can apply too. A routine may have copied them.
     fn only_validates(&self, statement: &ast::Ddl) -> bool {
         let locks = &self.run.transaction.locks;
-        matches!(
+        let is_about_table = matches!(
             statement,
             ast::Ddl::AlterTable(_) | ast::Ddl::CreateIndex(_) | ast::Ddl::Reindex(_)
-        ) && locks
-            .read_objects()
-            .into_iter()
-            .all(|number| self.before.routine(Oid(number)).is_none())
+        );
+        (is_about_table || self.tag == "ALTER DOMAIN")
+            && locks
+                .read_objects()
+                .into_iter()
+                .all(|number| self.before.routine(Oid(number)).is_none())
     }
 
     async fn statement(&mut self, statement: &ast::Ddl) -> SqlResult<()> {

@@ -2,13 +2,17 @@
 //! given other columns.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use meridian_sql_ir::catalog::{Catalog, Object, Table, TypeDefinition, View, is_legacy_definition};
+use meridian_sql_binder::Inputs;
+use meridian_sql_ir::catalog::{Catalog, Object, Routine, Table, TypeDefinition, View, is_legacy_definition};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::logical::Query;
 use meridian_sql_pg_catalog::dependencies::may_name_type;
 use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult, Type, interrupt};
 
 use super::Ddl;
 
@@ -23,7 +27,7 @@ fn renamed_columns<'o>(old: &'o Object, new: &'o Object) -> impl Iterator<Item =
 /// Whether a name has changed that a definition can contain.
 fn is_renamed(old: &Object, new: &Object) -> bool {
     let is_relabeled = matches!((old, new), (Object::Enum(old), Object::Enum(new))
-        if old.labels.iter().any(|(_, label)| new.labels.iter().all(|(_, other)| other != label)));
+        if old.labels.iter().any(|label| !new.labels.contains(label)));
 
     old.name() != new.name()
         || old.schema() != new.schema()
@@ -61,29 +65,108 @@ pub(super) fn would_break(kind: &str, name: &str, cause: &SqlError, obstacle: &s
         .hint(format!("Drop {obstacle} first, and create it again afterwards."))
 }
 
-impl Ddl<'_> {
-    pub(super) fn rewrite_definitions(&mut self) -> SqlResult<()> {
-        let before = self.before.clone();
-        let changed = |differs: fn(&Object, &Object) -> bool| -> Vec<Oid> {
-            let versions = self
-                .changed
-                .iter()
-                .filter_map(|oid| before.object(*oid).zip(self.catalog.object(*oid)));
-            versions
-                .filter(|(old, new)| differs(old, new))
-                .map(|(old, _)| old.oid())
-                .collect()
-        };
-        let (mut renamed, reshaped) = (changed(is_renamed), changed(has_other_columns));
-        for old in self.changed.iter().filter_map(|oid| before.object(*oid)) {
-            if has_moved_extension(old, &self.catalog) {
+/// Fails unless the stored text of a view binds, with the result types of `expected`.
+fn check_view(catalog: &Catalog, context: &Arc<Context>, oid: Oid, expected: &Query) -> SqlResult<()> {
+    let Some(view) = catalog.object(oid).and_then(|object| object.any_view()) else {
+        return Ok(());
+    };
+    let types = |query: &Query| {
+        query
+            .columns
+            .iter()
+            .map(|column| column.ty.oid)
+            .collect::<Vec<_>>()
+    };
+    match inspector(catalog, context, &[]).view_definition(&view) {
+        Ok((_, query)) if types(&query) == types(expected) => Ok(()),
+        Ok(_) => Err(SqlError::internal("the stored query returns other columns")),
+        // Views may refer to each other. That is an error only when they are read.
+        Err(error) if error.code == state::INVALID_OBJECT_DEFINITION => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// The objects that definitions must follow.
+struct Changes {
+    renamed: Vec<Oid>,
+    reshaped: Vec<Oid>,
+}
+
+impl Changes {
+    fn among(changed: &BTreeSet<Oid>, before: &Catalog, after: &Catalog) -> Self {
+        let (mut renamed, mut reshaped) = (Vec::new(), Vec::new());
+        for old in changed.iter().filter_map(|oid| before.object(*oid)) {
+            let new = after.object(old.oid());
+            if new.is_some_and(|new| is_renamed(old, new)) || has_moved_extension(old, after) {
                 renamed.push(old.oid());
             }
+            if new.is_some_and(|new| has_other_columns(old, new)) {
+                reshaped.push(old.oid());
+            }
         }
-        if renamed.is_empty() && reshaped.is_empty() {
+        Self { renamed, reshaped }
+    }
+}
+
+/// Rewrites the definitions of `renamed`, a copy of `before` in which only names have changed.
+pub fn follow_renames(before: &Catalog, renamed: Catalog) -> SqlResult<Catalog> {
+    let changes = Changes::among(&before.differences(&renamed), before, &renamed);
+    let context = Arc::new(Context {
+        database: before.database.name.clone(),
+        ..Context::default()
+    });
+    let mut rewriter = Rewriter {
+        before,
+        catalog: renamed,
+        context: &context,
+        search_path: &[],
+    };
+    rewriter.follow(&changes)?;
+    // A definition that cannot be bound is passed over, but not because of an interrupt.
+    interrupt::check()?;
+    Ok(rewriter.catalog)
+}
+
+impl Ddl<'_> {
+    pub(super) fn rewrite_definitions(&mut self) -> SqlResult<()> {
+        let changes = Changes::among(&self.changed, &self.before, &self.catalog);
+        if changes.renamed.is_empty() && changes.reshaped.is_empty() {
             return Ok(());
         }
-        let all = renamed.iter().chain(&reshaped);
+        let mut rewriter = Rewriter {
+            before: &self.before,
+            catalog: self.catalog.clone(),
+            context: self.context,
+            search_path: self.search_path,
+        };
+        rewriter.follow(&changes)?;
+        let rewritten = rewriter.catalog.differences(&self.catalog);
+        // A writer on an older node takes rewritten text for a new rule or type.
+        if changes.reshaped.is_empty() && Feature::OnlineChanges.is_enabled(&*self.run.txn) {
+            self.followers = &rewritten - &self.before.differences(&self.catalog);
+        }
+        self.catalog = rewriter.catalog;
+        self.changed.extend(rewritten);
+        Ok(())
+    }
+
+    pub(super) fn check_view(&self, oid: Oid, expected: &Query) -> SqlResult<()> {
+        check_view(&self.catalog, self.context, oid, expected)
+    }
+}
+
+/// Binds definitions in `before`, and prints them for `catalog`.
+struct Rewriter<'a> {
+    before: &'a Catalog,
+    catalog: Catalog,
+    context: &'a Arc<Context>,
+    search_path: &'a [Oid],
+}
+
+impl Rewriter<'_> {
+    fn follow(&mut self, Changes { renamed, reshaped }: &Changes) -> SqlResult<()> {
+        let before = self.before;
+        let all = renamed.iter().chain(reshaped);
         let names: Vec<_> = all.filter_map(|oid| before.object(*oid)).collect();
         // Any definition can name a type, a routine or a schema.
         let affects_all = names.iter().copied().any(|object| {
@@ -123,11 +206,11 @@ impl Ddl<'_> {
     }
 
     fn rewrite_views(&mut self, views: &[Cow<'_, View>]) -> SqlResult<()> {
-        let before = self.before.clone();
+        let before = self.before;
         let mut rewritten = Vec::new();
         for view in views {
             // A view that an earlier release has broken stays as it is.
-            if let Ok((definition, query)) = inspector(&before, self.context, &[]).view_definition(view) {
+            if let Ok((definition, query)) = inspector(before, self.context, &[]).view_definition(view) {
                 self.set_query(view.oid, definition.renamed(&self.catalog, &[]));
                 rewritten.push((view, definition, query));
             }
@@ -154,36 +237,22 @@ impl Ddl<'_> {
     }
 
     fn set_query(&mut self, oid: Oid, query: String) {
-        if self.view(oid).is_some_and(|view| view.query != query) {
-            self.change(oid, |object| {
-                if let Object::View(view) = object {
-                    view.query = query;
-                } else if let Object::Table(table) = object
-                    && let Some(view) = &mut table.materialized
-                {
-                    view.query = query;
-                }
-            });
+        if self.view(oid).is_some_and(|view| view.query != query)
+            && let Some(mut object) = self.catalog.object(oid).map(|object| (**object).clone())
+        {
+            if let Object::View(view) = &mut object {
+                view.query = query;
+            } else if let Object::Table(table) = &mut object
+                && let Some(view) = &mut table.materialized
+            {
+                view.query = query;
+            }
+            self.catalog.insert(object);
         }
     }
 
-    /// Fails unless the stored text of a view binds, with the result types of `expected`.
-    pub(super) fn check_view(&self, oid: Oid, expected: &Query) -> SqlResult<()> {
-        let Some(view) = self.view(oid) else { return Ok(()) };
-        let types = |query: &Query| {
-            query
-                .columns
-                .iter()
-                .map(|column| column.ty.oid)
-                .collect::<Vec<_>>()
-        };
-        match inspector(&self.catalog, self.context, &[]).view_definition(&view) {
-            Ok((_, query)) if types(&query) == types(expected) => Ok(()),
-            Ok(_) => Err(SqlError::internal("the stored query returns other columns")),
-            // Views may refer to each other. That is an error only when they are read.
-            Err(error) if error.code == state::INVALID_OBJECT_DEFINITION => Ok(()),
-            Err(error) => Err(error),
-        }
+    fn check_view(&self, oid: Oid, expected: &Query) -> SqlResult<()> {
+        check_view(&self.catalog, self.context, oid, expected)
     }
 
     /// Rewrites the expressions of a table, or the defaults of a view.
@@ -193,7 +262,7 @@ impl Ddl<'_> {
         };
         let rewrite = |text: &mut String, table: Option<&Table>, ty: Option<Type>| {
             if let Ok((definition, _)) =
-                inspector(&self.before, self.context, self.search_path).expression_definition(text, table, ty)
+                inspector(self.before, self.context, self.search_path).expression_definition(text, table, ty)
             {
                 let renamed = definition.renamed(&self.catalog, &[]);
                 if renamed != definition.stored() || old.name() != current.name() {
@@ -204,7 +273,7 @@ impl Ddl<'_> {
         let mut new = (**current).clone();
         new.change_triggers(|all| {
             for text in all.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
-                let mut binder = inspector(&self.before, self.context, self.search_path);
+                let mut binder = inspector(self.before, self.context, self.search_path);
                 if let Some(Ok(definition)) = old
                     .written_table()
                     .map(|table| binder.condition_definition(text, &table))
@@ -257,7 +326,68 @@ impl Ddl<'_> {
                 .for_each(|text| rewrite(text, old.as_table(), Some(column.ty)));
         }
         if new != **current {
-            self.put(new);
+            self.catalog.insert(new);
         }
+    }
+
+    /// Rewrites the policies of these objects, which may name something that the statement has
+    /// renamed or given other columns.
+    fn rewrite_policies(&mut self, affected: &[&Arc<Object>]) -> SqlResult<()> {
+        let before = self.before;
+        let tables = affected.iter().filter_map(|object| object.as_table());
+        for old in tables.filter(|table| !table.row_security.policies.is_empty()) {
+            let Some(current) = self.catalog.table(old.oid) else {
+                continue;
+            };
+            let mut new = current.clone();
+            let policies = new.row_security.policies.iter_mut();
+            for text in policies.flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check)) {
+                let Ok(definition) = inspector(before, self.context, &[]).policy_definition(text, old) else {
+                    continue;
+                };
+                *text = definition.renamed(&self.catalog, &[]);
+                let checked = inspector(&self.catalog, self.context, &[]).policy_definition(text, current);
+                checked.map_err(|error| would_break("a policy of table", &old.name, &error, "the policy"))?;
+            }
+            if new != *current {
+                self.catalog.insert(Object::Table(new));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the stored definitions of a routine the names that objects have now.
+    fn rewrite_routine(&mut self, old: &Routine) -> SqlResult<()> {
+        let current = self.catalog.routine(old.oid);
+        let Some(current) = current.filter(|new| new.definitions().eq(old.definitions())) else {
+            return Ok(());
+        };
+        let (mut new, inputs) = ((**current).clone(), Inputs::declared(old));
+        for parameter in &mut new.parameters {
+            let Some(text) = &mut parameter.default else {
+                continue;
+            };
+            // Only the parameter tells which attributes a ROW(…) must follow.
+            let ty = Some(self.before.base_type(parameter.ty.into())).filter(|ty| ty.oid.is_composite());
+            if let Ok((definition, _)) =
+                inspector(self.before, self.context, &[]).expression_definition(text, None, ty)
+            {
+                *text = definition.renamed(&self.catalog, &[]);
+            }
+        }
+        let renamed_inputs = Inputs::declared(current);
+        for statement in new.standard_body.iter_mut().flat_map(|body| &mut body.statements) {
+            let bound = inspector(self.before, self.context, &[]).body_definition(old, &inputs, statement);
+            let Ok((definition, _)) = bound else { continue };
+            statement.0 = definition.renamed(&self.catalog, &[]);
+            let mut binder = inspector(&self.catalog, self.context, &[]);
+            binder
+                .body_definition(current, &renamed_inputs, statement)
+                .map_err(|error| would_break(old.kind(), &old.name, &error, "it"))?;
+        }
+        if new != **current {
+            self.catalog.insert(Object::Routine(Arc::new(new)));
+        }
+        Ok(())
     }
 }

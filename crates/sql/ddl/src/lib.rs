@@ -57,6 +57,7 @@ use meridian_sql_types::session::{Notice, Statement};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub use self::database::{check_template, new_database, require_createdb};
+pub use self::definitions::follow_renames;
 pub use self::frame::{Frame, NestedQuery};
 pub use self::numbers::Numbers;
 pub use self::role::applied_removals;
@@ -87,6 +88,8 @@ pub struct Ddl<'a> {
     /// What is left of the OIDs that the statement has taken last.
     taken: Range<u32>,
     changed: BTreeSet<Oid>,
+    /// The objects whose definitions have only taken up new names. They need no lock or version.
+    followers: BTreeSet<Oid>,
     /// The table whose ALTER TABLE actions are running.
     altered: Option<Oid>,
     has_changed_database: bool,
@@ -133,6 +136,7 @@ impl<'a> Ddl<'a> {
             numbers,
             taken: 0..0,
             changed: BTreeSet::new(),
+            followers: BTreeSet::new(),
             altered: None,
             has_changed_database: false,
             has_stored: false,

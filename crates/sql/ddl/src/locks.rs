@@ -51,6 +51,9 @@ impl Ddl<'_> {
             }
         }
         for table in self.before.differing_tables(&self.catalog) {
+            if self.followers.contains(&table.oid) {
+                continue;
+            }
             if !self.spares_writers(statement, table.oid) {
                 need((table.oid, for_version));
             } else if matches!(statement, ast::Ddl::Routine(_)) {
@@ -104,16 +107,29 @@ impl Ddl<'_> {
         let locks = &self.run.transaction.locks;
         for old in self.before.differing(&self.catalog) {
             let oid = old.oid();
+            if self.followers.contains(&oid) {
+                continue;
+            }
             let is_ordered = modes.get(&oid).is_some_and(|mode| *mode >= ShareUpdateExclusive);
             let mergeable = self.catalog.object(oid).filter(|new| {
                 let tables = old.as_table().zip(new.as_table());
                 is_ordered || tables.is_none_or(|(old, new)| old.is_relabelled_as(new))
             });
             let mut mode = LockMode::ForKeyShare;
+            if old.as_table().is_some() && !is_ordered {
+                self.lock_existence(oid, LockMode::ForKeyShare);
+            }
             match mergeable {
                 Some(new) => self.lock_changed_parts(statement, old, new),
                 // DROP VIEW must not wait for a rename that has only rewritten the view's query.
                 None if old.as_view().is_some() => self.lock_all_privileges(oid),
+                // A lock on the descriptor would hold up the commit of such a rename.
+                None if old.as_table().is_some()
+                    && is_ordered
+                    && Feature::OnlineChanges.is_enabled(&*self.run.txn) =>
+                {
+                    self.lock_existence(oid, LockMode::ForUpdate)
+                }
                 None => mode = LockMode::ForUpdate,
             }
             if old.lock_id().is_some() {
@@ -129,8 +145,9 @@ impl Ddl<'_> {
             return false;
         };
         let may_spare = match statement {
+            _ if self.followers.contains(&oid) => return true,
             _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
-            // A writer on a node of 0.1.25 takes any other rewritten text for a new rule or type.
+            // A writer on an older node takes any other rewritten text for a new rule or type.
             ast::Ddl::Routine(ast::RoutineStatement::Relocate { .. }) => {
                 return old.is_written_like_but_for_defaults(new)
                     && self.before.has_same_types(&self.catalog, old);

@@ -1,7 +1,5 @@
 //! CREATE, ALTER, DROP and COMMENT ON POLICY.
 
-use std::sync::Arc;
-
 use meridian_sql_binder::Checks;
 use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
 use meridian_sql_ir::features::Feature;
@@ -12,7 +10,6 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Ddl;
-use super::definitions::would_break;
 
 impl Ddl<'_> {
     pub(super) async fn policy(&mut self, statement: &ast::PolicyStatement) -> SqlResult<()> {
@@ -129,33 +126,6 @@ impl Ddl<'_> {
         }
         inspector(&self.catalog, self.context, &[]).policy_definition(&text, table)?;
         Ok(text)
-    }
-
-    /// Rewrites the policies of these objects, which may name something that the statement has
-    /// renamed or given other columns.
-    pub(super) fn rewrite_policies(&mut self, affected: &[&Arc<Object>]) -> SqlResult<()> {
-        let before = self.before.clone();
-        let tables = affected.iter().filter_map(|object| object.as_table());
-        for old in tables.filter(|table| !table.row_security.policies.is_empty()) {
-            let Some(current) = self.catalog.table(old.oid) else {
-                continue;
-            };
-            let mut new = current.clone();
-            let policies = new.row_security.policies.iter_mut();
-            for text in policies.flat_map(|policy| policy.using.iter_mut().chain(&mut policy.check)) {
-                let Ok(definition) = inspector(&before, self.context, &[]).policy_definition(text, old)
-                else {
-                    continue;
-                };
-                *text = definition.renamed(&self.catalog, &[]);
-                let checked = inspector(&self.catalog, self.context, &[]).policy_definition(text, current);
-                checked.map_err(|error| would_break("a policy of table", &old.name, &error, "the policy"))?;
-            }
-            if new != *current {
-                self.put(Object::Table(new));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -207,15 +207,7 @@ impl Ddl<'_> {
             for index in table.into_iter().flat_map(|table| table.shown_indexes()) {
                 self.exists(schema, &index.name, false)?;
             }
-            self.change(oid, |object| match object {
-                Object::Routine(found) => std::sync::Arc::make_mut(found).schema = schema,
-                Object::Table(found) => found.schema = schema,
-                Object::View(found) => found.schema = schema,
-                Object::Sequence(found) => found.schema = schema,
-                Object::Enum(found) => found.schema = schema,
-                Object::Type(found) => found.schema = schema,
-                Object::Schema(_) => {}
-            });
+            self.change(oid, |object| object.set_schema(schema));
         }
         Ok(())
     }

@@ -13,13 +13,11 @@ use meridian_sql_ir::catalog::{Object, Routine};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, RoutineKind, RoutineStatement};
 use meridian_sql_pg_catalog::routines::signature_text;
-use meridian_sql_pg_catalog::views::inspector;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use self::options::language_and_body;
 use super::Ddl;
-use super::definitions::would_break;
 use super::drop::Target;
 
 fn invalid(what: impl Into<String>) -> SqlError {
@@ -232,40 +230,5 @@ impl Ddl<'_> {
             is_atomic: *is_atomic,
             statements: stored,
         })
-    }
-
-    /// Gives the stored definitions of a routine the names that objects have now.
-    pub(super) fn rewrite_routine(&mut self, old: &Routine) -> SqlResult<()> {
-        let current = self.catalog.routine(old.oid);
-        let Some(current) = current.filter(|new| new.definitions().eq(old.definitions())) else {
-            return Ok(());
-        };
-        let (mut new, inputs) = ((**current).clone(), Inputs::declared(old));
-        for parameter in &mut new.parameters {
-            let Some(text) = &mut parameter.default else {
-                continue;
-            };
-            // Only the parameter tells which attributes a ROW(…) must follow.
-            let ty = Some(self.before.base_type(parameter.ty.into())).filter(|ty| ty.oid.is_composite());
-            if let Ok((definition, _)) =
-                inspector(&self.before, self.context, &[]).expression_definition(text, None, ty)
-            {
-                *text = definition.renamed(&self.catalog, &[]);
-            }
-        }
-        let renamed_inputs = Inputs::declared(current);
-        for statement in new.standard_body.iter_mut().flat_map(|body| &mut body.statements) {
-            let bound = inspector(&self.before, self.context, &[]).body_definition(old, &inputs, statement);
-            let Ok((definition, _)) = bound else { continue };
-            statement.0 = definition.renamed(&self.catalog, &[]);
-            let mut binder = inspector(&self.catalog, self.context, &[]);
-            binder
-                .body_definition(current, &renamed_inputs, statement)
-                .map_err(|error| would_break(old.kind(), &old.name, &error, "it"))?;
-        }
-        if new != **current {
-            self.put(Object::Routine(Arc::new(new)));
-        }
-        Ok(())
     }
 }

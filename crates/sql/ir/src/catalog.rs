@@ -31,6 +31,7 @@ pub mod owned;
 mod policy;
 mod protection;
 mod publication;
+mod renames;
 pub mod role_settings;
 pub mod routine;
 mod sequence;
@@ -64,11 +65,12 @@ pub use load::{
     store, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
-pub use merge::{Mentioned, ObjectLocks, Survey, created_since, merge};
+pub use merge::{Mentioned, ObjectLocks, Survey, created_since, merge, merge_renamed};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use overlay::NewPrivileges;
 pub use policy::{Policy, PolicyCommand, RowSecurity};
 pub use publication::{Publication, unknown_publication};
+pub use renames::{Renamed, Renames, Rewrite};
 pub use routine::Routine;
 pub use sequence::Sequence;
 pub use table::{PartComment, StorageParameters, Table};

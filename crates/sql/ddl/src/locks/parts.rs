@@ -30,6 +30,12 @@ impl Ddl<'_> {
         locks.add_schema_locks([SchemaLock::Row(relation, "privileges".to_owned(), mode)]);
     }
 
+    /// Orders DROP TABLE and the changes that do not lock the table.
+    pub(super) fn lock_existence(&self, table: Oid, mode: LockMode) {
+        let locks = &self.run.transaction.locks;
+        locks.add_schema_locks([SchemaLock::Row(table, "existence".to_owned(), mode)]);
+    }
+
     pub(super) fn lock_all_privileges(&self, relation: Oid) {
         self.lock_own_row(relation);
         self.lock_column_privileges(relation, LockMode::ForUpdate);

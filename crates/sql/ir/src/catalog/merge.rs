@@ -17,6 +17,7 @@
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
+mod aligned;
 mod fields;
 mod locks;
 mod needs;
@@ -30,12 +31,13 @@ use std::sync::Arc;
 
 use meridian_sql_types::Oid;
 
+use self::aligned::{Aligned, is_merely_dropped};
 pub use self::locks::ObjectLocks;
 use self::needs::{needs, passes_domain_change, still_serves};
 use self::objects::{combine, is_defined_alike};
 use super::owned::Owned;
 use super::terms::Term;
-use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Table};
+use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Rewrite, Table};
 
 /// Finds the objects that the SQL in a descriptor names, which takes a binder.
 pub type Mentioned<'a> = &'a dyn Fn(&Arc<Catalog>, &Object) -> Vec<Oid>;
@@ -240,15 +242,38 @@ pub fn merge(
     mentioned: Mentioned<'_>,
     combines: bool,
 ) -> Option<Catalog> {
+    merge_renamed(base, ours, theirs, mentioned, combines, None)
+}
+
+/// [`merge`]. With `rewrite`, the definitions of each side follow the renames of the other, and
+/// the caller stores those again too.
+pub fn merge_renamed(
+    base: &Catalog,
+    ours: &Arc<Catalog>,
+    theirs: &Arc<Catalog>,
+    mentioned: Mentioned<'_>,
+    combines: bool,
+    rewrite: Option<Rewrite>,
+) -> Option<Catalog> {
     let (covered, still_covered) = (&base.overlay.covered, &ours.overlay.covered);
     // A change from before the overlay has none of its privileges, so it can be combined.
     let is_mixed = |oid: &Oid| covered.contains_key(oid) && !(combines && still_covered.contains_key(oid));
     let stored = [base, ours].map(Catalog::without_overlay);
     let base = stored[0].as_deref().unwrap_or(base);
     let ours = stored[1].as_ref().unwrap_or(ours);
+    let aligned = rewrite.and_then(|rewrite| Aligned::of(base, ours, theirs, rewrite));
+    let written = aligned
+        .as_ref()
+        .map(|_| ours.differences(base))
+        .unwrap_or_default();
+    let (base, ours, theirs) = aligned.as_ref().map_or((base, ours, theirs), Aligned::catalogs);
     // What ours has changed and changed back is written all the same. Theirs may be reloaded.
     let own = Side::new(base, ours, Arc::ptr_eq);
     let other = Side::new(base, theirs, |old, new| Arc::ptr_eq(old, new) || old == new);
+    let renamed = aligned
+        .as_ref()
+        .map(|aligned| aligned.renamed_sides(&own, &other));
+    let [own_renamed, other_renamed] = renamed.as_ref().map_or([&own, &other], |sides| sides.each_ref());
     let has_changed_database = ours.database != base.database;
     let commutes = (combines || own.changed.is_disjoint(&other.changed))
         && !own.changed.iter().any(is_mixed)
@@ -258,8 +283,9 @@ pub fn merge(
         && !own.lacks_defaults(&other, combines)
         && !own.lacks_publications(&other)
         && !other.lacks_publications(&own)
-        && own.survives(&other, mentioned, combines)
-        && other.survives(&own, mentioned, combines);
+        && (aligned.is_none() || own.survives_renames(&other) && other.survives_renames(&own))
+        && own_renamed.survives(other_renamed, mentioned, combines)
+        && other_renamed.survives(own_renamed, mentioned, combines);
     if !commutes {
         return None;
     }
@@ -271,6 +297,9 @@ pub fn merge(
     }
     for oid in &own.changed {
         match ours.object(*oid) {
+            _ if rewrite.is_some() && is_merely_dropped(*oid, [base, ours, theirs]) => {
+                drop(merged.remove(*oid))
+            }
             _ if other.changed.contains(oid) => {
                 let altered = ours.object(*oid)?;
                 let combined = combine(base.object(*oid)?, altered, theirs.object(*oid)?)?;
@@ -288,6 +317,13 @@ pub fn merge(
             Some(object) => merged.insert((**object).clone()),
             None => drop(merged.remove(*oid)),
         }
+    }
+    // A follower remains a difference, by which the commit finds what ALTER DOMAIN has validated.
+    for follower in written
+        .difference(&own.changed)
+        .filter_map(|oid| theirs.object(*oid))
+    {
+        merged.insert((**follower).clone());
     }
     Some(merged)
 }

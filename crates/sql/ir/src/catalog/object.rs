@@ -176,6 +176,19 @@ impl Object {
         *field!(mut self.name) = name;
     }
 
+    /// Moves it, unless it is a schema.
+    pub fn set_schema(&mut self, schema: Oid) {
+        match self {
+            Self::Routine(found) => Arc::make_mut(found).schema = schema,
+            Self::Table(found) => found.schema = schema,
+            Self::View(found) => found.schema = schema,
+            Self::Sequence(found) => found.schema = schema,
+            Self::Enum(found) => found.schema = schema,
+            Self::Type(found) => found.schema = schema,
+            Self::Schema(_) => {}
+        }
+    }
+
     /// The user who owns it.
     pub fn owner(&self) -> &str {
         field!(self.owner)

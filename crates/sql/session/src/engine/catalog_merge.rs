@@ -3,12 +3,15 @@
 //! [`catalog::merge`] decides whether they commute with its own. The conflicts about rows, also
 //! those with a changed table that it has written, remain for its commit to find.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{self, Catalog, Object, keys};
+use meridian_sql_ir::catalog::{self, Catalog, Object, Renamed, Renames, Rewrite, keys};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
@@ -24,13 +27,25 @@ impl TransactionState {
         }
         self.compare_definitions(latest);
         self.scope.locks.require_refit();
-        let combines = self.is_read_committed();
-        let fits = self.replace_catalogs(|own| match own.version == before.version {
-            true => Some(latest.clone()),
-            false => catalog::merge(&before, own, latest, &mentioned, combines).map(Arc::new),
+        let (combines, rewrite) = (self.is_read_committed(), self.rewrite());
+        let mut outdated = BTreeSet::new();
+        let fits = self.replace_catalogs(|own| {
+            if own.version == before.version {
+                return Some(latest.clone());
+            }
+            let merged = merge(&before, own, latest, combines, rewrite)?;
+            let is_outdated =
+                |oid: &Oid| latest.object(*oid).is_some() || own.object(*oid) != merged.object(*oid);
+            let written = own.differences(&before).into_iter();
+            outdated.extend(written.chain(merged.differences(latest)).filter(is_outdated));
+            Some(Arc::new(merged))
         });
-        if let Some(now) = self.workspace.snapshot().filter(|_| fits && combines) {
-            for oid in self.changed_objects() {
+        if let Some(now) = self
+            .workspace
+            .snapshot()
+            .filter(|_| fits && self.merges_descriptors())
+        {
+            for oid in outdated {
                 self.workspace.set_floor(keys::descriptor(oid), now);
                 self.merged_objects.insert(oid);
             }
@@ -38,9 +53,23 @@ impl TransactionState {
         fits
     }
 
+    /// How its merges follow renames, if they do. The writers on older nodes compare the text of
+    /// definitions, so a table whose text changes needs a lock and a new version.
+    pub(super) fn rewrite(&self) -> Option<Rewrite> {
+        Feature::OnlineChanges
+            .is_enabled(&*self.txn)
+            .then_some(rewrite_definitions as Rewrite)
+    }
+
+    /// Whether a merge can succeed although others have written a descriptor that it writes.
+    fn merges_descriptors(&self) -> bool {
+        self.is_read_committed() || self.rewrite().is_some()
+    }
+
     /// Whether this is the key of a descriptor that [`Self::follow_catalog`] would try to combine.
     pub(super) fn may_merge_descriptor(&self, key: &Bytes) -> bool {
-        self.is_read_committed()
+        self.changes_schema()
+            && self.merges_descriptors()
             && self
                 .changed_objects()
                 .into_iter()
@@ -55,6 +84,14 @@ impl TransactionState {
 
     /// Replaces the descriptors that its statements have written before a merge.
     async fn store_merged_objects(&self) -> SqlResult<()> {
+        for oid in &self.merged_objects {
+            // Another transaction may have dropped a follower of its renames.
+            let key = keys::descriptor(*oid);
+            let is_dropped = self.catalog.object(*oid).is_none() && self.before.object(*oid).is_none();
+            if is_dropped && self.workspace.usage(&key).await?.is_written {
+                self.txn.delete(key).await?;
+            }
+        }
         let mut changed = self.catalog.differences(&self.before);
         changed.retain(|oid| self.merged_objects.contains(oid));
         for oid in changed {
@@ -89,7 +126,8 @@ impl TransactionState {
     pub(super) async fn choose_catalog_version(&mut self) -> SqlResult<()> {
         // Changes of roles and of the database need a new version even without a descriptor.
         let has_stored_version = self.workspace.usage(&keys::catalog_version()).await?.is_written;
-        let needs_version = has_stored_version || !self.catalog.surveys.is_empty();
+        let needs_version =
+            has_stored_version || !self.catalog.surveys.is_empty() || !self.merged_objects.is_empty();
         if !needs_version && self.catalog.differences(&self.before).is_empty() {
             self.catalog = self.before.clone();
         } else if self.catalog.version > self.before.version + 1 {
@@ -143,7 +181,7 @@ impl TransactionState {
     /// Replaces all catalogs of the transaction, or none. Those that were the same remain so.
     pub(super) fn replace_catalogs(
         &mut self,
-        replace: impl Fn(&Arc<Catalog>) -> Option<Arc<Catalog>>,
+        mut replace: impl FnMut(&Arc<Catalog>) -> Option<Arc<Catalog>>,
     ) -> bool {
         // In the order of time, in which equal ones are adjacent.
         let saved = self.savepoints.iter_mut().map(|savepoint| &mut savepoint.catalog);
@@ -162,6 +200,29 @@ impl TransactionState {
         self.followed.version = 0;
         true
     }
+}
+
+/// [`catalog::merge_renamed`] with a binder.
+pub(super) fn merge(
+    base: &Catalog,
+    ours: &Arc<Catalog>,
+    theirs: &Arc<Catalog>,
+    combines: bool,
+    rewrite: Option<Rewrite>,
+) -> Option<Catalog> {
+    // Printing the text of an earlier release again can make it differ where no name does.
+    catalog::merge_renamed(base, ours, theirs, &mentioned, combines, rewrite)
+        .or_else(|| rewrite.and_then(|_| catalog::merge(base, ours, theirs, &mentioned, combines)))
+}
+
+/// A catalog with the names that its objects have in another, if any of them differ.
+pub(super) fn with_names_of(catalog: &Catalog, other: &Catalog) -> Option<Renamed> {
+    Renames::between(catalog, &[other]).apply(catalog, rewrite_definitions)
+}
+
+fn rewrite_definitions(before: &Catalog, renamed: Catalog) -> Option<Catalog> {
+    let rewritten = meridian_sql_ddl::follow_renames(before, renamed);
+    logged(rewritten, "apply concurrent renames to stored definitions")
 }
 
 /// The objects that the stored definitions of an object name.

@@ -20,7 +20,7 @@ use meridian_sql_ir::catalog::NewPrivileges;
 use meridian_sql_monitor::announcements::Announcement;
 use meridian_sql_types::SqlResult;
 
-use super::catalog_merge::mentioned;
+use super::catalog_merge::{mentioned, with_names_of};
 use super::client::EngineSession;
 use super::transaction::TransactionState;
 use super::{Engine, Engines};
@@ -59,8 +59,15 @@ impl EngineSession {
         if self.engine.known_catalog().version < heard {
             Box::pin(self.engine.read_newest_catalog()).await?;
         }
-        let newest = self.engine.known_catalog();
+        let mut newest = self.engine.known_catalog();
         let base = open.before.clone();
+        // Policies bind in the snapshot, so they need its names.
+        if newest.version > base.version
+            && base.privileges_differ(&newest)
+            && let Some(renamed) = with_names_of(&newest, &base)
+        {
+            newest = renamed.whole;
+        }
         if newest.version > base.version
             && let Some(privileges) = NewPrivileges::between(&base, &newest, &mentioned)
         {

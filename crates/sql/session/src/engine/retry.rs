@@ -1,12 +1,17 @@
 //! Takes the steps that [`decide`] chooses after a refused commit.
 
-use meridian_sql_ir::catalog::{Catalog, Column, Object, keys};
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::{Catalog, Column, Object, Routine, keys};
 use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Engine;
+use super::catalog_merge::{mentioned, with_names_of};
 use super::client::EngineSession;
 use super::commit::Attempt;
 use super::compatible::CoarseCheck;
@@ -218,13 +223,42 @@ fn failure(refused: SqlError, reason: Option<NoReplay>, is_block: bool, is_read_
     }
 }
 
-/// Whether a statement that has used `old` in `before` may have other results in `latest`.
-fn is_outdated(old: &Object, before: &Catalog, latest: &Catalog) -> bool {
-    latest.object(old.oid()).is_none_or(|now| {
+/// Whether the statements that have run with `before` may have other results in `latest`.
+fn has_outdated_objects(open: &TransactionState, before: &Arc<Catalog>, latest: &Catalog) -> bool {
+    let used = open.used_objects(before);
+    let renamed = LazyCell::new(|| with_names_of(before, latest));
+    let in_definitions = LazyCell::new(|| {
+        let locked = open.scope.locks.uses().into_iter();
+        let tables = locked.filter_map(|it| before.object(before.table_stored_at(it.lock.storage)?.oid));
+        let mut holders = Vec::from_iter(tables.chain(used.iter().copied()));
+        let types = before.nested_types(holders.iter().flat_map(|holder| holder.used_types()));
+        holders.extend(
+            types
+                .into_iter()
+                .filter_map(|ty| before.object(before.type_holder(ty)?)),
+        );
+        BTreeSet::from_iter(holders.into_iter().flat_map(|holder| mentioned(before, holder)))
+    });
+    used.iter().any(|old| {
+        let Some(now) = latest.object(old.oid()) else {
+            return true;
+        };
+        let schema = before.schema_name(old.schema());
+        let is_renamed = (schema, old.name()) != (latest.schema_name(now.schema()), now.name());
+        // Nothing records whether a statement has also named a routine that a definition calls. As
+        // for columns, a name that is gone passes.
+        let needs_no_name = |routine: &Arc<Routine>| {
+            let mut namesakes = latest.routines_named(&routine.name);
+            in_definitions.contains(&routine.oid)
+                && !namesakes.any(|it| {
+                    latest.schema_name(it.schema) == schema && it.input_types() == routine.input_types()
+                })
+        };
+        let followed = || (*renamed).as_ref()?.in_definitions.object(old.oid()).cloned();
         // The owner decides which policies apply.
-        (old.name(), old.owner()) != (now.name(), now.owner())
-            || before.schema_name(old.schema()) != latest.schema_name(now.schema())
-            || is_replaced(old, now)
+        old.owner() != now.owner()
+            || is_renamed && !old.as_routine().is_some_and(needs_no_name)
+            || is_replaced(old, now) && followed().is_none_or(|old| is_replaced(&old, now))
             || old.columns().any(|column| has_other_meaning(column, now))
     })
 }
@@ -280,11 +314,7 @@ impl Engine {
             // Earlier statements ran with the snapshot's policies, later ones with the overlay.
             let original = open.before.without_overlay();
             for before in original.iter().chain([&open.before]) {
-                if open
-                    .used_objects(before)
-                    .iter()
-                    .any(|old| is_outdated(old, before, &latest))
-                {
+                if has_outdated_objects(open, before, &latest) {
                     return Ok(false);
                 }
             }

@@ -10,13 +10,13 @@ use meridian_types::LockMode;
 
 use super::needs::{is_type_or_routine, needs};
 use super::{Claim, Mentioned, Side};
-use crate::catalog::{Catalog, Object, PG_CATALOG, keys};
+use crate::catalog::{Catalog, Object, PG_CATALOG, Renames, Rewrite, keys};
 
 /// What a statement locks besides the tables and views that it changes.
 #[derive(Default)]
 pub struct ObjectLocks {
     /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, and ACCESS EXCLUSIVE on what
-    /// it drops. EXCLUSIVE on a schema or sequence that it renames, because definitions name those.
+    /// it drops. EXCLUSIVE on a schema or sequence that it renames, unless merges follow renames.
     pub modes: BTreeMap<Oid, LockMode>,
     /// The keys of the names that it takes.
     pub names: BTreeSet<Bytes>,
@@ -24,8 +24,20 @@ pub struct ObjectLocks {
 
 impl ObjectLocks {
     /// Those of the statement that has turned `before` into `after`. Temporary objects need none.
-    pub fn of(before: &Arc<Catalog>, after: &Arc<Catalog>, mentioned: Mentioned<'_>) -> Self {
+    /// `rewrite`: as for [`merge_renamed`](super::merge_renamed). With it, followers need none.
+    pub fn of(
+        before: &Arc<Catalog>,
+        after: &Arc<Catalog>,
+        mentioned: Mentioned<'_>,
+        rewrite: Option<Rewrite>,
+    ) -> Self {
         let mut side = Side::new(before, after, Arc::ptr_eq);
+        if let Some(rewrite) = rewrite
+            && let Some(renamed) = Renames::between(before, &[after.as_ref()]).apply(before, rewrite)
+        {
+            side.changed
+                .retain(|oid| renamed.in_definitions.object(*oid) != after.object(*oid));
+        }
         side.changed
             .retain(|oid| !is_temporary(before, *oid) && !is_temporary(after, *oid));
         let mut locks = Self {
@@ -46,7 +58,7 @@ impl ObjectLocks {
         }
         let changed = side.changed.iter().filter_map(|oid| before.object(*oid));
         for old in changed.filter(|old| old.lock_id().is_none()) {
-            if let Some(mode) = mode_of_change(old, after) {
+            if let Some(mode) = mode_of_change(old, after, rewrite.is_some()) {
                 let known = locks.modes.entry(old.oid()).or_insert(mode);
                 *known = mode.max(*known);
             }
@@ -63,7 +75,7 @@ fn is_temporary(catalog: &Catalog, oid: Oid) -> bool {
 
 /// Whether PostgreSQL is sure to lock a relation to define an object. It does not for a `regclass`
 /// constant, or for a row type in a signature.
-fn opens(object: &Object, relation: Oid) -> bool {
+pub(super) fn opens(object: &Object, relation: Oid) -> bool {
     let owner = object.as_sequence().and_then(|sequence| sequence.owned_by);
     owner.is_some_and(|(table, _)| table == relation)
         || object
@@ -71,13 +83,15 @@ fn opens(object: &Object, relation: Oid) -> bool {
             .is_some_and(|view| view.uses.contains(&relation))
 }
 
-fn mode_of_change(old: &Object, after: &Catalog) -> Option<LockMode> {
+fn mode_of_change(old: &Object, after: &Catalog, follows_renames: bool) -> Option<LockMode> {
     let generation = |object: &Object| object.as_sequence().map(|sequence| sequence.generation);
     match after.object(old.oid()).map(Arc::as_ref) {
         None => Some(LockMode::AccessExclusive),
         // A new dependent that waited for a rename would no longer find the name.
         Some(new) if is_type_or_routine(new) => Some(LockMode::AccessShare),
-        Some(new) if (old.name(), old.schema()) != (new.name(), new.schema()) => Some(LockMode::Exclusive),
+        Some(new) if !follows_renames && (old.name(), old.schema()) != (new.name(), new.schema()) => {
+            Some(LockMode::Exclusive)
+        }
         // A new generation waits for the sequence's users first, who may drop it meanwhile.
         Some(new) if generation(old) != generation(new) => None,
         Some(_) => Some(LockMode::AccessShare),

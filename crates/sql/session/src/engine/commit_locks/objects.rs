@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use meridian_sql_executor::{Waiting, lock_on, table_lock};
-use meridian_sql_ir::catalog::{self, Catalog, ObjectLocks, keys};
+use meridian_sql_ir::catalog::{Catalog, ObjectLocks, keys};
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
@@ -14,7 +14,7 @@ use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
 use super::roles::RoleLocks;
 use super::{follows_table, sequence_turn};
 use crate::engine::Engine;
-use crate::engine::catalog_merge::mentioned;
+use crate::engine::catalog_merge::{mentioned, merge};
 use crate::engine::transaction::TransactionState;
 
 /// A transaction with so many locks takes none on objects. A restore would otherwise pay a round
@@ -35,7 +35,7 @@ impl TransactionState {
         if room == 0 {
             return of_tables;
         }
-        let objects = ObjectLocks::of(change.earlier, &self.catalog, &mentioned);
+        let objects = ObjectLocks::of(change.earlier, &self.catalog, &mentioned, self.rewrite());
         let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
         let mut schemas = Vec::new();
         for (oid, mode) in objects.modes.into_iter().take(room) {
@@ -98,7 +98,7 @@ impl TransactionState {
         let is_outdated = match latest.version == self.before.version {
             // An owner that has forgotten the snapshot reports a write even for a name.
             true => !locks.is_empty(),
-            false => catalog::merge(&self.before, &self.catalog, &latest, &mentioned, true).is_none(),
+            false => merge(&self.before, &self.catalog, &latest, true, self.rewrite()).is_none(),
         };
         if has_outdated_role? || is_outdated {
             return Ok(grant);

@@ -6,7 +6,7 @@
 //! deadlock.
 
 use meridian_sql_executor::{HeldLocks, Waiting, lock_on};
-use meridian_sql_ir::catalog::{Object, keys};
+use meridian_sql_ir::catalog::{Object, Table, keys};
 use meridian_sql_types::{Oid, SqlResult};
 use meridian_types::{Grant, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
@@ -16,11 +16,17 @@ impl TransactionState {
     /// The transactions that only add or rebuild indexes of a table share its turn. One that leaves
     /// the table as it is, like ALTER DOMAIN, needs none.
     pub(super) fn turn_mode(&self, table: Oid) -> Option<LockMode> {
-        match self.before.table(table).zip(self.catalog.table(table)) {
+        match &self.versions_for_turns(table) {
             Some((old, new)) if old.is_relabelled_as(new) => None,
             Some((old, new)) if old.is_extended_by(new) => Some(LockMode::ForKeyShare),
             _ => Some(LockMode::ForUpdate),
         }
+    }
+
+    /// The committed table and its own, without what its renames may have rewritten.
+    fn versions_for_turns(&self, table: Oid) -> Option<(Table, Table)> {
+        let (old, new) = self.before.table(table).zip(self.catalog.table(table))?;
+        Some((old.without_definitions(), new.without_definitions()))
     }
 
     /// The committed object, if the changes of its parts take turns. Outside READ COMMITTED, only
@@ -48,7 +54,7 @@ impl TransactionState {
 
     /// The turns for the indexes of a table that it has altered or dropped, and for new names.
     pub(super) fn index_turns(&self, table: Oid) -> Vec<Lock> {
-        let Some((old, new)) = self.before.table(table).zip(self.catalog.table(table)) else {
+        let Some((old, new)) = &self.versions_for_turns(table) else {
             return Vec::new();
         };
         let mut turns = Vec::new();

@@ -243,6 +243,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::MergedView => "SQL: an open change undoes a GRANT or REVOKE on a view",
         Rule::MergedSequence => "SQL: an open change undoes a GRANT or REVOKE on a sequence",
         Rule::MergedColumn => "SQL: an open change undoes a GRANT or REVOKE on a column",
+        Rule::MergedNames => "SQL: a rename misses a view that was stored meanwhile",
         Rule::RehearsalUndone => "R23b: a rehearsed statement writes twice",
         Rule::PinnedHorizon => "storage drops versions that a pinned snapshot reads",
         Rule::ChangedDeletions => "storage reports no deletion as a change since a snapshot",

@@ -207,6 +207,7 @@ impl Mutation {
             Self::Rule(
                 Rule::MergedPrivileges | Rule::MergedView | Rule::MergedSequence | Rule::MergedColumn,
             ) => ("SQL clients that revoke, no faults", sql::revoking),
+            Self::Rule(Rule::MergedNames) => ("SQL clients that swap names, no faults", sql::swapping_names),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

@@ -3,11 +3,13 @@
 //! | module | its invariant |
 //! |---|---|
 //! | `databases` | a database has only its own rows, and a dropped one is gone |
+//! | `renames` | a definition keeps its objects when they swap names |
 //! | `roles` | an acknowledged revoke holds |
 //! | `slots` | a consumer that restarts sees every committed change, in order |
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
 
 mod databases;
+mod renames;
 mod roles;
 mod session_locks;
 mod slots;
@@ -35,17 +37,26 @@ pub enum Feature {
     Slots,
     /// Session advisory locks.
     SessionLocks,
+    /// Renames beside new definitions.
+    Renames,
 }
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 4] = [Self::Databases, Self::Roles, Self::Slots, Self::SessionLocks];
+    pub const ALL: [Self; 5] = [
+        Self::Databases,
+        Self::Roles,
+        Self::Slots,
+        Self::SessionLocks,
+        Self::Renames,
+    ];
 
     /// Creates its tables.
     pub(super) const fn setup(self) -> &'static str {
         match self {
             Self::Databases => databases::SETUP,
             Self::Roles => roles::SETUP,
+            Self::Renames => renames::SETUP,
             Self::Slots => slots::SETUP,
             Self::SessionLocks => "",
         }
@@ -55,6 +66,7 @@ impl Feature {
         match self {
             Self::Databases => "SQL: a database has only its own rows",
             Self::Roles => "SQL: an acknowledged revoke holds",
+            Self::Renames => "SQL: a rename changes the meaning of no definition",
             Self::Slots => "SQL: a slot has every committed change, in order",
             Self::SessionLocks => "SQL: session advisory locks exclude each other",
         }
@@ -67,6 +79,7 @@ impl Feature {
         let verdict = match self {
             Self::Databases => until(process, Phase::Finish, databases::run(process)).await,
             Self::Roles => until(process, Phase::Finish, roles::run(process)).await,
+            Self::Renames => until(process, Phase::Finish, renames::run(process)).await,
             Self::Slots => slots::run(process).await,
             Self::SessionLocks => until(process, Phase::Finish, session_locks::run(process)).await,
         };

@@ -320,6 +320,8 @@ pub enum Rule {
     UnlockedReference,
     /// SQL: the merge of two changes of a table keeps the privileges that either has set.
     MergedPrivileges,
+    /// SQL: a rename also rewrites the definitions that others have stored while it was open.
+    MergedNames,
     /// SQL: such a merge also keeps the privileges of a view.
     MergedView,
     /// SQL: such a merge also keeps the privileges of a sequence.
@@ -336,7 +338,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 146] = [
+    pub const ALL: [Self; 147] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -477,6 +479,7 @@ impl Rule {
         Self::UnlockedKey,
         Self::UnlockedReference,
         Self::MergedPrivileges,
+        Self::MergedNames,
         Self::MergedView,
         Self::MergedSequence,
         Self::MergedColumn,
@@ -628,6 +631,7 @@ impl Rule {
             Self::UnlockedKey => "unlocked-key",
             Self::UnlockedReference => "unlocked-reference",
             Self::MergedPrivileges => "merged-privileges",
+            Self::MergedNames => "merged-names",
             Self::MergedView => "merged-view",
             Self::MergedSequence => "merged-sequence",
             Self::MergedColumn => "merged-column",

@@ -187,6 +187,14 @@ pub(super) fn revoking(plan: &mut Plan) {
     racing(plan, clients);
 }
 
+pub(super) fn swapping_names(plan: &mut Plan) {
+    let clients = SqlClients {
+        feature: Some(Feature::Renames),
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
 /// Statements form groups only in the seeds with several regions.
 pub(super) fn transferring(plan: &mut Plan) {
     racing(plan, SqlClients::waiting(&[Work::Transfers]));

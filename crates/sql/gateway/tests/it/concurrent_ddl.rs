@@ -215,14 +215,10 @@ async fn changes_that_do_not_commute_conflict() {
         (view, "DROP TABLE s.p"),
         (view, "ALTER TABLE s.p RENAME u TO other"),
         (view, "ALTER TABLE s.p ALTER u TYPE text"),
-        (view, "ALTER SCHEMA s RENAME TO other"),
+        ("ALTER TYPE mood SET SCHEMA empty", "DROP SCHEMA empty"),
         (child, "ALTER TABLE s.p DROP CONSTRAINT p_u_key"),
         (child, "TRUNCATE s.p"),
         ("CREATE TABLE x (m mood[])", "DROP TYPE mood"),
-        (
-            "CREATE VIEW x AS SELECT 'sad'::mood::text",
-            "ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'",
-        ),
         (
             "CREATE TEMP TABLE x (n int DEFAULT nextval('q'))",
             "DROP SEQUENCE q",

@@ -14,6 +14,7 @@ mod migrations;
 mod read_committed;
 mod release;
 mod removers;
+mod renames;
 mod rights;
 mod routines;
 mod rows;

@@ -8,6 +8,7 @@ mod refit;
 mod republish;
 mod unlocked;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
 use super::Engine;
+use super::catalog_merge::with_names_of;
 use super::locks::{CHUNK, conflicting_markers};
 use super::transaction::TransactionState;
 
@@ -91,6 +93,7 @@ impl TransactionState {
             .without_overlay()
             .unwrap_or_else(|| self.before.clone());
         self.refined.has_met_changes = true;
+        let renamed = LazyCell::new(|| with_names_of(&before, latest));
         self.scope.locks.compare_uses(|used| {
             let storage = used.lock.storage;
             let Some(table) = before.table_stored_at(storage) else {
@@ -99,7 +102,19 @@ impl TransactionState {
             let writes = (used.lock.mode == LockMode::RowExclusive).then_some(used.writes);
             let is_checked = |index| self.workspace.checks_within(&keys::entries(storage, index));
             let is_named = used.lock.mode != LockMode::RowShare || self.scope.locks.has_read(storage);
-            let found = before.compatibility(latest, table, writes, is_checked, is_named);
+            let mut found = before.compatibility(latest, table, writes, is_checked, is_named);
+            let mut has_other_inserts = writes.is_some() && !before.inserts_like(latest, table);
+            if (found > Compatibility::Compatible || has_other_inserts)
+                && let Some(renamed) = &*renamed
+                && let Some(table) = renamed.in_definitions.table(table.oid)
+            {
+                let apart_from_names = renamed
+                    .whole
+                    .compatibility(latest, table, writes, is_checked, is_named);
+                // Below cluster version 13, the rename has written the table's version.
+                found = found.min(apart_from_names.max(Compatibility::Compatible));
+                has_other_inserts &= !renamed.whole.inserts_like(latest, table);
+            }
             let new = latest.table(table.oid).unwrap_or(table);
             if writes.is_some() && found != Compatibility::Unchanged {
                 let earlier = self.refined.changed_tables.entry(storage).or_default();
@@ -112,7 +127,7 @@ impl TransactionState {
                     *earlier = Some(before.clone());
                 }
             }
-            if writes.is_some() && !before.inserts_like(latest, table) {
+            if has_other_inserts {
                 self.refined.with_other_inserts.insert(storage);
             }
             if writes.is_some()

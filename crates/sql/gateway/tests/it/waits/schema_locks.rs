@@ -356,7 +356,7 @@ async fn a_restarted_routine_keeps_the_id_of_its_index() {
 }
 
 /// Runs two changes side by side, and commits them in both orders without a replay.
-async fn pass_each_other(setup: &str, cases: &[(&str, &str, &str)]) {
+pub(super) async fn pass_each_other(setup: &str, cases: &[(&str, &str, &str)]) {
     let mut sessions = Sessions::read_committed().await;
     for (one, other, has_both) in cases {
         for (first, second) in [("a", "b"), ("b", "a")] {
@@ -523,28 +523,6 @@ async fn a_rename_passes_new_uses_by_oid() {
         ),
     ];
     pass_each_other(setup, &cases).await;
-}
-
-#[tokio::test]
-async fn a_new_view_never_keeps_the_old_name_of_a_function() {
-    let script = "
-        a: CREATE FUNCTION f() RETURNS int RETURN 1
-        a: BEGIN; ALTER FUNCTION f RENAME TO g
-        b: CREATE VIEW v AS SELECT f()
-        a: COMMIT
-        b: TABLE v => 1
-        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE VIEW w AS SELECT g()
-        b: ALTER FUNCTION g RENAME TO h
-        a: COMMIT => error 40001";
-    read_committed(script).await;
-}
-
-#[tokio::test]
-async fn the_rename_of_a_function_in_a_default_passes_writers() {
-    let setup = "CREATE FUNCTION s.f() RETURNS int RETURN 1; CREATE TABLE s.x (a int DEFAULT s.f())";
-    let (rename, insert) = ("ALTER FUNCTION s.f RENAME TO h", "INSERT INTO s.x DEFAULT VALUES");
-    let has_both = "(SELECT a FROM s.x) = s.h()";
-    pass_each_other(setup, &[(rename, insert, has_both), (insert, rename, has_both)]).await;
 }
 
 #[tokio::test]

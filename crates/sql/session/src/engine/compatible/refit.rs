@@ -129,7 +129,10 @@ impl TransactionState {
                     .table_stored_at(storage)
                     .zip(self.shared_table(storage));
                 let both = both.filter(|(own, shared)| {
-                    used.compatibility == Compatibility::NeedsRefit && own.is_written_like(shared)
+                    used.compatibility == Compatibility::NeedsRefit
+                        && own
+                            .without_definitions()
+                            .is_written_like(&shared.without_definitions())
                 });
                 tables.push((both.ok_or_else(changed_schema)?.0, &**earlier));
             }

@@ -75,9 +75,10 @@ impl TransactionState {
                 let own = self.catalog.table_stored_at(storage).filter(|own| {
                     used.compatibility != Compatibility::Incompatible
                         && self.before.publishes_like(&self.catalog, own)
-                        && self
-                            .shared_table(storage)
-                            .is_some_and(|shared| own.is_written_like(shared))
+                        && self.shared_table(storage).is_some_and(|shared| {
+                            own.without_definitions()
+                                .is_written_like(&shared.without_definitions())
+                        })
                 });
                 tables.push(own.ok_or_else(changed_schema)?);
             }

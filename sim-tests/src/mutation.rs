@@ -244,6 +244,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::MergedSequence => "SQL: an open change undoes a GRANT or REVOKE on a sequence",
         Rule::MergedColumn => "SQL: an open change undoes a GRANT or REVOKE on a column",
         Rule::MergedNames => "SQL: a rename misses a view that was stored meanwhile",
+        Rule::MergedRoles => "SQL: an open change of a role undoes the REVOKE of its membership",
         Rule::RehearsalUndone => "R23b: a rehearsed statement writes twice",
         Rule::PinnedHorizon => "storage drops versions that a pinned snapshot reads",
         Rule::ChangedDeletions => "storage reports no deletion as a change since a snapshot",

@@ -205,7 +205,11 @@ impl Mutation {
                 ("SQL clients that copy children, no faults", sql::copying_children)
             }
             Self::Rule(
-                Rule::MergedPrivileges | Rule::MergedView | Rule::MergedSequence | Rule::MergedColumn,
+                Rule::MergedPrivileges
+                | Rule::MergedRoles
+                | Rule::MergedView
+                | Rule::MergedSequence
+                | Rule::MergedColumn,
             ) => ("SQL clients that revoke, no faults", sql::revoking),
             Self::Rule(Rule::MergedNames) => ("SQL clients that swap names, no faults", sql::swapping_names),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),

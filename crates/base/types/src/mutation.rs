@@ -320,6 +320,8 @@ pub enum Rule {
     UnlockedReference,
     /// SQL: the merge of two changes of a table keeps the privileges that either has set.
     MergedPrivileges,
+    /// SQL: the merge of two changes of a role brings back no membership that one has ended.
+    MergedRoles,
     /// SQL: a rename also rewrites the definitions that others have stored while it was open.
     MergedNames,
     /// SQL: such a merge also keeps the privileges of a view.
@@ -338,7 +340,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 147] = [
+    pub const ALL: [Self; 148] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -479,6 +481,7 @@ impl Rule {
         Self::UnlockedKey,
         Self::UnlockedReference,
         Self::MergedPrivileges,
+        Self::MergedRoles,
         Self::MergedNames,
         Self::MergedView,
         Self::MergedSequence,
@@ -631,6 +634,7 @@ impl Rule {
             Self::UnlockedKey => "unlocked-key",
             Self::UnlockedReference => "unlocked-reference",
             Self::MergedPrivileges => "merged-privileges",
+            Self::MergedRoles => "merged-roles",
             Self::MergedNames => "merged-names",
             Self::MergedView => "merged-view",
             Self::MergedSequence => "merged-sequence",

@@ -104,6 +104,10 @@ impl Ddl<'_> {
 
     pub(super) fn remove_extension(&mut self, oid: Oid) {
         if let Some((schema, found)) = extensions::find(&self.catalog, oid) {
+            self.lock_row(schema, format!("extension {}", found.name));
+            if self.tag.starts_with("DROP") {
+                self.lock_part(schema, oid);
+            }
             self.put_extension(
                 schema,
                 Extension {

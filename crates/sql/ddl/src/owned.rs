@@ -80,7 +80,7 @@ impl Ddl<'_> {
     ) -> SqlResult<()> {
         self.catalog
             .surveys
-            .extend(roles.iter().cloned().map(Survey::Role));
+            .extend(roles.iter().cloned().map(Survey::Owned));
         // A session would lose the use of its temporary schema.
         let is_temporary = |oid| heir.is_some() && self.catalog.is_temporary_schema(oid);
         let objects = self.catalog.objects_naming_any(roles);

@@ -21,6 +21,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::RoleStatement;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -58,6 +59,7 @@ impl<'a> Ddl<'a> {
         if edit.roles.all().eq(before.all()) {
             return Ok(());
         }
+        self.refuse_removed_grantees(&before)?;
         self.lock_roles(statement, &dropped);
         for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
             if edit
@@ -87,6 +89,28 @@ impl<'a> Ddl<'a> {
         let committed = self.context.roles.committed().unwrap_or(&before).clone();
         self.roles = Some(Arc::new(after.edited_from(committed)).as_of(applied));
         self.has_changed_database = true;
+        Ok(())
+    }
+
+    /// The first change of roles makes `current` the transaction's own, so its commit would miss
+    /// that one of its new objects names a role that was removed before.
+    fn refuse_removed_grantees(&self, current: &Roles) -> SqlResult<()> {
+        let known = &self.context.roles;
+        let Some(committed) = self
+            .run
+            .committed
+            .as_ref()
+            .filter(|_| known.committed().is_none())
+        else {
+            return Ok(());
+        };
+        for name in current.removed_after(known.last_removal()) {
+            let mut naming = self.before.objects_naming(name);
+            if naming.any(|object| committed.object(object.oid()).is_none()) {
+                let what = format!("role \"{name}\" was concurrently dropped");
+                return Err(Refusal::Outdated.with_message(what));
+            }
+        }
         Ok(())
     }
 

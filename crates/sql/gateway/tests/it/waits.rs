@@ -10,6 +10,7 @@ mod far_owners;
 mod groups;
 mod hot_rows;
 mod lost;
+mod merges;
 mod migrations;
 mod read_committed;
 mod release;

@@ -67,6 +67,12 @@ impl Catalog {
         })
     }
 
+    /// False only if a definition lacks the name of `object`.
+    pub(super) fn may_be_named_in(&self, text: &str, object: &Object) -> bool {
+        self.mentions(object)
+            .is_none_or(|mentions| words(text).any(|found| mentions.contains(&word(found))))
+    }
+
     /// For a cast, the objects that define its types. Whatever uses it has values of them.
     fn converted_types(&self, object: &Object) -> Vec<Oid> {
         let cast = object.as_routine().filter(|found| found.as_cast().is_some());

@@ -22,9 +22,11 @@ mod fields;
 mod locks;
 mod needs;
 mod objects;
+mod records;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod unaffected;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +37,8 @@ use self::aligned::{Aligned, is_merely_dropped};
 pub use self::locks::ObjectLocks;
 use self::needs::{needs, passes_domain_change, still_serves};
 use self::objects::{combine, is_defined_alike};
+pub use self::records::merge_roles;
+use self::unaffected::is_unaffected;
 use super::owned::Owned;
 use super::terms::Term;
 use super::{Catalog, FIRST_AHEAD, Object, PG_CATALOG, Rewrite, Table};
@@ -48,6 +52,8 @@ pub enum Survey {
     /// Those in a schema: `ON ALL TABLES IN SCHEMA`.
     Schema(Oid),
     /// Those that name a role: DROP OWNED and REASSIGN OWNED.
+    Owned(String),
+    /// The same for a role that is dropped or renamed, so that none may be missed.
     Role(String),
 }
 
@@ -55,7 +61,7 @@ impl Survey {
     fn includes(&self, object: &Object) -> bool {
         match self {
             Self::Schema(schema) => object.schema() == *schema && object.as_schema().is_none(),
-            Self::Role(role) => object.names(role),
+            Self::Owned(role) | Self::Role(role) => object.names(role),
         }
     }
 }
@@ -191,13 +197,14 @@ impl<'a> Side<'a> {
             let mut affected = needed.intersection(&other.changed);
             affected.all(|oid| {
                 still_serves(object, *oid, self.base, other.catalog)
+                    || combines && is_unaffected(object, *oid, self, other.catalog, mentioned)
                     || combines && passes_domain_change(object, *oid, self.base, other.catalog)
             })
         })
     }
 
     /// Whether the other side has added an object to a group of which this one has changed all.
-    /// `combines`: as in PostgreSQL, `ON ALL` means only the objects that its statement has seen.
+    /// `combines`: as in PostgreSQL, `ON ALL` and `OWNED` mean only what their statement has seen.
     fn has_missed(&self, other: &Side<'_>, combines: bool) -> bool {
         let counts = |survey: &&Survey| !combines || matches!(survey, Survey::Role(_));
         self.catalog.surveys.iter().filter(counts).any(|survey| {
@@ -207,8 +214,8 @@ impl<'a> Side<'a> {
     }
 
     /// Whether the other side has changed the default privileges for an object of this one.
-    /// With `combines`, new entries do not count. A missing or changed one does, because its
-    /// grantee's name may stand for another role by now.
+    /// With `combines`, only what may be the rename of a grantee counts, so that a replay follows
+    /// it. The commit itself refuses a name whose role is gone.
     fn lacks_defaults(&self, other: &Side<'_>, combines: bool) -> bool {
         let differs = |schema: Oid, object: &Object| {
             let [old, new] = [self.base, &**other.catalog]
@@ -216,8 +223,11 @@ impl<'a> Side<'a> {
             let Some((old, new)) = old.zip(new).filter(|_| combines) else {
                 return old != new;
             };
-            old.iter()
-                .any(|default| object.names(&default.granted.to) && !new.contains(default))
+            let is_known = |role: &str| old.iter().any(|default| default.granted.to == role);
+            new.iter().any(|default| !is_known(&default.granted.to))
+                && old
+                    .iter()
+                    .any(|default| object.names(&default.granted.to) && !new.contains(default))
         };
         let mut created = self.stored().filter(|(old, _)| old.is_none());
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
@@ -274,10 +284,17 @@ pub fn merge_renamed(
         .as_ref()
         .map(|aligned| aligned.renamed_sides(&own, &other));
     let [own_renamed, other_renamed] = renamed.as_ref().map_or([&own, &other], |sides| sides.each_ref());
-    let has_changed_database = ours.database != base.database;
+    let database = match theirs.database == base.database {
+        _ if ours.database == base.database => None,
+        true => Some(ours.database.clone()),
+        false => Some(
+            base.database
+                .merged(&ours.database, &theirs.database)
+                .filter(|_| combines)?,
+        ),
+    };
     let commutes = (combines || own.changed.is_disjoint(&other.changed))
         && !own.changed.iter().any(is_mixed)
-        && (!has_changed_database || theirs.database == base.database)
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other, combines)
         && !own.lacks_defaults(&other, combines)
@@ -292,8 +309,8 @@ pub fn merge_renamed(
     let mut merged = (**theirs).clone();
     merged.version += 1;
     merged.surveys.clone_from(&ours.surveys);
-    if has_changed_database {
-        merged.set_database(ours.database.clone());
+    if let Some(database) = database {
+        merged.set_database(database);
     }
     for oid in &own.changed {
         match ours.object(*oid) {

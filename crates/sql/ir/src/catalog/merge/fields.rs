@@ -18,7 +18,7 @@ pub(super) fn merge<T: Serialize + DeserializeOwned>(base: &T, ours: &T, theirs:
 }
 
 /// The version that has changed, unless both have.
-fn changed<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
+pub(super) fn changed<T: PartialEq>([base, ours, theirs]: [T; 3]) -> Option<T> {
     match ours == base {
         true => Some(theirs),
         false => (theirs == base).then_some(ours),

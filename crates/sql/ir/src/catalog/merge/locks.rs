@@ -51,7 +51,11 @@ impl ObjectLocks {
                 .unwrap_or_default();
             for oid in needs(after, new, mentioned) {
                 let is_relation = after.object(oid).is_some_and(|needed| needed.lock_id().is_some());
-                if oid != PG_CATALOG && !known.contains(&oid) && (!is_relation || opens(new, oid)) {
+                // The texts that a rename rewrites in other objects are no new queries.
+                let is_queried = is_relation && side.changed.len() == 1 && queries(before, new, oid);
+                if is_queried
+                    || oid != PG_CATALOG && !known.contains(&oid) && (!is_relation || opens(new, oid))
+                {
                     locks.modes.insert(oid, LockMode::RowShare);
                 }
             }
@@ -81,6 +85,31 @@ pub(super) fn opens(object: &Object, relation: Oid) -> bool {
         || object
             .any_view()
             .is_some_and(|view| view.uses.contains(&relation))
+}
+
+/// Whether a view, a policy or the body of a routine has got a query that names a needed relation.
+fn queries(before: &Catalog, new: &Object, relation: Oid) -> bool {
+    let Some(relation) = before.object(relation) else {
+        return false;
+    };
+    let old = before.object(new.oid());
+    let is_renamed = old.is_some_and(|old| {
+        (old.name(), old.schema()) != (new.name(), new.schema())
+            || old
+                .columns()
+                .zip(new.columns())
+                .any(|(old, new)| old.name != new.name)
+    });
+    let texts: Vec<&String> = match new {
+        _ if is_renamed => return false,
+        Object::Table(table) => table.row_security.conditions().collect(),
+        Object::View(_) | Object::Routine(_) => new.definitions(),
+        Object::Schema(_) | Object::Sequence(_) | Object::Enum(_) | Object::Type(_) => return false,
+    };
+    let known = old.map(|old| old.definitions()).unwrap_or_default();
+    texts.into_iter().any(|text| {
+        !known.contains(&text) && !text.contains("regclass") && before.may_be_named_in(text, relation)
+    })
 }
 
 fn mode_of_change(old: &Object, after: &Catalog, follows_renames: bool) -> Option<LockMode> {

@@ -31,7 +31,7 @@ pub(super) fn needs(catalog: &Arc<Catalog>, object: &Object, mentioned: Mentione
 }
 
 /// The objects that define the types of which the values in an object consist.
-fn type_objects(catalog: &Catalog, object: &Object) -> Vec<Oid> {
+pub(super) fn type_objects(catalog: &Catalog, object: &Object) -> Vec<Oid> {
     let nested = catalog.nested_types(object.used_types()).into_iter();
     nested.filter_map(|ty| catalog.type_holder(ty)).collect()
 }
@@ -72,7 +72,7 @@ pub(super) fn still_serves(dependent: &Object, needed: Oid, assumed: &Catalog, a
                     old.ty == new.ty
                         && old.mode == new.mode
                         && (old.name.is_empty() || old.name == new.name)
-                        && (old.default.is_none() || old.default == new.default)
+                        && (old.default.is_none() || new.default.is_some())
                 })
         }
         (Object::Table(old), Object::Table(new)) => table_serves(dependent, old, new),
@@ -107,7 +107,11 @@ pub(super) fn passes_domain_change(
             .iter()
             .any(|known| known.oid == check.oid && known.is_unchecked == check.is_unchecked)
     };
-    let is_as_lenient = (old.not_null || !new.not_null) && new.checks.iter().all(is_known);
+    let is_as_lenient = (old.not_null || !new.not_null)
+        && new
+            .checks
+            .iter()
+            .all(|check| check.is_unchecked || is_known(check));
     let has_known_values = match base.object(dependent.oid()) {
         Some(known) => {
             known.lock_id() == dependent.lock_id()
@@ -138,7 +142,7 @@ fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {
 }
 
 /// What definitions see of a column.
-fn shape(column: &Column) -> impl PartialEq {
+pub(super) fn shape(column: &Column) -> impl PartialEq {
     let Column {
         id,
         name,

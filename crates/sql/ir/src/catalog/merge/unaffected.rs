@@ -1,0 +1,86 @@
+//! READ COMMITTED: the changes of a needed object that cannot concern its dependent, whatever they
+//! are. No lock orders these, and none does in PostgreSQL.
+
+use meridian_sql_types::Oid;
+
+use super::needs::{needs, shape, type_objects};
+use super::{Mentioned, Side};
+use crate::catalog::{Catalog, Object, Schema, Table};
+
+/// Whether `dependent`, which `side` has stored, is valid with what `altered` has made of `needed`.
+pub(super) fn is_unaffected(
+    dependent: &Object,
+    needed: Oid,
+    side: &Side<'_>,
+    altered: &Catalog,
+    mentioned: Mentioned<'_>,
+) -> bool {
+    let Some((old, new)) = side.base.object(needed).zip(altered.object(needed)) else {
+        return false;
+    };
+    if let (Object::Schema(old), Object::Schema(new)) = (&**old, &**new) {
+        return old.name == new.name && !may_use_lost_extension(dependent, side.catalog, old, new);
+    }
+    if has_only_signature(dependent) && old.as_routine().is_none() {
+        return true;
+    }
+    // The author of `altered` knew the uses in the base, and has refused, adapted or dropped them.
+    let Some(known) = side.base.object(dependent.oid()) else {
+        return false;
+    };
+    let are_both_rewritten = old.lock_id() != new.lock_id() && known.lock_id() != dependent.lock_id();
+    if old.lock_id().is_none()
+        || are_both_rewritten
+        || type_objects(side.catalog, dependent).contains(&needed)
+    {
+        return false;
+    }
+    match (&**known, dependent) {
+        (Object::Table(known), Object::Table(table)) => new_parts(known, table)
+            .is_some_and(|parts| !needs(side.catalog, &Object::Table(parts), mentioned).contains(&needed)),
+        (Object::Sequence(known), Object::Sequence(sequence)) => known.is_attached_like(sequence),
+        _ => known.definitions() == dependent.definitions() && known.triggers() == dependent.triggers(),
+    }
+}
+
+fn may_use_lost_extension(dependent: &Object, catalog: &Catalog, old: &Schema, new: &Schema) -> bool {
+    let lost = old
+        .extensions
+        .iter()
+        .filter(|extension| !new.extensions.contains(extension));
+    lost.flat_map(|extension| catalog.possible_users_of_extension(extension.oid))
+        .any(|user| user.oid() == dependent.oid())
+}
+
+/// Whether it is a routine that holds types only by their OIDs, and binds its body when it runs.
+fn has_only_signature(object: &Object) -> bool {
+    object.definitions().is_empty()
+        && object
+            .as_routine()
+            .is_some_and(|routine| routine.aggregate.is_none() && routine.notation.is_none())
+}
+
+/// `new` without the definitions that `old` has too. `None`: they may mean something else now.
+fn new_parts(old: &Table, new: &Table) -> Option<Table> {
+    let mut parts = new.clone();
+    parts.foreign_keys.retain(|key| !old.foreign_keys.contains(key));
+    parts.checks.retain(|check| !old.checks.contains(check));
+    parts.triggers.retain(|trigger| !old.triggers.contains(trigger));
+    let policies = &mut parts.row_security.policies;
+    policies.retain(|policy| !old.row_security.policies.contains(policy));
+    parts
+        .materialized
+        .take_if(|_| old.materialized == new.materialized);
+    for column in &mut parts.columns {
+        if old
+            .column(column.id)
+            .is_some_and(|known| known.default == column.default)
+        {
+            column.default = None;
+        }
+    }
+    let mut keys = old.foreign_keys.iter().flat_map(|key| &key.columns);
+    let is_alike = (old.is_unlogged, &old.disabled_keys) == (new.is_unlogged, &new.disabled_keys)
+        && keys.all(|id| old.column(*id).map(shape) == new.column(*id).map(shape));
+    is_alike.then_some(parts)
+}

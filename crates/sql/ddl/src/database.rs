@@ -3,8 +3,11 @@
 mod options;
 mod settings;
 
+use meridian_sql_executor::SchemaLock;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
+use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::privileges::{Protected, refusal, require_member};
 use meridian_sql_parser::ast::{self, DatabaseAction, Role};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -40,6 +43,13 @@ impl Ddl<'_> {
     pub(super) async fn put_database(&mut self, database: Database) -> SqlResult<()> {
         self.has_changed_database = true;
         let current = self.catalog.database.number;
+        if database.number != current {
+            let old = self.database(&database.name).await?;
+            for role in database.roles().filter(|role| !old.names(role)) {
+                let lock = SchemaLock::Role(role.to_owned(), LockMode::ForKeyShare);
+                self.run.transaction.locks.add_schema_locks([lock]);
+            }
+        }
         let version = database.store(&*self.run.txn, current).await?;
         if database.number == current {
             // Until the commit, the catalog can be ahead of the stored version.

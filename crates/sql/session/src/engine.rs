@@ -100,6 +100,7 @@ mod role_sessions;
 pub(crate) mod routines;
 mod schema_change;
 mod set;
+mod shared_records;
 mod snapshots;
 mod startup;
 mod statement;

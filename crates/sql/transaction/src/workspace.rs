@@ -87,6 +87,8 @@ pub struct Usage {
     pub is_written: bool,
     /// The snapshot from which the key must be unchanged, unless only the last one counts.
     pub since: Option<u64>,
+    /// The same for its write alone: the snapshot whose value it has replaced.
+    pub written_since: Option<u64>,
 }
 
 impl State {
@@ -457,6 +459,10 @@ impl Workspace {
         let floor = state.floors.get(key).copied().unwrap_or_default();
         Ok(Usage {
             is_written: written.is_some(),
+            written_since: written
+                .as_ref()
+                .map(|version| version.since.max(floor))
+                .filter(|since| *since != LAST),
             since: since
                 .min()
                 .filter(|since| *since != LAST)

@@ -76,12 +76,34 @@ impl Roles {
         let users = [context.login_user(), context.session_user(), &context.user];
         let mut reached = users.into_iter().flat_map(|user| self.reachable(user));
         let removed = latest.removed_after(self.last_removal());
-        match reached.find(|name| self.get(name) != latest.get(name) || removed.contains(name)) {
+        match reached.find(|name| !self.keeps_rights(latest, name) || removed.contains(name)) {
             None => Ok(()),
             Some(name) => {
                 let what = format!("role \"{name}\" was concurrently changed");
                 Err(Refusal::Outdated.with_message(what))
             }
+        }
+    }
+
+    /// Whether a role is the same in `latest`, but for its comment. A further membership can bring
+    /// a restrictive policy, so it passes only for those who manage memberships themselves.
+    fn keeps_rights(&self, latest: &Self, name: &str) -> bool {
+        match (self.get(name), latest.get(name)) {
+            (Some(old), Some(new)) => {
+                let mut reverted = new.clone();
+                reverted.comment.clone_from(&old.comment);
+                if old.is_superuser || old.can_create_roles {
+                    let joined = new
+                        .member_of
+                        .iter()
+                        .filter(|group| !old.member_of.contains(group));
+                    joined.for_each(|group| reverted.leave(group));
+                }
+                reverted == *old
+            }
+            // Where nobody logs in, a user gets its record with its first change.
+            (None, Some(new)) => self.is_open() && new.is_superuser && new.can_login,
+            (old, None) => old.is_none(),
         }
     }
 

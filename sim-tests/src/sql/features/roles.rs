@@ -23,6 +23,7 @@ use crate::sql::session::{Level, NO_REPLAY, integer};
 pub(super) const SETUP: &str = "
     CREATE TABLE secret (id int PRIMARY KEY); INSERT INTO secret VALUES (1);
     CREATE TABLE diary (id int); CREATE VIEW rumour AS SELECT 1 AS id; CREATE SEQUENCE pin;
+    CREATE TABLE letter (id int); CREATE ROLE friends; GRANT SELECT ON letter TO friends;
     CREATE ROLE insiders; GRANT SELECT ON secret TO insiders;";
 const READ: &str = "SELECT id FROM secret WHERE id = 1";
 
@@ -35,6 +36,8 @@ const PRIVILEGES: Rights = &[
     ("SELECT ON rumour", "SELECT id FROM rumour"),
     ("SELECT ON SEQUENCE pin", "SELECT last_value FROM pin"),
 ];
+/// Without faults, the privileges come with this membership, so that the roles are merged too.
+const FRIENDSHIP: (&str, &str) = ("friends", "SELECT id FROM letter");
 const OBJECTS: [&str; 4] = ["TABLE secret", "TABLE diary", "VIEW rumour", "SEQUENCE pin"];
 
 pub(super) async fn run(process: &Process) -> Verdict {
@@ -47,7 +50,8 @@ pub(super) async fn run(process: &Process) -> Verdict {
         reader.user.clone_from(&role);
         // A quiet run has few rounds, and one of them must merge.
         let is_member = rng.random::<bool>() && (!is_quiet || round > 0);
-        let rights = if is_member { MEMBERSHIP } else { PRIVILEGES };
+        let mut rights = Vec::from(if is_member { MEMBERSHIP } else { PRIVILEGES });
+        rights.extend((is_quiet && !is_member).then_some(FRIENDSHIP));
         let for_all = |verb: &str, preposition: &str| {
             let statements = rights
                 .iter()
@@ -86,7 +90,8 @@ async fn during_comment(process: &Process, round: usize, work: impl Future<Outpu
     let mut author = session(process, "author", round);
     author.level = Level::ReadCommitted;
     let comments = OBJECTS.map(|object| format!("COMMENT ON {object} IS 'round {round}'"));
-    let begin = format!("BEGIN; {NO_REPLAY}; {}", comments.join("; "));
+    let on_role = format!("COMMENT ON ROLE reader_{round} IS 'reads'");
+    let begin = format!("BEGIN; {NO_REPLAY}; {on_role}; {}", comments.join("; "));
     ensure(process, &mut author, &begin, &[]).await;
     let commit = async {
         sleep(PAUSE).await;

@@ -1,5 +1,6 @@
 //! The records of databases: their owners, privileges and options.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::load::touch_at;
@@ -155,11 +156,15 @@ impl Database {
             properties: self.properties.clone(),
         };
         let record = serde_json::to_vec(&record).map_err(|error| SqlError::internal(error.to_string()))?;
-        let key = match self.number {
+        txn.put(self.key(), record.into()).await
+    }
+
+    /// The key of its record.
+    pub fn key(&self) -> Bytes {
+        match self.number {
             0 => keys::first_database(),
             _ => keys::database(&self.name),
-        };
-        txn.put(key, record.into()).await
+        }
     }
 
     /// Stores a changed record, and raises the version of the database's catalog, so that its

@@ -151,8 +151,8 @@ impl Engine {
             let Some(step) = old.log.steps.get(index) else {
                 break;
             };
-            // Had the later writes awaited their locks, this result would have stood too.
-            if step.is_leading_query && has_skipped_grants {
+            // Had the later writes or schema changes waited, this result would have stood too.
+            if step.is_leading_query && (has_skipped_grants || !old.changes.is_empty()) {
                 open.log.steps.push(step.clone());
                 continue;
             }

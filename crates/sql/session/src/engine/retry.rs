@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{Catalog, Column, Object, Routine, keys};
-use meridian_sql_transaction::Usage;
 use meridian_sql_transaction::retry::{Facts, Next, Rerun, decide};
+use meridian_sql_transaction::{Usage, logged};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -46,6 +46,9 @@ impl EngineSession {
                 || usage.is_written && (open.is_derived_key(key) || open.may_merge_descriptor(key))
         });
         let unawaited = refusal.key().filter(|key| open.has_skipped_grant(key));
+        let record = refusal
+            .key()
+            .filter(|key| open.may_merge_record(key, &self.context));
         let obstacle = open
             .log
             .obstacle()
@@ -83,7 +86,8 @@ impl EngineSession {
                 CoarseCheck::Guard => no_replay.is_some() && !usage.is_written && has_changed,
                 CoarseCheck::KeyShare | CoarseCheck::Markers => true,
             });
-            facts.can_refine = refined.is_some();
+            let merged = record.filter(|_| no_replay.is_some() && has_changed);
+            facts.can_refine = refined.is_some() || merged.is_some();
             let needs_no_lock = !matches!(refined, None | Some(CoarseCheck::Version | CoarseCheck::Markers));
             facts.refusals = contender.refusals;
             facts.rerun = no_replay.is_none().then_some(rerun);
@@ -136,6 +140,11 @@ impl EngineSession {
                             .engine
                             .refine(open, check, refusal, &self.context, &self.sequences)
                             .await?;
+                    }
+                    if let Some(key) = merged.filter(|_| facts.can_redo) {
+                        let passed = Box::pin(self.engine.merge_records(open, key, &self.context)).await;
+                        facts.can_redo =
+                            logged(passed, "merge the records of roles and databases") == Some(true);
                     }
                     self.contention.end_step(Phase::Redo, began);
                     if facts.can_redo {

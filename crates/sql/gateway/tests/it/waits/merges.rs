@@ -85,3 +85,73 @@ async fn new_queries_and_dropped_extensions_are_waited_for() {
     }
     read_committed(&script).await;
 }
+
+#[tokio::test]
+async fn changes_of_different_roles_and_memberships_pass_each_other() {
+    let cases = [
+        [
+            "CREATE ROLE m3; GRANT m3 TO CURRENT_USER",
+            "CREATE ROLE m4; GRANT m4 TO CURRENT_USER",
+            "to_regrole('m3') <> to_regrole('m4')",
+        ],
+        [
+            "GRANT m3 TO m1",
+            "REVOKE m2 FROM m1; ALTER ROLE m1 CREATEDB",
+            "pg_has_role('m1', 'm3', 'MEMBER') AND NOT pg_has_role('m1', 'm2', 'MEMBER')",
+        ],
+        [
+            "ALTER ROLE m1 RENAME TO m5",
+            "CREATE ROLE m6",
+            "pg_has_role('m5', 'm3', 'MEMBER') AND to_regrole('m6') IS NOT NULL",
+        ],
+        [
+            "DROP ROLE m5",
+            "DROP ROLE m6",
+            "coalesce(to_regrole('m5'), to_regrole('m6')) IS NULL",
+        ],
+    ];
+    overtake(
+        "CREATE ROLE m1; CREATE ROLE m2; GRANT m2 TO m1, CURRENT_USER",
+        &cases,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn changes_of_roles_and_databases_follow_those_in_other_databases() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run("a: CREATE DATABASE other").await;
+    sessions.move_b_to("other").await;
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on; CREATE ROLE r; CREATE ROLE idle
+        b: SET meridian.read_committed = on
+        b: {BEGIN}; DROP ROLE idle
+        a: CREATE TABLE x ()
+        b: COMMIT
+        a: BEGIN; GRANT SELECT ON x TO r
+        b: BEGIN; DROP ROLE r => waits
+        a: COMMIT
+        b resumes => error 2BP01
+        b: ROLLBACK
+        a: {BEGIN}; ALTER DATABASE meridian SET work_mem = 999; GRANT CREATE ON DATABASE other TO r
+        a: ALTER ROLE r SET work_mem = 999
+        b: GRANT CREATE ON DATABASE meridian TO r; CREATE TABLE y ()
+        b: ALTER ROLE r IN DATABASE other SET work_mem = 999
+        a: COMMIT; SELECT count(*) FROM pg_db_role_setting => 3
+        a: SELECT has_database_privilege('r', 'meridian', 'CREATE') => t
+        b: SELECT has_database_privilege('r', 'other', 'CREATE') => t"
+    );
+    sessions.run(&script).await;
+}
+
+/// Only a replay checks the new table against the new constraint.
+#[tokio::test]
+async fn the_replay_of_a_migration_keeps_the_results_of_its_first_queries() {
+    let script = "
+        a: CREATE DOMAIN d AS int
+        a: BEGIN; SELECT count(*) FROM t; CREATE TABLE x (v d) => 4
+        b: INSERT INTO t VALUES (5); ALTER DOMAIN d ADD CHECK (VALUE > 0)
+        a: COMMIT";
+    read_committed(script).await;
+}

@@ -169,6 +169,12 @@ impl Sessions {
         }
     }
 
+    /// Replaces `b` with a session in another database.
+    pub async fn move_b_to(&mut self, database: &str) {
+        let config = format!("{} dbname={database}", self.configs[1]);
+        self.sessions.insert("b", Session::connect(&config).await);
+    }
+
     /// Fails unless all indexes match their rows.
     pub async fn verify(&self) {
         self.servers[0].verify().await;

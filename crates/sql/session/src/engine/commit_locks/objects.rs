@@ -78,6 +78,7 @@ impl TransactionState {
         let mut with_guard = watched.clone();
         with_guard.push(KeyRange::point(Key(keys::catalog_guard())));
         with_guard.extend(change.roles.watched());
+        with_guard.extend(change.roles.watched_elsewhere(&self.workspace));
         let grant = self
             .take_with_index_ids(all, with_guard, waiting, is_concurrent)
             .await?;

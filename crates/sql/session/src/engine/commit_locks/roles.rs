@@ -8,15 +8,22 @@ use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::Transaction;
+use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Record;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
+use crate::engine::shared_records::{count_uses, is_shared_record};
+
+/// The commit finds the new uses of a role in further databases.
+const MAX_WATCHED: usize = 200;
+
 pub(super) struct RoleLocks<'a> {
+    env: &'a Env,
     record: Option<&'a dyn Record>,
     changed: Vec<(String, LockMode)>,
-    /// The committed roles that a permanent object or the database names for the first time.
+    /// The committed roles that a permanent object, a database or a comment newly names.
     needed: BTreeSet<&'a str>,
 }
 
@@ -25,7 +32,7 @@ impl<'a> RoleLocks<'a> {
     pub(super) fn of(noted: &[SchemaLock], env: &'a Env, after: &'a Catalog) -> Self {
         let (before, roles) = (&*env.catalog, &env.context.roles);
         let changed = noted.iter().filter_map(|lock| match lock {
-            SchemaLock::Role(name, mode) => Some((name.clone(), *mode)),
+            SchemaLock::Role(name, mode) if *mode != LockMode::ForKeyShare => Some((name.clone(), *mode)),
             _ => None,
         });
         let mut needed = BTreeSet::new();
@@ -38,10 +45,16 @@ impl<'a> RoleLocks<'a> {
                     needed.extend(new.roles().filter(|role| !known.contains(role)));
                 }
             }
+            for lock in noted {
+                if let SchemaLock::Role(name, LockMode::ForKeyShare) = lock {
+                    needed.extend(roles.get(name).map(|role| role.name.as_str()));
+                }
+            }
             let committed = roles.committed().unwrap_or(roles);
             needed.retain(|role: &&str| committed.get(role).is_some());
         }
         Self {
+            env,
             record: env.context.directory.0.record(),
             changed: changed.collect(),
             needed,
@@ -69,6 +82,19 @@ impl<'a> RoleLocks<'a> {
         key.map(|key| KeyRange::point(Key(key)))
     }
 
+    /// For DROP ROLE: the keys that those write who use a role outside this database's objects.
+    pub(super) fn watched_elsewhere(&self, workspace: &Workspace) -> Vec<KeyRange> {
+        if self.changed.iter().all(|(_, mode)| *mode != LockMode::ForUpdate) {
+            return Vec::new();
+        }
+        let (start, end) = keys::subscriptions(None);
+        let mut watched = vec![KeyRange::new(Key(start), Key(end))];
+        let checked = workspace.checked_keys().into_iter();
+        let records = checked.filter(|key| is_shared_record(key, &self.env.context));
+        watched.extend(records.take(MAX_WATCHED).map(|key| KeyRange::point(Key(key))));
+        watched
+    }
+
     /// Whether the statement must run again, because `now` has one of its roles in another state
     /// than its snapshot `seen`. Fails if a needed role has gone between the two.
     pub(super) async fn are_outdated(
@@ -79,6 +105,14 @@ impl<'a> RoleLocks<'a> {
         let Some(record) = self.record.filter(|_| self.watched().is_some()) else {
             return Ok(false);
         };
+        let current = self.env.catalog.database.number;
+        for (role, mode) in &self.changed {
+            if *mode == LockMode::ForUpdate
+                && count_uses(now, current, role).await? > count_uses(seen, current, role).await?
+            {
+                return Ok(true);
+            }
+        }
         let old = seen.get(vec![record.key()], false).await?.pop().flatten();
         let new = now.get(vec![record.key()], false).await?.pop().flatten();
         if old == new {

@@ -95,11 +95,17 @@ impl DatabaseTransaction {
         validation.ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
     }
 
+    /// The key of a conflict as the engine knows it. One of the first database must not pass for
+    /// the engine's own.
+    fn conflicting_key(&self, key: &Bytes) -> Bytes {
+        keys::inner(self.database.number, &keys::outer(0, key))
+    }
+
     /// Lets an error name the key as the engine knows it.
     fn inner_error(&self, mut error: SqlError) -> SqlError {
         let refusal = error.names.as_mut().and_then(|names| names.refusal.as_mut());
         if let Some(Refusal::Conflict(key, _) | Refusal::Locked(key)) = refusal {
-            *key = keys::inner(self.database.number, key);
+            *key = self.conflicting_key(key);
         }
         error
     }
@@ -301,7 +307,7 @@ impl Validation for DatabaseTransaction {
         let ranges = ranges.collect();
         async move {
             let change = self.inner_validation()?.first_change(since, keys, ranges).await?;
-            Ok(change.map(|(key, at)| (keys::inner(self.database.number, &key), at)))
+            Ok(change.map(|(key, at)| (self.conflicting_key(&key), at)))
         }
         .boxed()
     }

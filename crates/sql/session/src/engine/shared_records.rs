@@ -1,0 +1,266 @@
+//! READ COMMITTED: lets a commit pass other changes of the records that all databases share.
+//!
+//! All roles are one record, and so are each database and the settings of each role. Unrelated
+//! changes therefore conflict. Where no replay resolves that, a redo merges the values that the
+//! transaction has written with the committed ones. Nothing here relies on locks.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ddl::applied_removals;
+use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
+use meridian_sql_ir::catalog::subscriptions::Subscription;
+use meridian_sql_ir::catalog::{self, Database, keys};
+use meridian_sql_ir::records::{decode, load_range};
+use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_types::roles::{Record, Roles};
+use meridian_sql_types::{Context, SqlResult};
+
+use super::Engine;
+use super::transaction::TransactionState;
+
+/// Whether a key is that of such a record, or the version of another database's catalog.
+pub(super) fn is_shared_record(key: &Bytes, context: &Context) -> bool {
+    let (_, inner) = keys::split_database(key);
+    keys::database_name(key).is_some()
+        || inner != *key && keys::orders_schema_changes(&inner)
+        || key.starts_with(&keys::role_settings(ALL_ROLES))
+        || context
+            .directory
+            .0
+            .record()
+            .is_some_and(|record| record.key() == *key)
+}
+
+/// How many databases, subscriptions and objects outside the `current` database name a role.
+pub(super) async fn count_uses(txn: &dyn Transaction, current: u32, role: &str) -> SqlResult<usize> {
+    let subscriptions: Vec<Subscription> = load_range(txn, keys::subscriptions(None)).await?;
+    let mut count = subscriptions.iter().filter(|found| found.owner == role).count();
+    for database in Database::listed(txn, current).await? {
+        count += usize::from(database.names(role));
+        if database.number != current {
+            let objects = catalog::read_objects(txn, current, database.number).await?;
+            count += objects.iter().filter(|object| object.names(role)).count();
+        }
+    }
+    Ok(count)
+}
+
+async fn value(txn: &dyn Transaction, key: &Bytes) -> SqlResult<Option<Bytes>> {
+    Ok(txn.get(vec![key.clone()], false).await?.pop().flatten())
+}
+
+impl TransactionState {
+    /// Whether [`Engine::merge_records`] may resolve a conflict on this key.
+    pub(super) fn may_merge_record(&self, key: &Bytes, context: &Context) -> bool {
+        self.is_read_committed()
+            && !self.changes.is_empty()
+            && !self.changes_subscriptions
+            && is_shared_record(key, context)
+    }
+
+    /// Its commit checks the key only from the present snapshot on.
+    fn pass_record(&self, key: Bytes) {
+        self.workspace
+            .set_floor(key, self.workspace.snapshot().unwrap_or_default());
+    }
+
+    /// If it has raised the version of another database, raises the one that is committed now.
+    async fn touch_again(&self, current: u32, other: u32) -> SqlResult<()> {
+        let key = keys::across(current, other, &keys::catalog_version());
+        if !self.workspace.usage(&key).await?.is_written {
+            return Ok(());
+        }
+        let committed = self.workspace.committed();
+        if let Some(version) = value(&committed, &key).await? {
+            self.txn.put(key.clone(), version).await?;
+            catalog::touch_at(&*self.txn, current, other).await?;
+            self.pass_record(key);
+            self.pass_record(keys::across(current, other, &keys::catalog_guard()));
+        }
+        Ok(())
+    }
+
+    /// Whether nothing names the roles that it removes. The merge of the catalog has made sure of
+    /// that for the objects of its own database.
+    async fn can_remove(&self, roles: &[String]) -> SqlResult<bool> {
+        let (txn, current) = (&*self.txn, self.catalog.database.number);
+        for role in roles {
+            if count_uses(txn, current, role).await? > 0 {
+                return Ok(false);
+            }
+        }
+        for database in Database::listed(txn, current).await? {
+            let version = keys::across(current, database.number, &keys::catalog_version());
+            txn.check_at_commit(version).await?;
+        }
+        Ok(true)
+    }
+}
+
+impl Engine {
+    /// In a redo: returns whether the refused key has been merged. If not, the commit must fail.
+    pub(super) async fn merge_records(
+        &self,
+        open: &mut TransactionState,
+        refused: &Bytes,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        if !self.merge_databases(open).await? {
+            return Ok(false);
+        }
+        if let Some(record) = context.directory.0.record()
+            && !(self.merge_roles(open, record, context).await? && self.merge_settings(open, record).await?)
+        {
+            return Ok(false);
+        }
+        for key in open.workspace.checked_keys() {
+            if is_shared_record(&key, context) && !open.workspace.usage(&key).await?.is_written {
+                open.pass_record(key);
+            }
+        }
+        Ok(open.workspace.usage(refused).await?.since >= open.workspace.snapshot())
+    }
+
+    /// For a key that it has written: the value that it has replaced, its own, and the newest.
+    async fn record_versions(
+        &self,
+        open: &TransactionState,
+        key: &Bytes,
+    ) -> SqlResult<Option<[Option<Bytes>; 3]>> {
+        let Some(since) = open.workspace.usage(key).await?.written_since else {
+            return Ok(None);
+        };
+        let begin = Begin {
+            at: Some(since),
+            ..Begin::only_reading()
+        };
+        let earlier = self.transactions.begin(begin, Vec::new()).await?;
+        let base = value(&*earlier, key).await;
+        earlier.rollback().await;
+        let committed = open.workspace.committed();
+        Ok(Some([
+            base?,
+            value(&*open.txn, key).await?,
+            value(&committed, key).await?,
+        ]))
+    }
+
+    async fn merge_databases(&self, open: &mut TransactionState) -> SqlResult<bool> {
+        let (txn, current) = (open.txn.clone(), open.catalog.database.number);
+        for ours in Database::listed(&*txn, current).await? {
+            let key = ours.key();
+            if let Some([base, _, theirs]) = self.record_versions(open, &key).await? {
+                // A dropped database gets the number of the first one, and so does not merge.
+                let [base, theirs] = [base, theirs].map(|stored| match stored {
+                    Some(stored) => Database::read(&key, &stored),
+                    None => Ok(Database::default()),
+                });
+                let base = base?.completed(&*txn, current).await?;
+                let theirs = theirs?.completed(&*txn, current).await?;
+                let Some(merged) = base.merged(&ours, &theirs) else {
+                    return Ok(false);
+                };
+                merged.store(&*txn, current).await?;
+                open.pass_record(key);
+                if merged.number == current {
+                    Arc::make_mut(&mut open.catalog).set_database(merged);
+                }
+            }
+            if ours.number != current {
+                open.touch_again(current, ours.number).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn merge_roles(
+        &self,
+        open: &TransactionState,
+        record: &dyn Record,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        let key = record.key();
+        let Some([base, ours, stored]) = self.record_versions(open, &key).await? else {
+            return Ok(true);
+        };
+        let (base, ours) = (record.decode(base)?, record.decode(ours)?);
+        let theirs = record.decode(stored.clone())?;
+        base.check_still_valid(&theirs, context)?;
+        let Some(merged) = catalog::merge_roles(&base, &ours, &theirs, context.session_user()) else {
+            return Ok(false);
+        };
+        let removed = Vec::from_iter(
+            ours.removed_after(base.last_removal())
+                .into_iter()
+                .map(str::to_owned),
+        );
+        let committed = open.workspace.committed();
+        let applied = applied_removals(&committed).await?;
+        // Its own removals count as applied, which presumes that all earlier ones are.
+        if !removed.is_empty() && (applied < theirs.last_removal() || !open.can_remove(&removed).await?) {
+            return Ok(false);
+        }
+        let time = ours.last_removal().max(applied.saturating_add(1));
+        let Some((stored, after)) = encode_roles(record, stored, &merged, &removed, time)? else {
+            return Ok(false);
+        };
+        open.txn.put(key.clone(), stored).await?;
+        open.pass_record(key);
+        if !removed.is_empty() {
+            let time = Bytes::copy_from_slice(&after.last_removal().max(applied).to_be_bytes());
+            open.txn.put(keys::applied_removal(), time).await?;
+            open.pass_record(keys::applied_removal());
+        }
+        Ok(true)
+    }
+
+    async fn merge_settings(&self, open: &TransactionState, record: &dyn Record) -> SqlResult<bool> {
+        let txn = &*open.txn;
+        let roles = record.decode(value(txn, &record.key()).await?)?;
+        for ours in RoleSettings::load_all(txn).await? {
+            let key = keys::role_settings(&ours.role);
+            let Some([base, _, theirs]) = self.record_versions(open, &key).await? else {
+                continue;
+            };
+            let base: Option<RoleSettings> = base.map(|stored| decode(&stored)).transpose()?;
+            let theirs: Option<RoleSettings> = theirs.map(|stored| decode(&stored)).transpose()?;
+            // The settings of an earlier role of this name must not pass to the present one.
+            let is_same_role = theirs == base || theirs.as_ref().is_none_or(|theirs| theirs.applies(&roles));
+            match RoleSettings::merged(base, &ours, &theirs.unwrap_or_default()) {
+                Some(merged) if is_same_role && merged.applies(&roles) => merged.store(txn).await?,
+                _ => return Ok(false),
+            }
+            open.pass_record(key);
+        }
+        Ok(true)
+    }
+}
+
+/// The record `stored` with the `merged` roles, and those in it. `None`: they would differ, as if
+/// both sides have demoted an administrator, or a renamed role had permissions on keys.
+fn encode_roles(
+    record: &dyn Record,
+    mut stored: Option<Bytes>,
+    merged: &Roles,
+    removed: &[String],
+    time: u64,
+) -> SqlResult<Option<(Bytes, Roles)>> {
+    if !removed.is_empty() {
+        // A step of its own records the removal of a name that is used again.
+        let mut rest = record.decode(stored.clone())?;
+        removed.iter().for_each(|name| rest.remove(name));
+        stored = Some(record.encode(stored, &rest, None, time)?);
+    }
+    let stored = record.encode(stored, merged, None, time)?;
+    let after = record.decode(Some(stored.clone()))?;
+    let [wanted, found] = [merged, &after].map(|roles| {
+        Vec::from_iter(
+            roles
+                .all()
+                .map(|role| (role.name.clone(), role.is_superuser, role.has_permissions)),
+        )
+    });
+    Ok((wanted == found).then_some((stored, after)))
+}

@@ -2,7 +2,8 @@
 //!
 //! A new constraint is safe against concurrent writers as one of a table is: the commit fails if
 //! they have written first, and otherwise theirs does, because the descriptors of all tables that
-//! hold the domain are stored again.
+//! hold the domain are stored again. NOT VALID promises nothing about rows, so that is left to
+//! VALIDATE CONSTRAINT.
 
 use meridian_sql_binder::DomainConstraints;
 use meridian_sql_ir::catalog::{Domain, DomainCheck, Object, Table, TypeDefinition, UserType};
@@ -205,9 +206,7 @@ impl Ddl<'_> {
             }
         }
         self.put_domain(found, domain);
-        if validated.is_none() && !matches!(action, DomainAction::AddConstraint(_)) {
-            return Ok(());
-        }
+        let Some(which) = validated else { return Ok(()) };
         let mut tables: Vec<&Table> = self
             .catalog
             .columns_holding(oid)
@@ -215,9 +214,7 @@ impl Ddl<'_> {
             .collect();
         tables.dedup_by_key(|table| table.oid);
         for table in tables.into_iter().cloned().collect::<Vec<_>>() {
-            if let Some(which) =
-                validated.filter(|_| !self.catalog.is_of_other_session(table.schema, self.context))
-            {
+            if !self.catalog.is_of_other_session(table.schema, self.context) {
                 self.validate_domains(&table, which, &|_| true).await?;
             }
             self.put(Object::Table(table));

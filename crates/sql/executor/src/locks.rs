@@ -53,6 +53,8 @@ pub struct Locking {
     pub snapshot: Option<u64>,
     /// The same even then; 0 if the cluster version has no locks.
     pub since: u64,
+    /// Its snapshot is its own.
+    pub is_read_committed: bool,
     /// READ COMMITTED in a transaction block: it locks what it writes.
     pub locks_writes: bool,
     /// It is optimistic, and the rows that it changes may be hot.

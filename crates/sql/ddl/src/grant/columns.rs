@@ -71,9 +71,6 @@ impl Ddl<'_> {
                 Some(privileges.is_some()),
             );
         }
-        if !change.columns.is_empty() {
-            self.lock_column_privileges(oid, LockMode::ForShare);
-        }
         for column in object.columns() {
             let Some(&(asked, is_listed)) = asked.get(&column.id) else {
                 continue;
@@ -92,6 +89,15 @@ impl Ddl<'_> {
             let new = changed(&object, column, |acl| {
                 change.apply(acl, object.owner(), &by, allowed)
             })?;
+            // On an older snapshot, only a write finds a GRANT that has committed since.
+            if column.acl.is_empty() && new.is_empty() && self.run.locking.is_read_committed {
+                // The audit log has the statement all the same.
+                self.has_stored = true;
+                continue;
+            }
+            if is_listed.is_some() {
+                self.lock_column_privileges(oid, LockMode::ForShare);
+            }
             // PostgreSQL writes any list that exists, even if it stays as it is.
             if !column.acl.is_empty() {
                 self.lock_column(oid, column);

@@ -58,9 +58,16 @@ impl Ddl<'_> {
             (false, true) => (columns.as_str(), "key"),
             (false, false) => (columns.as_str(), "idx"),
         };
-        generate(&table.name, columns, label, &|name| {
-            self.has_relation(table, name) || index.is_constraint && self.has_constraint(table, name)
-        })
+        let held = &self.run.transaction.held;
+        let name = generate(&table.name, columns, label, &|name| {
+            self.has_relation(table, name)
+                || index.is_constraint && self.has_constraint(table, name)
+                || held.busy_names.lock().contains(&(table.oid, name.to_owned()))
+        });
+        if self.run.locking.is_read_committed && !self.run.is_repeated && self.tag == "CREATE INDEX" {
+            held.generated_names.lock().push((table.oid, name.clone()));
+        }
+        name
     }
 
     /// Distinct names for the key columns and the included ones.

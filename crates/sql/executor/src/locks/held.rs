@@ -98,6 +98,10 @@ pub struct HeldLocks {
     pub(crate) transaction_id: OnceLock<i64>,
     /// The sequences that it has used, and that PostgreSQL would have locked.
     pub(crate) used_sequences: Mutex<BTreeSet<Oid>>,
+    /// The names that the running statement has generated for indexes, each with its table.
+    pub generated_names: Mutex<Vec<(Oid, String)>>,
+    /// The generated names that were locked by others. No later run generates them.
+    pub busy_names: Mutex<BTreeSet<(Oid, String)>>,
     /// How many removal keys its statements have wanted, including those that were undone.
     pub(super) removals: AtomicUsize,
 }
@@ -187,6 +191,8 @@ impl HeldLocks {
             expiring: futures::lock::Mutex::new(()),
             transaction_id: OnceLock::new(),
             used_sequences: Mutex::default(),
+            generated_names: Mutex::default(),
+            busy_names: Mutex::default(),
             removals: AtomicUsize::new(0),
         }
     }

@@ -35,6 +35,7 @@ async fn a_writer_that_commits_after_a_new_constraint_of_a_domain_meets_it() {
         b: COMMIT => error 40001
         b: BEGIN!; INSERT INTO u VALUES ('{(7)}')
         a: ALTER DOMAIN d ADD CHECK (VALUE <> 7) NOT VALID
+        a: ALTER DOMAIN d VALIDATE CONSTRAINT d_check1
         b: COMMIT => error 40001
         b: INSERT INTO u VALUES ('{(7)}') => error 23514
         a: SELECT count(*) FROM t, u => 0

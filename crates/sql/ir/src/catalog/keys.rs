@@ -213,7 +213,8 @@ pub fn outer_range(number: u32, start: &Bytes, end: &Bytes) -> (Bytes, Bytes) {
     {
         return (outer(number, start), outer(number, end));
     }
-    if is_shared(start) {
+    // The record of the roles is among the reserved keys.
+    if is_shared(start) || start.starts_with(meridian_types::RESERVED_KEYS) {
         return (start.clone(), end.clone());
     }
     let end = match end.strip_prefix(PREFIX) {
@@ -287,6 +288,11 @@ pub(super) fn object_name(kind: u8, name: &str, scope: &[Oid]) -> Bytes {
     key.put_u8(0);
     key.extend(scope.iter().flat_map(|oid| oid.0.to_be_bytes()));
     key.into()
+}
+
+/// That key for the name of a relation or type.
+pub fn relation_name(schema: Oid, name: &str) -> Bytes {
+    object_name(b'n', name, &[schema])
 }
 
 /// Whether even unrelated schema changes write this key: the version, the guard or the change log.

@@ -296,6 +296,7 @@ impl Engine {
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),
+            is_read_committed: open.is_read_committed(),
             locks_writes: open.locks_writes(),
             notes_changed_rows: open.concurrency == Concurrency::Optimistic && !self.hot_rows.is_empty(),
             has_new_parents: open.changes_schema()

@@ -134,6 +134,11 @@ async fn changes_of_roles_and_databases_follow_those_in_other_databases() {
         a: COMMIT
         b resumes => error 2BP01
         b: ROLLBACK
+        a: BEGIN; CREATE ROLE twin
+        b: BEGIN; CREATE ROLE twin => waits
+        a: COMMIT
+        b resumes => error 42710
+        b: ROLLBACK
         a: {BEGIN}; ALTER DATABASE meridian SET work_mem = 999; GRANT CREATE ON DATABASE other TO r
         a: ALTER ROLE r SET work_mem = 999
         b: GRANT CREATE ON DATABASE meridian TO r; CREATE TABLE y ()
@@ -154,4 +159,37 @@ async fn the_replay_of_a_migration_keeps_the_results_of_its_first_queries() {
         b: INSERT INTO t VALUES (5); ALTER DOMAIN d ADD CHECK (VALUE > 0)
         a: COMMIT";
     read_committed(script).await;
+}
+
+#[tokio::test]
+async fn only_the_validation_of_a_domain_waits_for_writers() {
+    let script = format!(
+        "
+        a: CREATE DOMAIN d AS int; CREATE TABLE x (v d)
+        a: {BEGIN}; INSERT INTO x VALUES (0); CREATE TABLE y (v d)
+        b: ALTER DOMAIN d ADD CHECK (VALUE > 0) NOT VALID
+        a: INSERT INTO x VALUES (1); SAVEPOINT r
+        a: INSERT INTO x VALUES (0) => error 23514
+        b: ALTER DOMAIN d VALIDATE CONSTRAINT d_check => waits
+        a: ROLLBACK TO r; COMMIT
+        b resumes => error 23514"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn generated_names_and_an_idle_revoke_hold_up_nobody() {
+    let cases = [
+        [
+            "CREATE INDEX ON t (n)",
+            "CREATE INDEX ON t (n)",
+            "to_regclass('t_n_idx') <> to_regclass('t_n_idx1')",
+        ],
+        [
+            "REVOKE SELECT (a) ON x FROM PUBLIC",
+            "DROP TABLE x",
+            "to_regclass('x') IS NULL",
+        ],
+    ];
+    overtake("CREATE TABLE x (a int)", &cases).await;
 }

@@ -39,7 +39,9 @@ impl Catalog {
             for ty in self.nested_types([column.declared().oid]) {
                 if let Some(domain) = self.domain(ty) {
                     rules.extend(domain.not_null.then_some((column.id, ty)));
-                    rules.extend(domain.checks.iter().map(|check| (column.id, check.oid)));
+                    // A NOT VALID check becomes a rule for earlier rows only with its validation.
+                    let valid = domain.checks.iter().filter(|check| !check.is_unchecked);
+                    rules.extend(valid.map(|check| (column.id, check.oid)));
                 }
             }
         }

@@ -132,7 +132,7 @@ fn name_key(claim: &Claim<'_>) -> Option<Bytes> {
         Claim::Schema(name) => keys::object_name(b's', name, &[]),
         Claim::Extension(name) => keys::object_name(b'e', name, &[]),
         Claim::Publication(name) => keys::object_name(b'p', name, &[]),
-        Claim::Name(schema, name) => keys::object_name(b'n', name, &[*schema]),
+        Claim::Name(schema, name) => keys::relation_name(*schema, name),
         Claim::Routine(schema, name, inputs) => keys::object_name(
             b'r',
             name,

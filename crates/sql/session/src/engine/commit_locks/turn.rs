@@ -81,10 +81,11 @@ impl TransactionState {
     }
 
     /// [`take_for_change`], which also reserves the ids of its new indexes. If one is taken, it
-    /// reserves a later one, with which the statement must run again.
+    /// reserves a later one, with which the statement must run again. It does not wait for a
+    /// generated name either.
     pub(super) async fn take_with_index_ids(
         &self,
-        locks: Vec<Lock>,
+        mut locks: Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
         is_concurrent: bool,
@@ -92,8 +93,20 @@ impl TransactionState {
         let held = &self.scope.held;
         let mut ids = self.ids_under_shared_turns(&locks);
         let reservation = |(storage, id): &(u32, u32)| keys::index_reservation(*storage, *id);
-        let tried: Vec<Lock> = ids.iter().map(reservation).collect();
+        let mut tried: Vec<Lock> = ids.iter().map(reservation).collect();
+        let names = self.split_off_generated_names(&mut locks, &ids);
+        tried.extend(names.iter().flat_map(|(_, _, own)| own.clone()));
         let grant = take_for_change(held, locks, &tried, watched.clone(), waiting, is_concurrent).await?;
+        for (table, name, own) in names {
+            if grant.is_some() && !own.iter().all(|lock| held.has(lock)) {
+                // This grant is not the one that the caller compares, so it runs again in any case.
+                let newest = take_free(held, &own, &watched, waiting).await?;
+                held.note_outdated(newest.0.max(self.workspace.snapshot().unwrap_or_default()));
+                if !own.iter().all(|lock| held.has(lock)) {
+                    held.busy_names.lock().insert((table, name));
+                }
+            }
+        }
         ids.retain(|id| grant.is_some() && !held.has(&reservation(id)));
         for (storage, first) in ids {
             // Without a free one, the merge finds the collision.
@@ -110,6 +123,32 @@ impl TransactionState {
             }
         }
         Ok(grant)
+    }
+
+    /// The names that the statement has generated in the tables of `ids`, each with its table and
+    /// with its locks, which leave `locks`.
+    fn split_off_generated_names(
+        &self,
+        locks: &mut Vec<Lock>,
+        ids: &[(u32, u32)],
+    ) -> Vec<(Oid, String, Vec<Lock>)> {
+        let generated = std::mem::take(&mut *self.scope.held.generated_names.lock());
+        let mut names = Vec::new();
+        for (oid, name) in generated {
+            if let Some(table) = self.before.table(oid)
+                && ids.iter().any(|(storage, _)| *storage == table.storage)
+            {
+                let of_name = [
+                    keys::name_turn(table.storage, &name),
+                    keys::relation_name(table.schema, &name),
+                ];
+                let own = locks
+                    .extract_if(.., |lock| of_name.contains(&lock.key.0))
+                    .collect();
+                names.push((oid, name, own));
+            }
+        }
+        names
     }
 
     /// The storage and id of each index that it adds while others may do the same.

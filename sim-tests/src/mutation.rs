@@ -232,6 +232,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::GuardKey => "SQL: parents are deleted without writing their guard keys",
         Rule::SharedMarker => "SQL: exclusive holders of a row miss shared holders that commit first",
         Rule::UnawaitedReference => "R23b: a reference whose lock was not awaited is not checked again",
+        Rule::OlderWriters => "SQL: a concurrent build neither awaits nor fences older writers",
         Rule::CompatibleChange => "SQL: a writer passes new indexes and constraints without a refit",
         Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",
         Rule::EventColumns => "SQL: row events lack a column that was added before their commit",

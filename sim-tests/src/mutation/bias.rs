@@ -190,7 +190,7 @@ impl Mutation {
             Self::Rule(Rule::SharedMarker) => {
                 ("SQL clients that reserve desks, lost locks", sql::losing_desks)
             }
-            Self::Rule(Rule::CompatibleChange) => (
+            Self::Rule(Rule::CompatibleChange | Rule::OlderWriters) => (
                 "SQL clients, new indexes and constraints, no faults",
                 sql::constraining,
             ),

@@ -36,6 +36,11 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "DROP INDEX IF EXISTS person_length",
             "ALTER TABLE person RENAME TO human; ALTER TABLE human RENAME TO person",
             "REINDEX INDEX person_name",
+            "REINDEX INDEX CONCURRENTLY person_name",
+            "REINDEX INDEX CONCURRENTLY person_name",
+            "REINDEX TABLE CONCURRENTLY person",
+            names::ADD_PAIRS,
+            "DROP INDEX CONCURRENTLY IF EXISTS person_pair",
             "REINDEX INDEX person_name; COMMENT ON INDEX person_name IS 'rebuilt'",
             "TRUNCATE person",
             "ALTER TABLE person ALTER name SET DEFAULT 'nobody'",
@@ -155,6 +160,7 @@ pub(super) async fn run(process: &Process, every: Duration, mut sessions: [Sessi
             let mut expected = match change.copied() {
                 // After a lost lock, another session may add the check between the two statements.
                 Some(names::FORBID) => vec![state::CHECK_VIOLATION, state::DUPLICATE_OBJECT],
+                Some(names::ADD_PAIRS) => vec![state::UNDEFINED_OBJECT],
                 Some(names::FORBID_NEW) => vec![state::DUPLICATE_OBJECT],
                 Some(names::VALIDATE) => vec![state::CHECK_VIOLATION, state::UNDEFINED_OBJECT],
                 _ => Vec::new(),

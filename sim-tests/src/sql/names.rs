@@ -27,6 +27,9 @@ pub(super) const FORBID_NEW: &str = "
     ALTER TABLE person DROP CONSTRAINT IF EXISTS allowed;
     ALTER TABLE person ADD CONSTRAINT allowed CHECK (name <> 'name-0') NOT VALID";
 pub(super) const VALIDATE: &str = "ALTER TABLE person VALIDATE CONSTRAINT allowed";
+/// Another session may drop this index during its build.
+pub(super) const ADD_PAIRS: &str =
+    "CREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS person_pair ON person (name, id)";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     let name = format!("name-{}", rng.random_range(0..NAMES));

@@ -310,6 +310,8 @@ pub enum Rule {
     UnawaitedReference,
     /// SQL: a writer passes a schema change only if its writes are valid under the new definition.
     CompatibleChange,
+    /// SQL: the backfill of an announced index begins only after its older writers.
+    OlderWriters,
     /// SQL: the holder of FOR KEY SHARE conflicts with a change of any key of its row.
     KeyShare,
     /// SQL: `setval` and RESTART void the values of the sequence that were reserved ahead.
@@ -340,7 +342,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 148] = [
+    pub const ALL: [Self; 149] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -476,6 +478,7 @@ impl Rule {
         Self::ExpiryOverwrite,
         Self::UnawaitedReference,
         Self::CompatibleChange,
+        Self::OlderWriters,
         Self::KeyShare,
         Self::VoidReserved,
         Self::UnlockedKey,
@@ -629,6 +632,7 @@ impl Rule {
             Self::ExpiryOverwrite => "expiry-overwrite",
             Self::UnawaitedReference => "unawaited-reference",
             Self::CompatibleChange => "compatible-change",
+            Self::OlderWriters => "older-writers",
             Self::KeyShare => "key-share",
             Self::VoidReserved => "void-reserved",
             Self::UnlockedKey => "unlocked-key",

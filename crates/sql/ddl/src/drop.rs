@@ -21,7 +21,6 @@ impl Ddl<'_> {
             concurrently,
             cascade,
         } = statement;
-        // No drop blocks other sessions, so only the restrictions of CONCURRENTLY remain.
         if *concurrently && (*cascade || names.len() > 1) {
             let what = if names.len() > 1 {
                 "dropping multiple objects"
@@ -37,6 +36,13 @@ impl Ddl<'_> {
             match self.drop_target(*kind, name) {
                 Ok(target) => targets.push(target),
                 Err(error) => self.skip_missing(error, *if_exists)?,
+            }
+        }
+        if *concurrently && let [Target::Index(oid)] = targets[..] {
+            // This refuses an index on which something depends.
+            Cascade::of(&self.env(), &targets)?.report(false)?;
+            if self.retire_index(oid).await? {
+                return Ok(());
             }
         }
         self.drop_all(&targets, *cascade).await

@@ -83,6 +83,8 @@ pub struct Ddl<'a> {
     may_build: bool,
     /// The indexes that were.
     building: Vec<Oid>,
+    /// See [`Done::is_concurrent`].
+    is_concurrent: bool,
     completed_job: Option<Oid>,
     numbers: &'a Numbers,
     /// What is left of the OIDs that the statement has taken last.
@@ -111,6 +113,8 @@ pub struct Done {
     pub temporary: Vec<(Oid, bool)>,
     /// Indexes that a job has to backfill after the commit.
     pub building: Vec<Oid>,
+    /// Whether it has CONCURRENTLY, and can commit beside the open writers of its tables.
+    pub is_concurrent: bool,
     /// A job that the statement has done itself, and whose number the client gets.
     pub completed_job: Option<Oid>,
     /// The roles, if it has changed them. Later statements need them in their context.
@@ -132,6 +136,7 @@ impl<'a> Ddl<'a> {
             temporary: Vec::new(),
             may_build: false,
             building: Vec::new(),
+            is_concurrent: false,
             completed_job: None,
             numbers,
             taken: 0..0,
@@ -187,6 +192,7 @@ impl<'a> Ddl<'a> {
             notices: ddl.notices,
             temporary: ddl.temporary,
             building: ddl.building,
+            is_concurrent: ddl.is_concurrent,
             completed_job: ddl.completed_job,
             roles: ddl.roles,
         })

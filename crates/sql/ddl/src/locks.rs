@@ -1,7 +1,7 @@
 //! Which locks on tables and views a schema change needs.
 //!
 //! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
-//! writers, which check that version.
+//! writers, which check that version. Only CONCURRENTLY writes it beside them.
 //! So is their order: the named relations come first, and then those that the change reaches.
 
 mod parts;
@@ -24,6 +24,7 @@ impl Ddl<'_> {
     pub(super) fn note_locks(&self, statement: &ast::Ddl, named: Vec<(Oid, LockMode)>) {
         // On an older node, a new version also fails the holders of rows.
         let for_version = match Feature::WeakLocks.is_enabled(&*self.run.txn) {
+            true if self.is_concurrent => ShareUpdateExclusive,
             true if self.tag == "ALTER DOMAIN" || named.iter().any(|(_, mode)| *mode == Share) => Share,
             true => ShareRowExclusive,
             false => Exclusive,

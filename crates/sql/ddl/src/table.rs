@@ -8,6 +8,7 @@ mod alter_column;
 mod alter_index;
 mod backfill;
 mod columns;
+mod concurrent;
 mod constraints;
 mod create;
 mod create_as;

@@ -139,7 +139,7 @@ impl Ddl<'_> {
     /// Leaves the backfill of the indexes from `first` on to jobs.
     pub(super) async fn schedule_builds(&mut self, table: &mut Table, first: usize) -> SqlResult<()> {
         for index in table.indexes.iter_mut().skip(first) {
-            index.is_building = true;
+            (index.is_building, index.is_announced) = (true, self.is_concurrent);
             self.building.push(index.oid);
             let mut job = Job::new(
                 index.oid,

@@ -34,7 +34,7 @@ impl Ddl<'_> {
         let mut indexes = table.indexes.clone();
         indexes.retain(|index| index.replaces.is_none());
         for (position, index) in indexes.iter_mut().enumerate() {
-            index.is_building = false;
+            (index.is_building, index.is_announced) = (false, false);
             self.choose_format(table, index, position == 0)?;
         }
         table.indexes = indexes;

@@ -21,9 +21,7 @@ impl Ddl<'_> {
         let ast::CreateIndex {
             name,
             unique,
-            // Outside of a transaction block, every build is concurrent. Within one, the session
-            // refuses the keyword.
-            concurrently: _,
+            concurrently,
             is_async,
             if_not_exists,
             // No table has descendants.
@@ -65,7 +63,8 @@ impl Ddl<'_> {
         self.skip_to_reserved_id(&mut table);
         let first = table.indexes.len();
         self.attach_index(&mut table, index).await?;
-        match is_async {
+        self.is_concurrent = *concurrently && self.may_be_concurrent(&table);
+        match *is_async || self.is_concurrent {
             true => self.schedule_builds(&mut table, first).await?,
             false => self.backfill_indexes(&mut table, first).await?,
         }

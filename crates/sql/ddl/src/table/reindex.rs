@@ -54,6 +54,7 @@ impl Ddl<'_> {
                 "concurrent index creation for exclusion constraints",
             ));
         }
+        self.is_concurrent = is_concurrent && tables.iter().any(|table| self.may_be_concurrent(table));
         for table in tables {
             self.rebuild(table, only, is_verbose).await?;
         }

@@ -124,8 +124,10 @@ impl<'r> Refit<'r> {
         self.writer.redescription()
     }
 
+    /// An announced index is left to its backfill, which begins with a new version of the table. It
+    /// has no entry of these rows: whoever has added one has written the row, which is a conflict.
     fn is_new(&self, index: &Index) -> bool {
-        self.known.indexes.iter().all(|known| known.id != index.id)
+        !index.is_announced && self.known.indexes.iter().all(|known| known.id != index.id)
     }
 
     async fn decode(&self, txn: &dyn Transaction, stored: Option<Bytes>) -> SqlResult<Option<Row>> {

@@ -282,11 +282,16 @@ fn has_same_entries(old: &Index, new: &Index) -> bool {
         predicate: old.predicate.clone(),
         oid: old.oid,
         is_building: old.is_building,
+        is_announced: old.is_announced,
         replaces: old.replaces,
         is_constraint: old.is_constraint,
         is_primary: old.is_primary,
         ..new.clone()
     };
+    if old.replaces != new.replaces {
+        // The constraint has moved between two sets of entries, which writers both maintain.
+        reverted.is_deferrable = old.is_deferrable;
+    }
     for (key, known) in reverted.columns.iter_mut().zip(&old.columns) {
         key.expression.clone_from(&known.expression);
     }

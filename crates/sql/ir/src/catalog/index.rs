@@ -36,7 +36,11 @@ pub struct Index {
     /// Whether its backfill is incomplete. Writers maintain the index, and nobody reads it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_building: bool,
-    /// The id in keys of an index that gets its entries when it is complete: REINDEX.
+    /// Whether its backfill still waits for older writers. These may leave their rows to it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_announced: bool,
+    /// The id in keys of an index that gets its entries when it is complete: REINDEX. A
+    /// [retired](Self::is_retired) index has its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,
     /// INCLUDE: columns that are no part of its key.
@@ -143,6 +147,7 @@ impl Index {
     pub fn with_entries_of(&self, built: &Self) -> Self {
         let mut index = Self {
             id: built.id,
+            is_announced: built.is_announced,
             stores_included: built.stores_included,
             passes_collations: built.passes_collations,
             ..self.clone()
@@ -191,6 +196,17 @@ impl Index {
     /// Whether it enforces an exclusion constraint.
     pub fn is_exclusion(&self) -> bool {
         self.is_constraint && !self.exclusion.is_empty()
+    }
+
+    /// Whether it is maintained only until the transactions that have searched it have ended.
+    pub fn is_retired(&self) -> bool {
+        self.replaces == Some(self.id)
+    }
+
+    /// Takes it from its readers. Completing it then removes it.
+    pub fn retire(&mut self) {
+        (self.is_building, self.is_announced) = (true, false);
+        self.replaces = Some(self.id);
     }
 
     /// The name of its access method.

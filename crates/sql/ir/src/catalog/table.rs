@@ -191,7 +191,11 @@ impl Table {
         let new = self.indexes.remove(position);
         self.part_comments
             .retain(|comment| comment.is_constraint || comment.oid != index);
-        match self.indexes.iter_mut().find(|known| known.id == replaced) {
+        match self
+            .indexes
+            .iter_mut()
+            .find(|known| known.id == replaced && !known.is_retired())
+        {
             Some(old) => {
                 *old = old.with_entries_of(&new);
                 Some(replaced)
@@ -199,6 +203,25 @@ impl Table {
             // It was dropped meanwhile.
             None => Some(new.id),
         }
+    }
+
+    /// Like [`Self::complete`], but a replacement takes over the old entries, and is retired.
+    /// Returns `false` if the index replaces nothing.
+    pub fn swap_entries(&mut self, index: Oid) -> bool {
+        let Some(new) = self.indexes.iter().find(|known| known.oid == index).cloned() else {
+            return false;
+        };
+        let is_replaced = |known: &&mut Index| Some(known.id) == new.replaces && !known.is_retired();
+        let Some(old) = self.indexes.iter_mut().find(is_replaced) else {
+            return false;
+        };
+        let mut retired = new.with_entries_of(old);
+        retired.retire();
+        *old = old.with_entries_of(&new);
+        if let Some(known) = self.indexes.iter_mut().find(|known| known.oid == index) {
+            *known = retired;
+        }
+        true
     }
 
     /// The position of the index that finds the row with these columns, as a foreign key needs
@@ -213,6 +236,19 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_stored_forms_of_announced_and_retired_indexes_are_read_and_written() {
+        let common = r#""oid":16402,"name":"i","id":2,"columns":[],"is_unique":false,"is_constraint":false,"nulls_not_distinct":false,"is_building":true"#;
+        let announced = format!(r#"{{{common},"is_announced":true}}"#);
+        let mut index: Index = serde_json::from_str(&announced).unwrap();
+        assert!(index.is_announced && !index.is_retired());
+        assert_eq!(serde_json::to_string(&index).unwrap(), announced);
+        index.retire();
+        let retired = format!(r#"{{{common},"replaces":2}}"#);
+        assert_eq!(serde_json::to_string(&index).unwrap(), retired);
+        assert!(serde_json::from_str::<Index>(&retired).unwrap().is_retired());
+    }
 
     #[test]
     fn the_stored_form_of_a_typed_table_is_read_and_written() {

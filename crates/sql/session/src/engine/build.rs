@@ -19,7 +19,11 @@
 //! again, and for the table before it changes the descriptor. If a lock on the table refuses a
 //! step, the next one tries to take SHARE, with which it passes the other holders of that mode.
 //! Writers treat a new non-unique index alike before and after its completion, so that step leaves
-//! the table's version alone and does not lock them out.
+//! the table's version alone. From cluster version 13 on, the others write it beside open writers.
+//!
+//! With CONCURRENTLY, the index is *announced* until the writers that do not know it have ended.
+//! An index that is dropped or replaced is *retired* until those who have searched it have. Both
+//! waits only spare these transactions a conflict: the table's version alone keeps the index right.
 //!
 //! Any process can continue a job, because its position is never committed before the entries.
 //! Two builders of one index conflict in the job, so one of them gives way.
@@ -28,11 +32,13 @@
 //! |---|---|
 //! | `step` | one transaction of a builder |
 //! | `batches` | pipelined transactions, while there are no conflicts |
+//! | `locks` | what a builder locks, and whom it waits for |
 //! | `entries` | the entries for some rows |
 //! | `statement` | CREATE INDEX, and what happens if it is cancelled |
 
 mod batches;
 mod entries;
+mod locks;
 mod statement;
 mod step;
 
@@ -46,14 +52,16 @@ use meridian_sql_ir::store::Begin;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlResult};
 
+use self::locks::Waiter;
 use self::step::{Obstacle, Step, Work};
 use super::Engine;
 use super::locks::rows_of;
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
-/// After so many conflicts in a row, a builder locks the next row.
-const CONFLICTS_BEFORE_LOCK: usize = 3;
+/// After so many conflicts in a row, a builder locks the next row. Other rows than those with
+/// very many entries pass sooner, because the winner of a conflict has written their entries.
+const CONFLICTS_BEFORE_LOCK: usize = 16;
 /// How often a builder retries while the store fails.
 const ATTEMPTS: usize = 30;
 /// How long jobs are shown after their end: half an hour.
@@ -103,8 +111,9 @@ impl Pace {
 
 impl Engine {
     /// Builds an index until it is complete, or waits while another builder does.
-    async fn build(&self, index: Oid, is_background: bool) -> SqlResult<()> {
-        let background = is_background.then_some(&self.jobs.indexes);
+    /// `waiter`: the session of its statement, if it has one.
+    async fn build(&self, index: Oid, waiter: Option<&Waiter<'_>>) -> SqlResult<()> {
+        let background = waiter.is_none().then_some(&self.jobs.indexes);
         let runner = OnceLock::new();
         let mut work = Work {
             index,
@@ -113,6 +122,7 @@ impl Engine {
             total: None,
             is_scanned: false,
             obstacle: None,
+            awaited: None,
         };
         let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
@@ -130,6 +140,14 @@ impl Engine {
                         work.total = Some(self.count_rows(job.table).await.unwrap_or(0));
                     }
                 }
+                Ok(Step::Waits(stage, storage)) => {
+                    if let Some(runner) = runner.get() {
+                        runner.note_waiting();
+                    }
+                    Box::pin(self.await_older(waiter, stage, storage)).await?;
+                    work.awaited = Some(stage);
+                }
+                Ok(Step::Started | Step::Swapped) => work.obstacle = None,
                 Ok(Step::Busy) => self.store.wait().await,
                 Err(error) if work.obstacle.is_none() && Obstacle::of(&error).is_some() => {
                     work.obstacle = Obstacle::of(&error);
@@ -216,7 +234,7 @@ impl Engine {
 
     /// Continues a job. An error about the rows ends it and is kept in it, so that is no failure.
     async fn take_over(&self, index: Oid) -> SqlResult<()> {
-        let Err(error) = self.build(index, true).await else {
+        let Err(error) = self.build(index, None).await else {
             return Ok(());
         };
         match self.job(index).await? {

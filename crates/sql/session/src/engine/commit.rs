@@ -287,7 +287,7 @@ impl Engine {
     ) -> SqlResult<()> {
         let before = open.before.clone();
         let changes_schema = open.catalog.version != before.version;
-        open.lock_out_backfills(context).await?;
+        open.lock_out_builders(context).await?;
         if !changes_schema
             && open.scope.held.count() == 0
             && self.latest_catalog(&before).await?.0.version <= before.version

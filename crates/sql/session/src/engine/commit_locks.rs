@@ -293,7 +293,7 @@ impl TransactionState {
             }
             if is_version_or_guard(&key) {
                 locks.insert(lock_on(key, LockMode::Exclusive));
-            } else if self.is_unique_key(&key) {
+            } else if self.is_unique_key(&key) || self.is_backfilled_key(&key) {
                 let mode = self.scope.locks.write_mode(&key);
                 locks.insert(lock_on(key, mode));
             }

@@ -6,6 +6,7 @@
 mod backfill;
 mod refit;
 mod republish;
+mod tokens;
 mod unlocked;
 
 use std::cell::LazyCell;

@@ -200,7 +200,9 @@ impl Contender {
         // The holders of SHARE cannot all upgrade it, and each conflict on the version ends one.
         let is_row = |key: &Bytes| keys::storage(key) == Some(storage) && keys::index_of(key).is_some();
         let is_starving = self.losses > CONFLICTS_BEFORE_TABLE_LOCK && self.lost.keys().any(is_row);
+        let online = table_lock(storage, LockMode::ShareUpdateExclusive);
         open.strong_mode(storage)
+            .or_else(|| open.scope.held.has(&online).then_some(online.mode))
             .filter(|_| !is_starving)
             .unwrap_or(LockMode::Exclusive)
     }

@@ -40,6 +40,12 @@ pub(super) const CHUNK: usize = 64;
 /// Locked rows leave this much room for what else the commit writes.
 const SPARE_KEYS: usize = 200;
 const SPARE_BYTES: usize = 64 << 10;
+/// How the engine waits for locks that no statement has asked for.
+pub(super) const UNTIMED: Waiting = Waiting {
+    wait: LockWait::Briefly,
+    tenure: Tenure::Firm,
+    timeout_ms: 0,
+};
 
 impl TransactionState {
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
@@ -189,6 +195,11 @@ impl TransactionState {
     /// Makes a lock on a table known to the transactions that commit later.
     async fn write_lock(&self, lock: LockedTable) -> SqlResult<()> {
         if lock.mode.excludes_checks() {
+            // Under this mode alone, an escalated lock would pass the writers and fail them (R24).
+            let (held, online) = (&self.scope.held, LockMode::ShareUpdateExclusive);
+            if held.has(&table_lock(lock.storage, online)) && self.strong_mode(lock.storage).is_none() {
+                Box::pin(held.take(vec![table_lock(lock.storage, lock.mode)], Vec::new(), UNTIMED)).await?;
+            }
             self.write_version(lock.storage, lock.since).await?;
         } else {
             self.workspace
@@ -336,13 +347,8 @@ impl TransactionState {
                 .map(|table| keys::descriptor(table.oid));
             locks.extend(descriptor.map(|key| lock_on(key, LockMode::ForKeyShare)));
         }
-        let waiting = Waiting {
-            wait: LockWait::Briefly,
-            tenure: Tenure::Firm,
-            timeout_ms: 0,
-        };
         let held = &self.scope.held;
-        let grant = take_for_change(held, locks, &[], Vec::new(), waiting, true).await?;
+        let grant = take_for_change(held, locks, &[], Vec::new(), UNTIMED, true).await?;
         held.prepare_commit(&*self.txn);
         let outdated = grant
             .map(|grant| grant.newest.0)

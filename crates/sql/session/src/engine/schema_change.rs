@@ -14,6 +14,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
+use super::locks::changed_tables;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
 use super::utility::Issuer;
@@ -102,6 +103,7 @@ impl EngineSession {
     ) -> SqlResult<(Frame, Done)> {
         let (mut earlier, mut may_be_old) = (Effects::default(), self.open.is_some());
         let engine = self.engine.clone();
+        let mut has_waited = false;
         self.transaction().await?;
         loop {
             let frame = self.frame_after(prepared, params.clone(), earlier, 0)?;
@@ -126,12 +128,28 @@ impl EngineSession {
                     return Err(error);
                 }
             };
+            let is_beside_writers = done.as_ref().is_ok_and(|done| done.is_concurrent);
+            if is_beside_writers && !std::mem::replace(&mut has_waited, true) {
+                Box::pin(open.await_present_users(&frame.env.context)).await?;
+            }
+            if is_beside_writers && open.needs_commit_locks() {
+                // Any writer would refuse a cautious commit.
+                Box::pin(open.take_commit_locks(&frame.env.context)).await?;
+            }
             if open.is_read_committed() {
-                open.lock_changed_tables(&engine, &frame.env, is_concurrent(&prepared.statement))
+                let is_intermittent = !is_beside_writers && is_concurrent(&prepared.statement);
+                open.lock_changed_tables(&engine, &frame.env, is_intermittent)
                     .await?;
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {
+                if is_beside_writers {
+                    let open = self.transaction().await?;
+                    let tables = changed_tables(&open.before, &open.catalog)
+                        .map(|table| table.storage)
+                        .collect();
+                    Box::pin(open.lock_out_tokens(tables)).await?;
+                }
                 return Ok((frame, done?));
             }
             self.context.take_requests();
@@ -305,7 +323,7 @@ impl TransactionState {
 }
 
 /// Whether a statement creates, drops or rebuilds indexes with CONCURRENTLY.
-fn is_concurrent(statement: &Statement) -> bool {
+pub(super) fn is_concurrent(statement: &Statement) -> bool {
     let Some(ast::Statement::Ddl(ddl)) = syntax::tree(statement) else {
         return false;
     };

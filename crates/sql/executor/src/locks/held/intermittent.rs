@@ -2,6 +2,7 @@
 //!
 //! The request queues for a limited time. If that is too short, it lets the holders of that moment
 //! end, and then queues for twice as long. So it comes to outlast any steady stream of writers.
+//! From cluster version 13 on, only the changes that open writers cannot pass need this.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

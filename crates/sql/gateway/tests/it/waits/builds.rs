@@ -1,6 +1,6 @@
 //! Online index builds with concurrent READ COMMITTED writers. PostgreSQL's differ.
 
-use super::script::{Sessions, eventually};
+use super::script::Sessions;
 use crate::nodes::answer;
 
 /// `a` starts a build, and `c` begins to write after its first step.
@@ -26,9 +26,8 @@ async fn builder_and_writer(build: &str) -> Sessions {
 
 /// `a` rebuilds an index, and waits with its last step for the open transaction of `c`.
 async fn waiting_builder() -> Sessions {
-    let sessions = builder_and_writer("REINDEX INDEX by_n").await;
-    let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
-    eventually(sessions.client("b"), waits, "1").await;
+    let mut sessions = builder_and_writer("REINDEX INDEX by_n").await;
+    sessions.run("a waits for c").await;
     sessions
 }
 
@@ -95,7 +94,7 @@ async fn later_writers_pass_a_waiting_concurrent_command() {
             "
             a: BEGIN; UPDATE t SET n = n + 1 WHERE id = 1
             b: {command} => waits
-            c: BEGIN; UPDATE t SET n = n + 1 WHERE id = 2; COMMIT
+            c: BEGIN; LOCK t IN ROW EXCLUSIVE MODE NOWAIT; UPDATE t SET n = n + 1 WHERE id = 2; COMMIT
             a: COMMIT
             b resumes"
         );
@@ -103,31 +102,91 @@ async fn later_writers_pass_a_waiting_concurrent_command() {
     }
 }
 
+/// ROLLBACK TO rules out a replay.
+const WRITER: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s; LOCK t IN ROW EXCLUSIVE MODE NOWAIT";
+
+/// `b` has committed the first step of a command, and waits for `c`, which has written before it.
+async fn after_first_step(sessions: &mut Sessions, command: &str, write: &str) {
+    let script = format!(
+        "
+        a: {WRITER}
+        b: {command} => waits
+        c: {WRITER}; {write}
+        b waits for a
+        a: COMMIT
+        b waits for c"
+    );
+    sessions.run(&script).await;
+}
+
 #[tokio::test]
-async fn a_concurrent_build_outlasts_overlapping_writers() {
-    let sessions = Sessions::read_committed().await;
-    let write = async |name: &str, seconds: f64| {
-        let client = sessions.client(name);
-        let next = format!("SELECT pg_sleep({seconds}); COMMIT; BEGIN; LOCK t IN ROW EXCLUSIVE MODE");
-        let is_built = "SELECT count(*) FROM pg_index WHERE indexrelid = to_regclass('i') AND indisvalid";
-        while answer(client, is_built).await == "0" {
-            client.batch_execute(&next).await.unwrap();
+async fn concurrent_commands_end_although_the_table_is_never_free() {
+    let mut sessions = Sessions::read_committed().await;
+    let upsert = "INSERT INTO t VALUES (1, 0, 1) ON CONFLICT (u) DO UPDATE SET n = t.n + 1";
+    for (id, command, end) in [
+        (
+            5,
+            "CREATE UNIQUE INDEX CONCURRENTLY i ON t (n)",
+            "b resumes\na: COMMIT",
+        ),
+        (
+            6,
+            "REINDEX INDEX CONCURRENTLY t_u_key",
+            "b waits for a\na: COMMIT\nb resumes",
+        ),
+        (7, "DROP INDEX CONCURRENTLY i", "b resumes\na: COMMIT"),
+    ] {
+        after_first_step(&mut sessions, command, upsert).await;
+        let insert = format!("INSERT INTO t VALUES ({id}, {id}, {id}) ON CONFLICT DO NOTHING");
+        sessions.run(&format!("a: {WRITER}; {insert}\nc: {upsert}")).await;
+        for name in ["a", "c"] {
+            sessions
+                .client(name)
+                .batch_execute("SHOW meridian.commit_token")
+                .await
+                .unwrap();
         }
-        client.batch_execute("COMMIT").await.unwrap();
-    };
-    for name in ["a", "c"] {
-        let begin = "BEGIN; LOCK t IN ROW EXCLUSIVE MODE";
-        sessions.client(name).batch_execute(begin).await.unwrap();
+        sessions.run(&format!("c: COMMIT\n{end}")).await;
+        sessions.verify().await;
     }
-    let build = async {
-        let create = "CREATE INDEX CONCURRENTLY i ON t (n)";
-        assert_eq!(
-            answer(sessions.client("b"), "SET statement_timeout = '60s'").await,
-            ""
-        );
-        assert_eq!(answer(sessions.client("b"), create).await, "");
-    };
-    tokio::join!(write("a", 0.13), write("c", 0.17), build);
+    sessions
+        .run("a: SELECT n FROM t WHERE u > 0 ORDER BY u => 16 20 30 40 5 6 7")
+        .await;
+}
+
+#[tokio::test]
+async fn the_duplicates_of_an_older_writer_fail_only_the_build() {
+    let mut sessions = Sessions::read_committed().await;
+    let command = "CREATE UNIQUE INDEX CONCURRENTLY i ON t (n)";
+    after_first_step(&mut sessions, command, "UPDATE t SET n = 0").await;
+    let script = "
+        c: ALTER TABLE t ADD extra int; COMMIT
+        b resumes => error 23505
+        a: SELECT sum(n) FROM t WHERE to_regclass('i') IS NULL => 0";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_concurrent_build_obeys_timeouts_and_cancellation_and_shows_in_deadlocks() {
+    let mut sessions = Sessions::read_committed().await;
+    let command = "CREATE INDEX CONCURRENTLY i ON t (n)";
+    sessions.run("b: SELECT pg_advisory_lock(1)").await;
+    after_first_step(&mut sessions, command, "UPDATE t SET n = 0").await;
+    sessions.cancel("b").await;
+    let script = format!(
+        "
+        b resumes => error 57014
+        b: SET lock_timeout = 1
+        b: {command} => error 55P03
+        b: RESET lock_timeout
+        c: SELECT pg_advisory_xact_lock(1) => waits
+        b: {command} => error 40P01
+        b: SELECT pg_advisory_unlock(1) => t
+        c resumes
+        c: COMMIT
+        a: SELECT sum(n) FROM t WHERE to_regclass('i') IS NULL => 0"
+    );
+    sessions.run(&script).await;
 }
 
 #[tokio::test]
@@ -136,7 +195,7 @@ async fn a_cancelled_build_does_not_wait_for_writers() {
     sessions.cancel("a").await;
     let script = "
         a resumes => error 57014
-        a: SELECT to_regclass('by_n_ccnew') => NULL
+        a: SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass => t
         b: INSERT INTO large VALUES (-3, -3)
         c: INSERT INTO large VALUES (-4, -4); COMMIT
         a: SELECT id FROM large WHERE n < 0 ORDER BY n => -4 -3 -2 -1";

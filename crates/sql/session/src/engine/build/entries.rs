@@ -22,6 +22,8 @@ const MAX_BYTES: usize = 4 << 20;
 
 /// A row of an inverted index has many entries. So many fit into one commit of the store.
 const MAX_ENTRIES: usize = 8_000;
+/// How many entries are looked up at once.
+const CHUNK: usize = 500;
 
 impl Engine {
     /// The entries to write for these rows. Leaves those rows out that would make them too many for
@@ -118,6 +120,20 @@ async fn holders(txn: &dyn Transaction, wanted: &[(Entry, &Bytes)]) -> SqlResult
         .zip(found)
         .filter_map(|(key, value)| Some((key, value?)))
         .collect())
+}
+
+/// Leaves out the entries that writers have added, which a busy row would contend for.
+pub(super) async fn absent(txn: &dyn Transaction, entries: Vec<KeyValue>) -> SqlResult<Vec<KeyValue>> {
+    let mut missing = Vec::with_capacity(entries.len());
+    for chunk in entries.chunks(CHUNK) {
+        let keys: Vec<Bytes> = chunk.iter().map(|(key, _)| key.clone()).collect();
+        for (entry, stored) in chunk.iter().zip(txn.get(keys, false).await?) {
+            if stored.as_ref() != Some(&entry.1) {
+                missing.push(entry.clone());
+            }
+        }
+    }
+    Ok(missing)
 }
 
 /// Writes entries in the order of their keys, which every layer below handles fastest.

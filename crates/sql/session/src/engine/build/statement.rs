@@ -1,4 +1,4 @@
-//! CREATE INDEX on a large table, and REINDEX.
+//! CREATE INDEX on a large table, REINDEX, and the statements with CONCURRENTLY.
 //!
 //! The statement commits its transaction first, and then builds the index. If the client cancels
 //! it, the index is removed. If the client or the process is gone, another process completes it.
@@ -14,15 +14,19 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::super::client::EngineSession;
+use super::locks::Waiter;
+use crate::engine::conflict_queue::has_ended_wait;
 use crate::engine::replay::NoReplay;
+use crate::engine::schema_change::is_concurrent;
 use crate::session::{Execution, Prepared, Statement};
 
 impl EngineSession {
     /// Whether a statement may commit before its index is complete: only alone, because what comes
     /// with it belongs to the same transaction.
     pub(in crate::engine) fn may_build(&self, statement: &Statement) -> bool {
-        let adds_index = match ddl(statement) {
+        let has_job = match ddl(statement) {
             Some(Ddl::CreateIndex(_) | Ddl::Reindex(_)) => true,
+            Some(Ddl::Drop(drop)) => drop.concurrently,
             // A job cannot tell duplicates in the index of a deferrable constraint.
             Some(Ddl::AlterTable(alter)) => match alter.actions.as_slice() {
                 [TableAction::AddConstraint(added)] => {
@@ -33,7 +37,7 @@ impl EngineSession {
             _ => false,
         };
         let is_first = self.open.as_ref().is_none_or(|open| open.log.steps.is_empty());
-        adds_index && !self.is_in_block() && is_first && !self.has_portals()
+        has_job && !self.is_in_block() && is_first && !self.has_portals()
     }
 
     /// Commits the descriptors of indexes, and builds them.
@@ -68,8 +72,11 @@ impl EngineSession {
         let mut result = Ok(());
         for index in indexes {
             if result.is_ok() {
-                result = self.engine.build(index, false).await;
+                result = self.run_job(index, is_concurrent(&prepared.statement)).await;
             }
+        }
+        if result.as_ref().is_err_and(has_ended_wait) {
+            Box::pin(self.cancel_building()).await;
         }
         self.building.clear();
         result.map(|()| Execution::Done(tag))
@@ -97,7 +104,16 @@ impl EngineSession {
                 format!("must be owner of the table of job {index}"),
             ));
         }
-        self.engine.build(index, false).await
+        self.run_job(index, false).await
+    }
+
+    async fn run_job(&mut self, index: Oid, is_concurrent: bool) -> SqlResult<()> {
+        let waiter = Waiter {
+            held: self.locks.new_holder(),
+            context: &self.context,
+            is_concurrent,
+        };
+        self.engine.build(index, Some(&waiter)).await
     }
 
     /// Removes the indexes of a statement that was cancelled.

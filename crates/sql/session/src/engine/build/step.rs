@@ -5,19 +5,18 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use meridian_sql_executor::{Tenure, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
-use meridian_types::{LockMode, LockWait};
 
 use super::super::Engine;
 use super::super::transaction::TransactionState;
 use super::Pace;
-use super::entries::{next_rows, put_all};
+use super::entries::{absent, next_rows, put_all};
+use super::locks::{Stage, excludes_writers, lock_next_row, lock_table, try_share};
 
 /// How many conflicts a step tolerates before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
@@ -30,6 +29,12 @@ pub(super) enum Step {
     Ended(SqlResult<()>),
     /// It has backfilled rows. `is_scanned`: the last ones of its snapshot.
     Advanced { job: Job, is_scanned: bool },
+    /// The builder must wait for the older users of the table with this storage.
+    Waits(Stage, u32),
+    /// The index is no longer announced.
+    Started,
+    /// Readers have the new entries of a rebuilt index, and the old ones are retired.
+    Swapped,
     /// Another builder has the job.
     Busy,
 }
@@ -56,6 +61,8 @@ pub(super) struct Work<'a> {
     pub(super) is_scanned: bool,
     /// The lock that has refused the last step. This one passes it, or waits for it.
     pub(super) obstacle: Option<Obstacle>,
+    /// The last stage in which it has waited for older transactions.
+    pub(super) awaited: Option<Stage>,
 }
 
 /// What another transaction has locked.
@@ -81,7 +88,7 @@ impl Engine {
     pub(super) async fn build_step(&self, begin: Begin, mut work: Work<'_>) -> SqlResult<Step> {
         let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
-        if work.pace.is_starving() && lock_next_row(&open, work.index).await? {
+        if work.pace.is_starving() && work.obstacle.is_none() && lock_next_row(&open, work.index).await? {
             (open, rows) = (self.reopen(&open).await?, 1);
         }
         let (mut is_locked, mut conflicts) = (false, 0);
@@ -97,11 +104,10 @@ impl Engine {
                 if let Some(runner) = work.runner.get() {
                     runner.note_waiting();
                 }
-                if open.workspace.has_written_version(storage) || !try_beside_writers(&open, storage).await? {
-                    open.lock_for_change(&[storage]).await?;
-                }
+                let spares_writers = !open.workspace.has_written_version(storage);
+                lock_table(&open, work.index, spares_writers).await?;
                 is_locked = true;
-                work.is_scanned = matches!(step, Step::Ended(Ok(())));
+                work.is_scanned = matches!(step, Step::Ended(Ok(())) | Step::Swapped);
             } else {
                 match work.obstacle {
                     None if !is_locked => fail_if_locked(&open),
@@ -136,6 +142,7 @@ impl Engine {
             total,
             mut is_scanned,
             obstacle,
+            awaited,
         } = work;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
@@ -149,75 +156,107 @@ impl Engine {
         }
         let is_own = runner.get().is_some_and(|runner| runner.number == job.builder);
         let is_busy = !is_own && !is_vacant(txn, &job, (self.clock)()).await?;
-        let mut built = None;
-        match open.catalog.index(index) {
+        let mut written = None;
+        let found = open.catalog.index(index);
+        match found.map(|(table, found)| (table, found, Stage::of(found))) {
             // With its table, the old index was rebuilt, too.
             None if job.is_replacement => job.state = JobState::Done,
             None => job.state = JobState::Dropped,
             // The table was truncated or rewritten.
-            Some((_, found)) if !found.is_building => job.state = JobState::Done,
+            Some((_, found, _)) if !found.is_building => job.state = JobState::Done,
+            // A statement waits even beside another builder, so that its timeout applies.
+            Some((table, _, Some(stage))) if awaited != Some(stage) => {
+                let step = Step::Waits(stage, table.storage);
+                if is_busy || is_own {
+                    return Ok(Written::Nothing(step));
+                }
+                written = Some(Written::Job(step));
+            }
+            Some((table, _, Some(stage))) => {
+                let step = match stage {
+                    Stage::Announced => start(txn, table, index).await.map(|()| Step::Started)?,
+                    Stage::Retired => complete(open, table, &mut job).await?,
+                };
+                written = Some(Written::Descriptor(step, table.storage));
+            }
             Some(_) if is_busy => {
                 return Ok(Written::Nothing(Step::Busy));
             }
-            Some((table, _)) => {
+            Some((table, ..)) => {
                 job.rows_total = total.unwrap_or(job.rows_total);
                 // Batches are transactions of their own, which would wait for the step's lock.
                 let is_pipelined = pace.is_steady() && !is_locked && obstacle.is_none();
-                if is_scanned {
-                    complete(txn, table, &mut job).await?;
-                } else if !(is_pipelined && self.add_batches(table, &mut job, rows).await?) {
-                    self.add_next(open, table, &mut job, rows).await?;
+                let last = if is_scanned {
+                    Some(complete(open, table, &mut job).await?)
+                } else if is_pipelined && self.add_batches(table, &mut job, rows).await? {
+                    None
+                } else {
+                    self.add_next(open, table, &mut job, Pace { rows, ..pace })
+                        .await?
+                };
+                match last {
+                    Some(step) => written = Some(Written::Descriptor(step, table.storage)),
+                    None => is_scanned = next_rows(txn, table, &job.position, 1).await?.is_empty(),
                 }
-                if job.state == JobState::Running {
-                    is_scanned = next_rows(txn, table, &job.position, 1).await?.is_empty();
-                }
-                built = Some(table.storage);
             }
         }
         let runner = runner.get_or_init(|| Runner::new(&self.liveness, txn));
         runner.checkpoint(txn, keys::job(index), &mut job).await?;
-        Ok(match (job.result(), built) {
-            (Some(result), Some(storage)) => Written::Descriptor(Step::Ended(result), storage),
-            (Some(result), None) => Written::Job(Step::Ended(result)),
-            (None, _) => Written::Job(Step::Advanced { job, is_scanned }),
+        Ok(match (written, job.result()) {
+            (Some(written), _) => written,
+            (None, Some(result)) => Written::Job(Step::Ended(result)),
+            (None, None) => Written::Job(Step::Advanced { job, is_scanned }),
         })
     }
 
-    /// Backfills the next rows. After the last one, readers get the index.
+    /// Backfills the next rows. After the last one, readers get the index. Returns the step if it
+    /// has changed the descriptor.
     async fn add_next(
         &self,
         open: &TransactionState,
         table: &Table,
         job: &mut Job,
-        limit: u64,
-    ) -> SqlResult<()> {
+        pace: Pace,
+    ) -> SqlResult<Option<Step>> {
         let txn = &*open.txn;
         // Like writers: the commit fails if the descriptor is no longer this one.
         txn.get(vec![keys::table_version(table.storage)], true).await?;
-        let mut rows = next_rows(txn, table, &job.position, limit).await?;
+        let mut rows = next_rows(txn, table, &job.position, pace.rows).await?;
         if rows.is_empty() {
-            return complete(txn, table, job).await;
+            return complete(open, table, job).await.map(Some);
         }
         match self.missing_entries(open, table, job.index, &mut rows).await? {
+            Ok(entries) if pace.conflicts > 0 => put_all(txn, absent(txn, entries).await?).await?,
             Ok(entries) => put_all(txn, entries).await?,
-            Err(error) => return give_up(txn, table, job, &error).await,
+            Err(error) => return give_up(txn, table, job, error).await.map(Some),
         }
         job.position = rows.last().map(|(key, _)| key.to_vec()).unwrap_or_default();
         job.rows_done += u64::try_from(rows.len()).unwrap_or_default();
-        Ok(())
+        Ok(None)
     }
 
     /// Removes an index that is still being built: because of an error, or because its statement
     /// was cancelled.
     pub(super) async fn end_building(&self, index: Oid, error: Option<&SqlError>) -> SqlResult<()> {
         let mut open = self.open(Begin::default()).await?;
-        let storage = open.catalog.index(index).map(|(table, _)| table.storage);
+        let is_retired = open
+            .catalog
+            .index(index)
+            .is_some_and(|(_, found)| found.is_retired());
+        if is_retired && error.is_none() {
+            // There is no way back, so another builder ends the job.
+            self.jobs.indexes.wake();
+            return Ok(());
+        }
         let is_locked = {
-            let locking = pin!(open.lock_for_change(storage.as_slice()));
+            let locking = pin!(lock_table(&open, index, false));
             match error {
-                Some(_) => locking.await.map(|_| true)?,
+                Some(_) => locking.await.map(|()| true)?,
                 // The statement may have been cancelled because it waited for this lock.
-                None => matches!(select(locking, self.store.wait()).await, Either::Left((Ok(_), _))),
+                None => matches!(
+                    select(locking, self.store.wait()).await,
+                    Either::Left((Ok(()), _))
+                ),
             }
         };
         loop {
@@ -275,52 +314,6 @@ pub(super) fn fail_if_locked(open: &TransactionState) {
     }
 }
 
-/// Lets the commit pass the holders of SHARE on a table (R24), unless someone writes that.
-async fn try_share(open: &TransactionState, storage: u32) -> SqlResult<()> {
-    let waiting = Waiting {
-        wait: LockWait::Never {
-            wanted: 1,
-            unchanged_since: None,
-        },
-        tenure: Tenure::Yielding,
-        timeout_ms: 0,
-    };
-    let held = &open.scope.held;
-    held.take(vec![table_lock(storage, LockMode::Share)], Vec::new(), waiting)
-        .await?;
-    held.prepare_commit(&*open.txn);
-    Ok(())
-}
-
-/// Locks a table against other schema changes, but not against writers. Returns whether it has.
-/// It does not wait, because a build must pass the holders of SHARE, and this mode would not.
-async fn try_beside_writers(open: &TransactionState, storage: u32) -> SqlResult<bool> {
-    let Some(table) = open.shared_table(storage) else {
-        return Ok(false);
-    };
-    let locks = [
-        table_lock(storage, LockMode::ShareUpdateExclusive),
-        lock_on(keys::descriptor(table.oid), LockMode::ForKeyShare),
-    ];
-    let waiting = Waiting {
-        wait: LockWait::Never {
-            wanted: locks.len(),
-            unchanged_since: None,
-        },
-        tenure: Tenure::Firm,
-        timeout_ms: 0,
-    };
-    let held = &open.scope.held;
-    if let Some(grant) = held.take(locks.to_vec(), Vec::new(), waiting).await? {
-        held.note_outdated(grant.newest.0);
-    }
-    let has_all = locks.iter().all(|lock| held.has(lock));
-    if !has_all {
-        held.release(&locks, 0).await;
-    }
-    Ok(has_all)
-}
-
 /// Lets the next snapshot show the winner of a conflict. Returns any other error.
 fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
     if !error.is_refusal() {
@@ -332,48 +325,38 @@ fn note_conflict(open: &TransactionState, error: SqlError) -> SqlResult<()> {
     Ok(())
 }
 
-/// Keeps writers from the row at which a job goes on. Returns whether it has locked one.
-async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
-    let found = open
-        .catalog
-        .index(index)
-        .filter(|_| open.locking_snapshot().is_some());
-    let Some(((table, _), job)) = found.zip(Job::load(&*open.txn, index).await?) else {
-        return Ok(false);
-    };
-    let Some((key, _)) = next_rows(&*open.txn, table, &job.position, 1).await?.pop() else {
-        return Ok(false);
-    };
-    let waiting = Waiting {
-        wait: LockWait::Briefly,
-        tenure: Tenure::Yielding,
-        timeout_ms: 0,
-    };
-    let held = &open.scope.held;
-    let grant = held
-        .take(vec![lock_on(key, LockMode::ForShare)], Vec::new(), waiting)
-        .await?;
-    Ok(grant.map(|grant| held.note_outdated(grant.newest.0)).is_some())
+/// Lets the backfill of an announced index begin. Writers that commit later refit their rows.
+async fn start(txn: &dyn Transaction, table: &Table, index: Oid) -> SqlResult<()> {
+    let mut started = table.clone();
+    for known in &mut started.indexes {
+        known.is_announced &= known.oid != index;
+    }
+    change(txn, started).await
 }
 
-/// Ends the job, and gives readers the index.
-async fn complete(txn: &dyn Transaction, table: &Table, job: &mut Job) -> SqlResult<()> {
+/// Gives readers the index. That ends the job, unless old entries are retired first.
+async fn complete(open: &TransactionState, table: &Table, job: &mut Job) -> SqlResult<Step> {
+    let (txn, mut completed) = (&*open.txn, table.clone());
+    if !excludes_writers(open, job.index) && completed.swap_entries(job.index) {
+        return change(txn, completed).await.map(|()| Step::Swapped);
+    }
     job.state = JobState::Done;
-    let mut completed = table.clone();
     if let Some(unused) = completed.complete(job.index) {
         txn.put(keys::dropped_index(table.storage, unused), Bytes::new())
             .await?;
     }
     match Feature::WeakLocks.is_enabled(txn) && table.is_written_like(&completed) {
-        true => change_beside_writers(txn, completed).await,
-        false => change(txn, completed).await,
+        true => change_beside_writers(txn, completed).await?,
+        false => change(txn, completed).await?,
     }
+    Ok(Step::Ended(Ok(())))
 }
 
 /// Ends the job and removes the index, because of a permanent error.
-async fn give_up(txn: &dyn Transaction, table: &Table, job: &mut Job, error: &SqlError) -> SqlResult<()> {
-    job.fail(error);
-    remove(txn, table, job.index).await
+async fn give_up(txn: &dyn Transaction, table: &Table, job: &mut Job, error: SqlError) -> SqlResult<Step> {
+    job.fail(&error);
+    remove(txn, table, job.index).await?;
+    Ok(Step::Ended(Err(error)))
 }
 
 async fn remove(txn: &dyn Transaction, table: &Table, index: Oid) -> SqlResult<()> {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::store::{Transaction, pace};
-use meridian_sql_types::{Context, SqlResult};
+use meridian_sql_types::SqlResult;
 
 use crate::engine::Engine;
 use crate::engine::locks::rows_of;
@@ -157,23 +157,6 @@ impl Engine {
 }
 
 impl TransactionState {
-    /// With a token: keeps builders from its keys, so that its next snapshot shows all that they
-    /// add there before the commit.
-    pub(in crate::engine) async fn lock_out_backfills(&self, context: &Context) -> SqlResult<()> {
-        let is_building = self
-            .written_unique_indexes()
-            .iter()
-            .any(|(_, index)| index.is_building);
-        if is_building {
-            if self.needs_commit_locks() {
-                self.take_commit_locks(context).await?;
-            }
-            let newest = self.take_write_locks(context).await?;
-            self.scope.held.note_outdated(newest);
-        }
-        Ok(())
-    }
-
     /// The secondary unique indexes of its written tables, if it may pass a backfill at all.
     fn written_unique_indexes(&self) -> Vec<(&Table, &Index)> {
         let mut found = Vec::new();

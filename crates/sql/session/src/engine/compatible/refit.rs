@@ -9,8 +9,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, Refit, RefitPass, SequenceState};
-use meridian_sql_ir::catalog::{Catalog, Compatibility, Table, keys};
+use meridian_sql_executor::{Effects, Refit, RefitPass, SequenceState, TableUse};
+use meridian_sql_ir::catalog::{Catalog, Compatibility, Object, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -123,6 +123,7 @@ impl TransactionState {
             let storage = used.lock.storage;
             if used.compatibility >= Compatibility::NeedsRefit
                 && let Some(Some(earlier)) = self.refined.changed_tables.get(&storage)
+                && !self.lacks_only_announced(&used, earlier)
             {
                 let both = self
                     .catalog
@@ -138,6 +139,23 @@ impl TransactionState {
             }
         }
         Ok(tables)
+    }
+
+    /// Whether its rows fit the committed table, apart from indexes whose backfill will find them.
+    fn lacks_only_announced(&self, used: &TableUse, earlier: &Catalog) -> bool {
+        let storage = used.lock.storage;
+        let Some((old, new)) = earlier.table_stored_at(storage).zip(self.shared_table(storage)) else {
+            return false;
+        };
+        if used.compatibility != Compatibility::NeedsRefit
+            || new.indexes.iter().all(|index| !index.is_announced)
+        {
+            return false;
+        }
+        let (mut later, mut new) = ((*self.before).clone(), new.clone());
+        new.indexes.retain(|index| !index.is_announced);
+        later.insert(Object::Table(new));
+        earlier.compatibility(&later, old, Some(used.writes), |_| false, true) < Compatibility::NeedsRefit
     }
 
     /// Garbage collection may be done with a dropped index, so later entries would stay forever.

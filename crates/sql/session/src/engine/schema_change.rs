@@ -121,6 +121,7 @@ impl EngineSession {
                 Err(error) => {
                     // Writes of the failed attempt would stay if only the catalog grew.
                     let is_clean = open.workspace.write_totals().0 == writes && open.changes.len() == changes;
+                    self.forget_start(start)?;
                     if is_clean && std::mem::take(&mut may_be_old) && self.finds_new_objects(&error).await? {
                         earlier = frame.run.take_effects();
                         continue;

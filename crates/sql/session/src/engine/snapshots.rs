@@ -145,8 +145,16 @@ impl EngineSession {
         ))))
     }
 
-    /// Comes after it. Returns whether it was outdated, and must run again in the snapshot that the
-    /// transaction has now.
+    /// Takes the place of [`Self::restarts`] for a statement that has failed.
+    pub(super) fn forget_start(&mut self, start: StatementStart) -> SqlResult<()> {
+        if let (Some(open), Some((mark, ..))) = (&mut self.open, start.0) {
+            open.release(&mark)?;
+        }
+        Ok(())
+    }
+
+    /// Comes after a statement. Returns whether it was outdated, and must run again in the snapshot
+    /// that the transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
         let keeps_snapshot = start.0.is_none() && self.any_portal(|_, portal| portal.is_reading());
         let Some(open) = &mut self.open else {
@@ -192,13 +200,21 @@ impl EngineSession {
         ];
         // A refusal says that the newest privileges of an object need its newest definition.
         let is_missing = missing.contains(&error.code) || error.is_refusal();
-        let may_be_old = |open: &&TransactionState| is_missing && open.concurrency == Concurrency::Optimistic;
+        let is_reading = is_missing && self.any_portal(|_, portal| portal.is_reading());
+        let may_be_old = |open: &&TransactionState| {
+            is_missing && open.concurrency == Concurrency::Optimistic
+                || is_reading && open.is_read_committed()
+        };
         let Some(open) = self.open.as_ref().filter(may_be_old) else {
             return Ok(false);
         };
         let (latest, snapshot) = self.engine.latest_catalog(&open.before).await?;
         if latest.version <= open.before.version {
             return Ok(false);
+        }
+        if open.is_read_committed() {
+            Box::pin(self.spool_portals()).await;
+            return Box::pin(self.refresh()).await;
         }
         if self.advance().await?.is_ok() {
             return Ok(true);

@@ -436,7 +436,9 @@ async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
         b: DELETE FROM child
         a: INSERT INTO child VALUES (1)
         a: MOVE 39999 c; FETCH ALL c => 40000|
-        a: ROLLBACK";
+        a: ROLLBACK; BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
+        b: ALTER TABLE t ADD more int
+        a: UPDATE t SET more = 1; ROLLBACK";
     sessions.run(script).await;
 }
 

@@ -197,7 +197,9 @@ impl Mutation {
             Self::Rule(Rule::LostColumn) => {
                 ("SQL clients, dropped columns, no faults", sql::dropping_columns)
             }
-            Self::Rule(Rule::EventColumns) => ("SQL clients with a slot, no faults", sql::publishing),
+            Self::Rule(Rule::EventColumns | Rule::OutdatedEvents) => {
+                ("SQL clients with a slot, no faults", sql::publishing)
+            }
             Self::Rule(Rule::KeyShare) => ("SQL clients that share keys, no faults", sql::sharing_keys),
             Self::Rule(Rule::VoidReserved) => ("SQL clients that set a sequence, no faults", sql::paying),
             Self::Rule(Rule::UnlockedKey) => ("SQL clients that copy names, no faults", sql::copying_names),

@@ -336,13 +336,15 @@ pub enum Rule {
     RehearsalUndone,
     /// SQL: a writer that passes a new column adds it to its row events.
     EventColumns,
+    /// SQL: a writer with the events of older publications does not commit after a new slot.
+    OutdatedEvents,
     /// SQL: a writer does not pass the loss of a column that it has given a value.
     LostColumn,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 149] = [
+    pub const ALL: [Self; 150] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -491,6 +493,7 @@ impl Rule {
         Self::MergedColumn,
         Self::RehearsalUndone,
         Self::EventColumns,
+        Self::OutdatedEvents,
         Self::LostColumn,
     ];
 
@@ -645,6 +648,7 @@ impl Rule {
             Self::MergedColumn => "merged-column",
             Self::RehearsalUndone => "rehearsal-undone",
             Self::EventColumns => "event-columns",
+            Self::OutdatedEvents => "outdated-events",
             Self::LostColumn => "lost-column",
         }
     }

@@ -42,6 +42,11 @@ impl Ddl<'_> {
         let (roles, databases) = self.owners_named(named, "reassign").await?;
         let heir = self.role_named(to)?;
         self.require_privileges_of(&heir, "reassign")?;
+        for publication in self.catalog.publications() {
+            if roles.contains(&publication.owner) {
+                self.lock_options(publication.oid);
+            }
+        }
         self.give_up(&roles, Some(&heir), &databases).await?;
         for role in &roles {
             let had_any = self.reassign_subscriptions(role, &heir).await?;

@@ -1,13 +1,17 @@
 //! CREATE, ALTER and DROP PUBLICATION.
 //!
-//! Invariant: a statement writes the version of every table whose events it changes. So no writer
-//! commits after it with the events of the publications before it.
+//! They pass the writers of their tables, for which a [new slot](meridian_sql_ir::events::Coverage)
+//! waits. Below cluster version 13 none does, so they write the versions of these tables instead.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use meridian_sql_executor::SchemaLock;
 use meridian_sql_executor::slots::Listing;
-use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, keys, unknown_publication};
+use meridian_sql_ir::LockMode;
+use meridian_sql_ir::catalog::{
+    Event, Object, PG_CATALOG, Publication, Survey, Table, keys, unknown_publication,
+};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -53,6 +57,7 @@ impl Ddl<'_> {
             }
             PublicationStatement::Comment { name, text } => {
                 let mut publication = self.owned_publication(&name.value)?;
+                self.lock_members(publication.oid);
                 publication.comment = text.clone().filter(|text| !text.is_empty());
                 self.put_publication(publication).await?;
             }
@@ -81,10 +86,15 @@ impl Ddl<'_> {
         publication: &mut Publication,
         action: &PublicationAction,
     ) -> SqlResult<()> {
-        let catalog = &self.catalog;
-        publication
-            .members
-            .retain(|(member, _)| catalog.object(*member).is_some());
+        if matches!(
+            action,
+            PublicationAction::Members(..) | PublicationAction::Rename(_)
+        ) {
+            self.lock_members(publication.oid);
+        }
+        if !matches!(action, PublicationAction::Members(..)) {
+            self.lock_options(publication.oid);
+        }
         match action {
             PublicationAction::Options(options) => set_options(publication, options),
             PublicationAction::Owner(role) => self.give_publication(publication, role),
@@ -141,12 +151,17 @@ impl Ddl<'_> {
         change: MemberChange,
         objects: &[PublicationObject],
     ) -> SqlResult<()> {
+        let catalog = &self.catalog;
+        publication
+            .members
+            .retain(|(member, _)| catalog.object(*member).is_some());
         let mut named = BTreeSet::new();
         for object in objects {
             let (oid, name) = self.member_named(object, change != MemberChange::Drop)?;
             if !named.insert(oid) {
                 continue;
             }
+            self.lock_member(oid);
             let is_table = matches!(object, PublicationObject::Table(_));
             match (change, publication.position(oid)) {
                 (MemberChange::Add | MemberChange::Set, Err(position)) => {
@@ -173,9 +188,29 @@ impl Ddl<'_> {
             }
         }
         if change == MemberChange::Set {
+            for (member, _) in &publication.members {
+                self.lock_member(*member);
+            }
             publication.members.retain(|(member, _)| named.contains(member));
         }
         Ok(())
+    }
+
+    fn lock_member(&self, member: Oid) {
+        if self.catalog.table(member).is_some() {
+            let lock = SchemaLock::Relation(member, LockMode::ShareUpdateExclusive);
+            self.run.transaction.locks.add_schema_locks([lock]);
+        }
+    }
+
+    /// A publication's members and comment, for which PostgreSQL locks it as an object.
+    fn lock_members(&self, publication: Oid) {
+        self.lock_row(PG_CATALOG, format!("members of {}", publication.0));
+    }
+
+    /// Its row of `pg_publication`, with its options and its owner.
+    pub(super) fn lock_options(&self, publication: Oid) {
+        self.lock_row(PG_CATALOG, format!("options of {}", publication.0));
     }
 
     /// The OID and the name of a table or schema. `is_added`: it must be able to be a member.
@@ -237,8 +272,9 @@ impl Ddl<'_> {
                 if !database.held(roles, &owner).0.has(Privilege::Create) {
                     return Err(database.denied(self.context, Privilege::Create));
                 }
-                let mut members = publication.members.iter();
-                let has_schema = members.any(|(member, _)| self.catalog.table(*member).is_none());
+                let members = publication.members.iter();
+                let mut members = members.filter_map(|(member, _)| self.catalog.object(*member));
+                let has_schema = members.any(|member| member.as_schema().is_some());
                 if publication.has_all_tables || has_schema {
                     let what = format!(
                         "permission denied to change owner of publication \"{}\"",
@@ -285,6 +321,10 @@ impl Ddl<'_> {
     }
 
     pub(super) async fn drop_publications(&mut self, dropped: &BTreeSet<Oid>) -> SqlResult<()> {
+        for publication in dropped {
+            self.lock_members(*publication);
+            self.lock_options(*publication);
+        }
         let mut all = self.catalog.publications().to_vec();
         all.retain(|known| !dropped.contains(&known.oid));
         self.store_publications(all).await
@@ -299,6 +339,10 @@ impl Ddl<'_> {
                 schema.publications = all;
             }
         });
+        self.catalog.set_publisher(None);
+        if !Feature::OnlineChanges.is_enabled(&*self.run.txn) {
+            self.catalog.surveys.insert(Survey::Published);
+        }
         for table in self.republished_tables() {
             self.run
                 .txn
@@ -308,8 +352,11 @@ impl Ddl<'_> {
         Ok(())
     }
 
-    /// The tables whose events the statement has changed.
+    /// The tables whose writers must stop, because the statement has changed their events.
     pub(super) fn republished_tables(&self) -> Vec<&Table> {
+        if !self.catalog.surveys.contains(&Survey::Published) {
+            return Vec::new();
+        }
         let old = self.before.publications();
         let new = self.catalog.publications();
         let is_changed = |found: &&Publication| !old.contains(found) || !new.contains(found);

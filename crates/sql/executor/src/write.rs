@@ -86,6 +86,7 @@ impl<'r> Writer<'r> {
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
         run.transaction.written_tables.lock().insert(table.storage);
+        run.begin_writing(&env.catalog);
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
         if run.locking.locks_writes {

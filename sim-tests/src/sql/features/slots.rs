@@ -7,6 +7,8 @@
 //! a change has the defaults of all columns that were added before its commit
 //! ```
 
+mod initial_copy;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
@@ -23,10 +25,9 @@ use crate::workload::Phase;
 
 pub(super) const SETUP: &str = "
     CREATE TABLE ticker (id int PRIMARY KEY, n int, label text); INSERT INTO ticker VALUES (0, 0);
-    CREATE PUBLICATION ticks FOR TABLE ticker;";
+    CREATE PUBLICATION ticks FOR TABLE ticker;
+    CREATE TABLE late (label text);";
 const TICK: &str = "UPDATE ticker SET n = n + 1, label = 'tick ' || n + 1 || ':' WHERE id = 0 RETURNING n";
-const CREATE: &str = "SELECT pg_create_logical_replication_slot('ticks', 'pgoutput')";
-const DROP: &str = "SELECT pg_drop_replication_slot('ticks')";
 /// The message of an update ends with the label and the added columns. Other messages give an
 /// empty text.
 const PEEK: &str = "
@@ -48,22 +49,18 @@ struct Acknowledged {
 /// Works until the consumer has read the slot after the faults.
 pub(super) async fn run(process: &Process) -> Verdict {
     let mut consumer = session(process, "consumer", 0);
-    while attempt(process, &mut consumer, CREATE, &[state::DUPLICATE_OBJECT])
-        .await
-        .is_err()
-    {
-        drop_slot(process, &mut consumer).await;
-    }
+    create_slot(process, &mut consumer, "ticks").await;
     let acknowledged = Acknowledged::default();
     let producer = |node| until(process, Phase::Calm, produce(process, node, &acknowledged));
     futures::try_join!(
         producer(0),
         producer(1),
         until(process, Phase::Calm, add_columns(process, &acknowledged)),
+        initial_copy::run(process),
         consume(process, &mut consumer, &acknowledged)
     )?;
     // The slot would keep the journal from being trimmed.
-    drop_slot(process, &mut consumer).await;
+    drop_slot(process, &mut consumer, "ticks").await;
     Ok(())
 }
 
@@ -86,8 +83,19 @@ async fn attempt(
     result
 }
 
-async fn drop_slot(process: &Process, session: &mut Session) {
-    while let Err(error) = attempt(process, session, DROP, &[state::UNDEFINED_OBJECT]).await
+async fn create_slot(process: &Process, session: &mut Session, name: &str) {
+    let text = format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')");
+    while attempt(process, session, &text, &[state::DUPLICATE_OBJECT])
+        .await
+        .is_err()
+    {
+        drop_slot(process, session, name).await;
+    }
+}
+
+async fn drop_slot(process: &Process, session: &mut Session, name: &str) {
+    let text = format!("SELECT pg_drop_replication_slot('{name}')");
+    while let Err(error) = attempt(process, session, &text, &[state::UNDEFINED_OBJECT]).await
         && error.code != state::UNDEFINED_OBJECT
     {}
 }

@@ -181,13 +181,15 @@ async fn a_row_that_waits_for_its_key_is_recorded_when_the_key_is_free() {
 }
 
 #[tokio::test]
-async fn a_replay_records_what_is_committed() {
+async fn each_statement_records_for_the_newest_publications() {
     let (mut publisher, a) = Publisher::open("").await;
     let b = publisher.server.connect().await;
     rows(&a, "ALTER TABLE t ADD n int").await;
     rows(&a, "BEGIN; INSERT INTO t VALUES (1, 'a', 0)").await;
     rows(&b, "ALTER PUBLICATION p ADD TABLE t").await;
-    publisher.run(&a, "COMMIT => I t 1|a|0").await;
+    publisher
+        .run(&a, "INSERT INTO t VALUES (2, 'b', 0); COMMIT => I t 2|b|0")
+        .await;
 
     // Without the publication, the owner of the row would repeat the addition.
     rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await;
@@ -198,7 +200,9 @@ async fn a_replay_records_what_is_committed() {
 
     rows(&a, "BEGIN; CREATE TABLE new (id int); INSERT INTO new VALUES (1)").await;
     rows(&b, "DROP PUBLICATION p; CREATE PUBLICATION p FOR ALL TABLES").await;
-    publisher.run(&a, "COMMIT => I new 1").await;
+    publisher
+        .run(&a, "INSERT INTO new VALUES (2); COMMIT => I new 2")
+        .await;
     assert_eq!(
         code(&a, "DELETE FROM new").await,
         SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE

@@ -317,6 +317,14 @@ async fn the_second_creator_of_a_name_waits_for_the_first() {
         rows(&first, "COMMIT").await;
     };
     assert_eq!(tokio::join!(answer(&second, create), commit).0, "error 42710");
+
+    rows(&first, "BEGIN; ALTER SUBSCRIPTION s RENAME TO r").await;
+    let create = create.replace(" s ", " r ");
+    let commit = async {
+        eventually(&first, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
+        rows(&first, "COMMIT").await;
+    };
+    assert_eq!(tokio::join!(answer(&second, &create), commit).0, "error 42710");
 }
 
 #[tokio::test]

@@ -170,16 +170,15 @@ impl Catalog {
         }
     }
 
-    /// A refit can add and remove the columns of row events, but it knows no further commands, old
-    /// keys, or values of generated columns.
+    /// A refit can add and remove the columns of row events, but it knows neither old keys nor the
+    /// values of generated columns. The commit itself compares the publications.
     fn events_fit(&self, later: &Self, old: &Table, new: &Table, writes: TableWrites) -> bool {
         if self.publications_of(old).is_empty() {
-            return later.publications_of(new).is_empty();
+            return later.is_publishable(old) || later.publications_of(new).is_empty();
         }
         let has_old_keys = writes.has(Event::Update) || writes.has(Event::Delete);
         let mut generated = old.columns.iter().filter(|column| column.generated.is_some());
-        self.publishes_like(later, old)
-            && later.is_publishable(new)
+        later.is_publishable(new)
             && (!has_old_keys || identity(old) == identity(new))
             && generated.all(|column| new.column(column.id).is_none_or(|now| now.generated.is_some()))
     }

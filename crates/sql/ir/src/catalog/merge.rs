@@ -13,7 +13,8 @@
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;
 //! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
-//! - one of them stores a table, and the other changes which publications include that.
+//! - one of them makes a table unlogged, which the other adds to a publication;
+//! - ours has stopped the writers of a publication, of which theirs adds more.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
@@ -55,6 +56,8 @@ pub enum Survey {
     Owned(String),
     /// The same for a role that is dropped or renamed, so that none may be missed.
     Role(String),
+    /// Below cluster version 13: the tables of a changed publication, which get new versions.
+    Published,
 }
 
 impl Survey {
@@ -62,6 +65,7 @@ impl Survey {
         match self {
             Self::Schema(schema) => object.schema() == *schema && object.as_schema().is_none(),
             Self::Owned(role) | Self::Role(role) => object.names(role),
+            Self::Published => false,
         }
     }
 }
@@ -233,12 +237,35 @@ impl<'a> Side<'a> {
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
     }
 
-    /// Whether the other side has changed the publications of a table that this one has stored. It
-    /// may not know the table's storage, so its writers would not notice.
-    fn lacks_publications(&self, other: &Side<'_>) -> bool {
-        let mut tables = self.redefined().filter_map(Object::as_table);
-        other.changed.contains(&PG_CATALOG)
-            && tables.any(|table| !self.base.publishes_like(other.catalog, table))
+    /// Whether this side had to stop the writers of its publications, but the other one has stored
+    /// such a table or publication. This one may then lack a table's storage.
+    fn has_missed_writers(&self, other: &Side<'_>) -> bool {
+        if !self.catalog.surveys.contains(&Survey::Published) {
+            return false;
+        }
+        let mut base = self.base.clone();
+        base.set_publisher(None);
+        let mut tables = other.redefined().filter_map(Object::as_table);
+        let mut known = base.publications().iter();
+        let (ours, theirs) = (self.catalog.publications(), other.catalog.publications());
+        tables.any(|table| !base.publishes_like(self.catalog, table))
+            || known.any(|found| !ours.contains(found) && !theirs.contains(found))
+    }
+
+    /// Whether this side has made a table unlogged that the other one has added to a publication.
+    fn has_unlogged_member(&self, other: &Side<'_>) -> bool {
+        let tables = self.stored().filter_map(|(_, new)| new.as_table());
+        tables.filter(|table| table.is_unlogged).any(|table| {
+            let mut of_table = other
+                .catalog
+                .publications()
+                .iter()
+                .filter(|found| found.has(table.oid));
+            of_table.any(|new| {
+                let mut known = self.base.publications().iter();
+                !known.any(|old| old.oid == new.oid && old.has(table.oid))
+            })
+        })
     }
 }
 
@@ -298,8 +325,9 @@ pub fn merge_renamed(
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other, combines)
         && !own.lacks_defaults(&other, combines)
-        && !own.lacks_publications(&other)
-        && !other.lacks_publications(&own)
+        && !own.has_missed_writers(&other)
+        && !own.has_unlogged_member(&other)
+        && !other.has_unlogged_member(&own)
         && (aligned.is_none() || own.survives_renames(&other) && other.survives_renames(&own))
         && own_renamed.survives(other_renamed, mentioned, combines)
         && other_renamed.survives(own_renamed, mentioned, combines);

@@ -3,6 +3,7 @@
 //! They belong to no schema, so the descriptor of `pg_catalog` holds those of a database.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -91,9 +92,26 @@ impl Catalog {
             && !self.is_temporary_schema(table.schema)
     }
 
-    /// The publications that include a table.
+    /// The catalog whose publications decide what writers record: this one, or a later one.
+    pub fn publisher(&self) -> &Self {
+        self.overlay.publisher.as_deref().unwrap_or(self)
+    }
+
+    /// Lets writers follow the publications of a later catalog, or with `None` its own again.
+    pub fn set_publisher(&mut self, later: Option<Arc<Self>>) {
+        self.overlay.is_mixed |= later.is_some();
+        self.overlay.publisher = later;
+    }
+
+    /// The last committed version whose publications its writers follow. `committed`: the catalog
+    /// from which a transaction has derived this one.
+    pub fn publisher_version(&self, committed: &Self) -> u64 {
+        self.overlay.publisher.as_deref().unwrap_or(committed).version
+    }
+
+    /// The publications for which the writers of a table record events.
     pub fn publications_of(&self, table: &Table) -> Vec<&Publication> {
-        let all = self.publications().iter();
+        let all = self.publisher().publications().iter();
         all.filter(|found| found.covers(table) && self.is_publishable(table))
             .collect()
     }
@@ -129,6 +147,11 @@ impl Catalog {
 }
 
 impl Table {
+    /// Whether a subscriber can find its rows.
+    pub fn has_replica_identity(&self) -> bool {
+        self.replica_identity == Some('f') || self.identity_index().is_some()
+    }
+
     /// The index by which a subscriber finds its rows.
     pub fn identity_index(&self) -> Option<&Index> {
         let found = match self.replica_identity {

@@ -24,6 +24,7 @@ use super::conflict_queue::Contender;
 use super::contention_stats::Phase;
 use super::notifications::{Lane, Listener};
 use super::replay::NoReplay;
+use super::replication::Fences;
 use super::transaction::{Redo, TransactionState, no_transaction};
 
 /// How a commit ends, unless it fails.
@@ -44,6 +45,7 @@ pub(super) struct Attempt {
     roles: Option<Bytes>,
     began: Option<i64>,
     _shown: Option<Shown>,
+    _fences: Fences,
 }
 
 impl EngineSession {
@@ -175,7 +177,10 @@ impl EngineSession {
             && open.changes_schema()
             && Box::pin(open.may_commit_cautiously()).await?;
         let waiting = Waiting::of(&self.context);
+        let fences = open.avoid_fences(&self.engine, &self.context);
         open.workspace.begin_commit(CommitSettings {
+            events: open.recorded_events(),
+            needs_new_snapshot: matches!(fences, Fences::Expected),
             catalog: Some(open.before.clone()),
             session: open.scope.held.session(),
             is_cautious,
@@ -185,7 +190,14 @@ impl EngineSession {
         });
         let lane = self
             .engine
-            .prepare_commit(open, &self.context, &self.sequences, is_block, is_cautious)
+            .prepare_commit(
+                open,
+                &self.context,
+                &self.sequences,
+                is_block,
+                is_cautious,
+                &fences,
+            )
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
@@ -199,6 +211,7 @@ impl EngineSession {
             roles,
             began,
             _shown,
+            _fences: fences,
         })
     }
 
@@ -332,6 +345,7 @@ impl Engine {
         sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
         is_cautious: bool,
+        fences: &Fences,
     ) -> SqlResult<Option<Lane>> {
         if open.needs_refit() {
             Box::pin(self.refit(open, context, sequences)).await?;
@@ -361,7 +375,9 @@ impl Engine {
                 open.txn.check_at_commit(key).await?;
             }
         }
-        if open.needs_write_locks(context) {
+        if matches!(fences, Fences::Expected) {
+            Box::pin(open.wait_for_fences(context)).await?;
+        } else if open.needs_write_locks(context) {
             Box::pin(open.take_write_locks(context)).await?;
         }
         open.locks.check(&*open.txn, &open.locked).await?;

@@ -105,13 +105,6 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
     }
     if let Object::Schema(Schema { publications, .. }) = &mut combined {
         publications.sort_by_key(|found| found.oid);
-        // A change of a publication reaches only the writers of the members that it knows.
-        let are_unmixed = publications
-            .iter()
-            .all(|found| ours.publications().contains(found) || theirs.publications().contains(found));
-        if !are_unmixed {
-            return None;
-        }
     }
     // Nobody has found the new name of one side free in the new schema of the other.
     let is_checked = {

@@ -390,7 +390,7 @@ fn the_unused_number_is_above_all_but_those_of_rows_committed_ahead() {
 }
 
 #[test]
-fn a_new_table_never_misses_a_concurrent_publication() {
+fn a_publication_that_stops_writers_misses_no_new_table() {
     fn publish(catalog: &mut Catalog, member: Oid) {
         let publication = Publication {
             members: vec![(member, Oid(40_001))],
@@ -399,11 +399,12 @@ fn a_new_table_never_misses_a_concurrent_publication() {
         alter_schema(catalog, PG_CATALOG, |schema| {
             schema.publications.push(publication);
         });
+        catalog.surveys.insert(Survey::Published);
     }
     let of_schema: Change = |catalog| publish(catalog, SCHEMA);
     let of_parent: Change = |catalog| publish(catalog, PARENT);
     for (change, commutes) in [(of_schema, false), (of_parent, true)] {
-        assert_eq!(merged(create_a, change).is_some(), commutes);
+        assert!(merged(create_a, change).is_some());
         assert_eq!(merged(change, create_a).is_some(), commutes);
         let base = base();
         let latest = changed(&changed(&base, create_a), change);

@@ -86,6 +86,7 @@ impl EngineSession {
     /// Takes the last run of a transaction that ends, and counts the rows that it has written.
     pub(in crate::engine) fn take_ended(&mut self) -> Option<TransactionState> {
         let open = self.open.take()?;
+        open.scope.end_writing();
         open.scope.changes.report(&self.context.tally);
         Some(open)
     }

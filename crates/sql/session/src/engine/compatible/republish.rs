@@ -35,7 +35,8 @@ impl Engine {
         let outdated = open.outdated_tables()?;
         for table in open.republished_tables()? {
             let form = Refit::new(&run, table, &open.catalog, &env)?.redescription()?;
-            let mut form = form.ok_or_else(changed_schema)?;
+            // The table is no longer published, so no newer description can precede its events.
+            let Some(mut form) = form else { continue };
             if let Some((_, earlier)) = outdated.iter().find(|(known, _)| known.oid == table.oid)
                 && let Some(old) = earlier.table(table.oid)
             {

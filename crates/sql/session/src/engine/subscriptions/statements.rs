@@ -355,7 +355,7 @@ impl EngineSession {
             }
             SubscriptionChange::Owner(role) => new.owner = self.subscription_owner(role)?,
             SubscriptionChange::Rename(name) => {
-                if self.subscription_named(&name.value).await?.is_some() {
+                if self.lock_subscription(&name.value, true).await?.is_some() {
                     return Err(exists(&name.value));
                 }
                 new.name.clone_from(&name.value);

@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `acquire` | repeats a request until its locks are granted |
+//! | `searches` | when a waiter searches for a deadlock |
 //! | `held` | what the locker holds, and its renewals and releases |
 //! | `promises` | since when promised locks are unconfirmed, and whether one is lost |
 //! | `calls` | single calls about locks |
@@ -13,7 +14,7 @@
 //! | the client | because |
 //! |---|---|
 //! | repeats a request that is answered WAITING, after `pause_ms` | a request waits for a second at most; its position in the queue stays |
-//! | sets `seeks_deadlock` once per second of waiting | only then are cycles across ranges found |
+//! | sets `seeks_deadlock` after its deadlock timeout, and then at least once per second | only then are cycles across ranges found |
 //! | sends RENEW with all held locks every 1.5 s | locks end after 6 s of silence, and at a takeover |
 //! | confirms promised locks instead of renewing them, and never asks for one again | a renewal or request would hide that another session has had the lock |
 //! | relies on a promised lock for 2 s from its last request, and gives it up after 6 s | a new owner waits only so long for its holder |
@@ -36,6 +37,7 @@ mod acquire;
 mod calls;
 mod held;
 mod promises;
+mod searches;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,6 +100,12 @@ impl Locker {
     /// The name under which it holds its locks.
     pub fn id(&self) -> LockerId {
         self.holder().id
+    }
+
+    /// Sets how long later requests wait before they search for a deadlock across ranges: by
+    /// default a second. A cycle within one range is found at once.
+    pub fn set_deadlock_timeout(&self, timeout: Duration) {
+        *self.holder().deadlock_timeout.lock() = Some(timeout);
     }
 
     /// Takes locks. Waits without a deadline, also while a range gets another owner.

@@ -11,12 +11,10 @@ use tokio::time::{Instant, sleep};
 
 use super::calls::{CallRetries, error_of, fitting};
 use super::held::Holder;
+use super::searches::{SEARCH_EVERY, Searches};
 use crate::error::Result;
 use crate::scan::wrong_answer;
 use crate::txn::check_key;
-
-/// How often a waiter triggers deadlock detection: after each full poll.
-const SEARCH_EVERY: Duration = Duration::from_millis(950);
 
 /// What the caller of a request needs to know of its locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,16 +78,22 @@ pub(super) async fn acquire(
         done: 0,
         answer_within: first_report,
     };
-    let mut searched = Instant::now();
+    let timeout = *holder.deadlock_timeout.lock();
+    let (began, mut searches, mut released) = (Instant::now(), Searches::new(timeout), Duration::ZERO);
     loop {
-        let seeks_deadlock = searched.elapsed() >= SEARCH_EVERY;
-        if seeks_deadlock {
+        let elapsed = began.elapsed();
+        let seeks_deadlock = searches.take_due(elapsed);
+        if timeout.is_some() {
+            let until_search = searches.answer_within(elapsed);
+            acquisition.answer_within = until_search.into_iter().chain(acquisition.answer_within).min();
+        }
+        if seeks_deadlock || elapsed >= released + SEARCH_EVERY {
             // Asking keeps alive the locks whose release has failed, and the awaited session may
             // wait for those. Only a locker that holds something has a task that tries again.
             if !holder.holds_any() {
                 Box::pin(holder.release()).await;
             }
-            searched = Instant::now();
+            released = elapsed;
         }
         let count = acquisition.pass_promised();
         let answer = acquisition.ask(count, seeks_deadlock).await?;

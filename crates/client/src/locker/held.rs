@@ -37,6 +37,7 @@ const MAX_UNCONFIRMED: usize = 256;
 pub(crate) struct Holder {
     pub(super) client: Arc<Inner>,
     pub(super) id: LockerId,
+    pub(super) deadlock_timeout: Mutex<Option<Duration>>,
     state: Mutex<State>,
     /// Locked while a release is under way.
     order: tokio::sync::Mutex<()>,
@@ -100,6 +101,7 @@ impl Holder {
         Self {
             client,
             id,
+            deadlock_timeout: Mutex::default(),
             state: Mutex::default(),
             order: tokio::sync::Mutex::default(),
         }

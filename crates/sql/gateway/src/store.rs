@@ -168,6 +168,10 @@ impl store::Locker for ClientLocker {
         .boxed()
     }
 
+    fn set_deadlock_timeout(&self, timeout: Duration) {
+        self.0.set_deadlock_timeout(timeout);
+    }
+
     fn is_certain(&self) -> bool {
         self.0.is_certain()
     }

@@ -407,6 +407,8 @@ pub trait Locker: Send + Sync {
     ) -> BoxFuture<'a, SqlResult<LockOutcome>> {
         self.lock_reporting(request, false, first_report, waited)
     }
+    /// Sets how long later requests wait before they search for a deadlock across ranges.
+    fn set_deadlock_timeout(&self, _timeout: Duration) {}
     /// Whether it may rely on its promised locks without asking their owners.
     fn is_certain(&self) -> bool;
     /// Asks the owners, and fails with 40001 if it has lost a promised lock.

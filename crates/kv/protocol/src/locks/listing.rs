@@ -1,5 +1,7 @@
 //! The content of the table, for operators, for deadlocks across ranges, and for a successor.
 
+use std::time::Duration;
+
 use meridian_types::{Key, KeyRange, KnownKeys, Lock, LockEntry, LockWait, LockWaiting, LockerId};
 
 use super::holders::Hold;
@@ -12,6 +14,9 @@ use super::{LockAction, LockTable, LockerRequest, WaitId, obstructs};
 const NEAREST: usize = 16;
 /// The size of an entry in a message, excluding its key and sessions.
 const ENTRY_BYTES: usize = 48;
+/// A younger wait that is neither patient nor firm is no edge of the waits-for graph. SQL gives up
+/// such a wait for hot rows by itself, which a waiter with a short deadlock timeout must not miss.
+const TENTATIVE_FOR: Duration = Duration::from_millis(900);
 
 /// The order of the requests in a handover.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,10 +116,16 @@ impl LockTable {
             sessions.dedup();
             sessions
         };
+        let waited = self.now.saturating_sub(requester.since);
+        let may_last = requester.is_patient || requester.is_firm || waited >= TENTATIVE_FOR;
         LockWaiting {
-            waited: self.now.saturating_sub(requester.since),
+            waited,
             blocked_by: sessions(false),
-            waits_for: sessions(!requester.is_patient),
+            waits_for: if may_last {
+                sessions(!requester.is_patient)
+            } else {
+                Vec::new()
+            },
         }
     }
 

@@ -513,3 +513,16 @@ fn only_firm_locks_on_rows_join_the_holders_ahead_of_a_waiter() {
         assert_eq!(granted, [true, false, passes]);
     }
 }
+
+#[test]
+fn a_tentative_wait_is_no_edge_until_it_has_lasted() {
+    let mut range = Range::new();
+    assert!(range.gets(1, Patiently, "a", ForUpdate));
+    range.is_firm = false;
+    assert!(!range.gets(2, Together, "a", ForUpdate));
+    for edges in [vec![], vec![1]] {
+        range.pass(Duration::from_millis(750));
+        let wait = range.table.list(true, usize::MAX).remove(0).waiting.unwrap();
+        assert_eq!((wait.blocked_by, wait.waits_for), (vec![1], edges));
+    }
+}

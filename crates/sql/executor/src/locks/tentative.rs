@@ -67,7 +67,7 @@ impl ExecutionContext {
             wait: LockWait::Together,
             tenure: Tenure::Tentative,
             // It holds the locks of one range while it waits in the next. That must end before
-            // their waiters search for a deadlock, which they do after a second.
+            // owners show the wait to searches for deadlocks, which they do after 900 ms.
             timeout_ms: if locks.len() > 1 {
                 TENTATIVE_MS
             } else {

@@ -15,6 +15,10 @@ use crate::catalog::keys;
 pub trait Observer: Send + Sync {
     /// The time: microseconds since 2000-01-01 UTC.
     fn now(&self) -> i64;
+    /// The session's `deadlock_timeout`, unless it has never had another than the store's default.
+    fn deadlock_timeout(&self) -> Option<Duration> {
+        None
+    }
     /// A wait has ended.
     fn waited(&self, wait: Wait);
     /// A statement fails because it does not wait for the lock on this key.
@@ -100,6 +104,7 @@ impl<'a> LockWatch<'a> {
         let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
         Box::pin(async move {
             let waited = |key: Bytes, waited: Duration| self.add(key, waited);
+            self.prepare(locker);
             let outcome = locker
                 .lock_reporting(request, is_promised, first_report, &waited)
                 .await?;
@@ -118,10 +123,17 @@ impl<'a> LockWatch<'a> {
         let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
         Box::pin(async move {
             let waited = |key: Bytes, waited: Duration| self.add(key, waited);
+            self.prepare(locker);
             let outcome = locker.lock_unawaited(request, first_report, &waited).await?;
             self.answered(matches!(outcome, LockOutcome::Deadlock { .. }));
             Ok(outcome)
         })
+    }
+
+    fn prepare(&self, locker: &dyn Locker) {
+        if let Some(timeout) = self.observer.and_then(|observer| observer.deadlock_timeout()) {
+            locker.set_deadlock_timeout(timeout);
+        }
     }
 
     fn add(&self, key: Bytes, waited: Duration) {

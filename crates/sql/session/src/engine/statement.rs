@@ -158,6 +158,7 @@ impl EngineSession {
         }
         open.workspace
             .set_deleting(syntax::is_delete(&prepared.statement));
+        self.contention.note_deadlock_timeout(open, &self.context);
         // An autocommit statement restarts instead, with any values.
         self.context.random.begin_statement(!self.block.is_autocommit());
         let env = Env {

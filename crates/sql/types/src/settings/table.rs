@@ -77,7 +77,7 @@ pub static SETTINGS: &[Setting] = &[
     // pg_recvlogical gives its files these permissions.
     text("data_directory_mode", "0700").internal(),
     text("DateStyle", "ISO, MDY").list(List::Words).reported(),
-    integer("deadlock_timeout", "1000", 1, MAX).unit(Milliseconds).superuser().hint(),
+    integer("deadlock_timeout", "1000", 1, MAX).unit(Milliseconds).superuser(),
     integer("debug_discard_caches", "0", 0, 0).superuser().hint(),
     switch("debug_pretty_print", "on").hint(),
     switch("debug_print_parse", "off").default_only(),

@@ -1,10 +1,12 @@
 //! Counts the contention that one session meets, and measures its commits if it asks for that.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Hop, Observer, Wait};
 use meridian_sql_monitor::Monitor;
 use meridian_sql_monitor::contention_stats::{ContendedStatement, Counts};
@@ -21,6 +23,8 @@ use crate::engine::Engine;
 use crate::engine::transaction::TransactionState;
 use crate::syntax;
 
+const DEFAULT_DEADLOCK_TIMEOUT_MS: u64 = 1_000;
+
 /// One for each session.
 pub(in crate::engine) struct Recorder {
     monitor: Arc<Monitor>,
@@ -31,6 +35,8 @@ pub(in crate::engine) struct Recorder {
     /// Whether `met` has anything. Most statements look at nothing else.
     has_met: AtomicBool,
     met: Mutex<Met>,
+    /// 0 until the session has another than the default.
+    deadlock_timeout_ms: AtomicU64,
     is_tracing: AtomicBool,
     timeline: Mutex<Timeline>,
 }
@@ -66,6 +72,7 @@ impl Recorder {
             tally,
             has_met: AtomicBool::new(false),
             met: Mutex::default(),
+            deadlock_timeout_ms: AtomicU64::new(0),
             is_tracing: AtomicBool::new(false),
             timeline: Mutex::default(),
         })
@@ -215,6 +222,19 @@ impl Recorder {
         }
     }
 
+    /// Before a statement: lets all requests for locks follow its `deadlock_timeout`.
+    pub(in crate::engine) fn note_deadlock_timeout(&self, open: &TransactionState, context: &Context) {
+        let mut millis = context.settings.integer("deadlock_timeout").unsigned_abs();
+        if millis == DEFAULT_DEADLOCK_TIMEOUT_MS && self.deadlock_timeout_ms.load(Relaxed) == 0 {
+            return;
+        }
+        if !Feature::OnlineChanges.is_enabled(&*open.txn) {
+            // Older owners list tentative waits at once, so an early search finds false deadlocks.
+            millis = millis.max(DEFAULT_DEADLOCK_TIMEOUT_MS);
+        }
+        self.deadlock_timeout_ms.store(millis, Relaxed);
+    }
+
     /// Begins the steps of a commit, if the session wants them.
     pub(in crate::engine) fn begin_trace(&self, context: &Context) {
         self.is_tracing.store(context.trace_commits, Relaxed);
@@ -253,6 +273,11 @@ impl Recorder {
 impl Observer for Recorder {
     fn now(&self) -> i64 {
         (self.monitor.clock)()
+    }
+
+    fn deadlock_timeout(&self) -> Option<Duration> {
+        let millis = self.deadlock_timeout_ms.load(Relaxed);
+        (millis > 0).then(|| Duration::from_millis(millis))
     }
 
     fn waited(&self, wait: Wait) {

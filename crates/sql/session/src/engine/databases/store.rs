@@ -381,6 +381,10 @@ impl Locker for DatabaseLocker {
             .lock_unawaited(self.outer_request(request), first_report, waited)
     }
 
+    fn set_deadlock_timeout(&self, timeout: Duration) {
+        self.inner.set_deadlock_timeout(timeout);
+    }
+
     fn is_certain(&self) -> bool {
         self.inner.is_certain()
     }

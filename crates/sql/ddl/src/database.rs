@@ -3,6 +3,7 @@
 mod options;
 mod settings;
 
+use bytes::Bytes;
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Database;
@@ -25,11 +26,22 @@ pub fn require_createdb(context: &Context, action: &str) -> SqlResult<()> {
 }
 
 impl Ddl<'_> {
+    /// The transaction's own write of a shared record hides later commits from its statements. One
+    /// may so find nothing to revoke, which a merge of that record must know.
+    pub(crate) fn note_consulted(&self, key: Bytes) {
+        self.run
+            .transaction
+            .consulted
+            .lock()
+            .insert(key, self.run.locking.since);
+    }
+
     /// The database with this name. The commit fails if others change it meanwhile.
     pub(super) async fn database(&self, name: &str) -> SqlResult<Database> {
         let txn = &*self.run.txn;
         let found = Database::named(txn, name, true).await?;
         let found = found.ok_or_else(|| unknown(name))?;
+        self.note_consulted(found.key());
         found.completed(txn, self.catalog.database.number).await
     }
 

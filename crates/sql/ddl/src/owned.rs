@@ -95,6 +95,7 @@ impl Ddl<'_> {
             self.put(object);
         }
         for database in databases {
+            self.note_consulted(database.key());
             if let Some(changed) = self.given_up(database, roles, heir) {
                 self.check_database_owner(&database.owner, &changed.owner)?;
                 // The commit fails if others change the record meanwhile.

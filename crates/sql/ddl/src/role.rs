@@ -56,6 +56,10 @@ impl<'a> Ddl<'a> {
             }
         }
         self.notices.append(&mut edit.notices);
+        self.note_consulted(record.key());
+        for name in &edit.sought {
+            self.note_consulted(keys::role_lock(name));
+        }
         if edit.roles.all().eq(before.all()) {
             return Ok(());
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, Column, Table};
 use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
@@ -86,6 +87,9 @@ pub struct TransactionScope {
     pub locks: Locks,
     /// The locks that others wait for. All runs of the transaction share them.
     pub held: Arc<HeldLocks>,
+    /// The keys of roles, databases and settings that schema changes have looked at, each with the
+    /// snapshot of the last one. A single role has the key of its lock.
+    pub consulted: Mutex<BTreeMap<Bytes, u64>>,
     /// What it has assumed in place of the grants that it has not awaited.
     pub premises: Mutex<Premises>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
@@ -111,6 +115,7 @@ impl TransactionScope {
     /// For a new run of a transaction.
     pub fn new(held: Arc<HeldLocks>) -> Self {
         Self {
+            consulted: Mutex::default(),
             pending_sequences: PendingSequences::default(),
             deferred: Mutex::default(),
             constraints: Mutex::default(),

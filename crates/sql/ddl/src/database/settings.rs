@@ -1,8 +1,8 @@
 //! The settings with which sessions begin: ALTER DATABASE … SET and ALTER ROLE … SET.
 
-use meridian_sql_ir::catalog::Database;
 use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, Assignments, RoleSettings};
+use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::privileges::{DATABASE_OWNER, refusal};
 use meridian_sql_parser::ast::{self, Role, SettingChange};
 use meridian_sql_types::error::state;
@@ -26,6 +26,7 @@ impl Ddl<'_> {
         }
         let (txn, roles) = (&*self.run.txn, &self.current_roles().await?);
         let role = self.configurable_role(role.as_ref())?;
+        self.note_consulted(keys::role_settings(&role));
         let mut record = RoleSettings::for_update(txn, &role, roles).await?;
         let assignments = match database {
             None => &mut record.everywhere,

@@ -26,6 +26,8 @@ pub(super) struct Edit<'a> {
     /// The role that the statement calls NOSUPERUSER.
     pub(super) demoted: Option<String>,
     pub(super) notices: Vec<Notice>,
+    /// The names that the statement has looked up.
+    pub(super) sought: Vec<String>,
 }
 
 impl<'a> Edit<'a> {
@@ -54,6 +56,7 @@ impl<'a> Edit<'a> {
             roles: before.clone(),
             applied,
             demoted: None,
+            sought: Vec::new(),
             notices: Vec::new(),
         })
     }
@@ -118,6 +121,7 @@ impl<'a> Edit<'a> {
     }
 
     fn find(&mut self, name: &str) -> SqlResult<()> {
+        self.sought.push(name.to_owned());
         if self.roles.exists(name) || name == DATABASE_OWNER {
             return Ok(());
         }

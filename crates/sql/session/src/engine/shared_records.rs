@@ -20,6 +20,16 @@ use meridian_sql_types::{Context, SqlResult};
 use super::Engine;
 use super::transaction::TransactionState;
 
+/// The committed values of a record that a transaction has written.
+struct Versions {
+    /// The one that its first write has replaced.
+    base: Option<Bytes>,
+    /// The one that its last statement about the record should have seen.
+    hidden: Option<Bytes>,
+    /// The newest.
+    theirs: Option<Bytes>,
+}
+
 /// Whether a key is that of such a record, or the version of another database's catalog.
 pub(super) fn is_shared_record(key: &Bytes, context: &Context) -> bool {
     let (_, inner) = keys::split_database(key);
@@ -58,6 +68,13 @@ impl TransactionState {
             && !self.changes.is_empty()
             && !self.changes_subscriptions
             && is_shared_record(key, context)
+    }
+
+    /// Whether a statement has looked up a role that differs between these two.
+    fn has_consulted_outdated(&self, base: &Roles, hidden: &Roles) -> bool {
+        let consulted = self.scope.consulted.lock();
+        let mut names = base.all().chain(hidden.all()).map(|role| role.name.as_str());
+        names.any(|name| base.get(name) != hidden.get(name) && consulted.contains_key(&keys::role_lock(name)))
     }
 
     /// Its commit checks the key only from the present snapshot on.
@@ -123,35 +140,39 @@ impl Engine {
         Ok(open.workspace.usage(refused).await?.since >= open.workspace.snapshot())
     }
 
-    /// For a key that it has written: the value that it has replaced, its own, and the newest.
-    async fn record_versions(
-        &self,
-        open: &TransactionState,
-        key: &Bytes,
-    ) -> SqlResult<Option<[Option<Bytes>; 3]>> {
+    /// `None`: it has not written the key.
+    async fn record_versions(&self, open: &TransactionState, key: &Bytes) -> SqlResult<Option<Versions>> {
         let Some(since) = open.workspace.usage(key).await?.written_since else {
             return Ok(None);
         };
+        let consulted = open.scope.consulted.lock().get(key).copied().unwrap_or_default();
+        let committed = open.workspace.committed();
+        Ok(Some(Versions {
+            base: self.value_at(key, since).await?,
+            hidden: self.value_at(key, since.max(consulted)).await?,
+            theirs: value(&committed, key).await?,
+        }))
+    }
+
+    async fn value_at(&self, key: &Bytes, snapshot: u64) -> SqlResult<Option<Bytes>> {
         let begin = Begin {
-            at: Some(since),
+            at: Some(snapshot),
             ..Begin::only_reading()
         };
         let earlier = self.transactions.begin(begin, Vec::new()).await?;
-        let base = value(&*earlier, key).await;
+        let found = value(&*earlier, key).await;
         earlier.rollback().await;
-        let committed = open.workspace.committed();
-        Ok(Some([
-            base?,
-            value(&*open.txn, key).await?,
-            value(&committed, key).await?,
-        ]))
+        found
     }
 
     async fn merge_databases(&self, open: &mut TransactionState) -> SqlResult<bool> {
         let (txn, current) = (open.txn.clone(), open.catalog.database.number);
         for ours in Database::listed(&*txn, current).await? {
             let key = ours.key();
-            if let Some([base, _, theirs]) = self.record_versions(open, &key).await? {
+            if let Some(Versions { base, hidden, theirs }) = self.record_versions(open, &key).await? {
+                if hidden != base {
+                    return Ok(false);
+                }
                 // A dropped database gets the number of the first one, and so does not merge.
                 let [base, theirs] = [base, theirs].map(|stored| match stored {
                     Some(stored) => Database::read(&key, &stored),
@@ -182,10 +203,21 @@ impl Engine {
         context: &Context,
     ) -> SqlResult<bool> {
         let key = record.key();
-        let Some([base, ours, stored]) = self.record_versions(open, &key).await? else {
+        let Some(Versions {
+            base,
+            hidden,
+            theirs: stored,
+        }) = self.record_versions(open, &key).await?
+        else {
             return Ok(true);
         };
-        let (base, ours) = (record.decode(base)?, record.decode(ours)?);
+        let (base, ours) = (
+            record.decode(base)?,
+            record.decode(value(&*open.txn, &key).await?)?,
+        );
+        if open.has_consulted_outdated(&base, &record.decode(hidden)?) {
+            return Ok(false);
+        }
         let theirs = record.decode(stored.clone())?;
         base.check_still_valid(&theirs, context)?;
         let Some(merged) = catalog::merge_roles(&base, &ours, &theirs, context.session_user()) else {
@@ -221,9 +253,12 @@ impl Engine {
         let roles = record.decode(value(txn, &record.key()).await?)?;
         for ours in RoleSettings::load_all(txn).await? {
             let key = keys::role_settings(&ours.role);
-            let Some([base, _, theirs]) = self.record_versions(open, &key).await? else {
+            let Some(Versions { base, hidden, theirs }) = self.record_versions(open, &key).await? else {
                 continue;
             };
+            if hidden != base {
+                return Ok(false);
+            }
             let base: Option<RoleSettings> = base.map(|stored| decode(&stored)).transpose()?;
             let theirs: Option<RoleSettings> = theirs.map(|stored| decode(&stored)).transpose()?;
             // The settings of an earlier role of this name must not pass to the present one.

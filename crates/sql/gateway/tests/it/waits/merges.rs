@@ -193,3 +193,15 @@ async fn generated_names_and_an_idle_revoke_hold_up_nobody() {
     ];
     overtake("CREATE TABLE x (a int)", &cases).await;
 }
+
+#[tokio::test]
+async fn a_revoke_that_has_missed_a_membership_is_not_merged() {
+    let script = format!(
+        "
+        a: SET meridian.read_committed = on; CREATE ROLE r; CREATE ROLE g
+        a: {BEGIN}; CREATE ROLE other
+        b: GRANT g TO r
+        a: REVOKE g FROM r; COMMIT => error 40001"
+    );
+    Sessions::by_default().await.run(&script).await;
+}

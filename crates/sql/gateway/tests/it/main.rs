@@ -1,5 +1,5 @@
 //! Clients of SQL nodes. They use an embedded cluster, unless they need what only `FakeCluster`
-//! has: injected faults, counters, an older version, or an engine that the test drives itself.
+//! has: injected faults, counters, an older version, or control over time and order.
 #![allow(clippy::unwrap_used)]
 
 mod access;

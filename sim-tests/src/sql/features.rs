@@ -1,9 +1,9 @@
-//! Workloads for the state that SQL nodes share besides tables. A run has at most one of them.
+//! Workloads for the state that SQL nodes share besides tables. A run has at most one feature.
 //!
 //! | module | its invariant |
 //! |---|---|
 //! | `databases` | a database has only its own rows, and a dropped one is gone |
-//! | `renames` | a definition keeps its objects when they swap names |
+//! | `renames`, beside `databases` | a definition keeps its objects when they swap names |
 //! | `roles` | an acknowledged revoke holds |
 //! | `slots` | a consumer that restarts sees every committed change, in order |
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
@@ -16,6 +16,7 @@ mod slots;
 
 use std::time::Duration;
 
+use futures::future::{FutureExt, TryFutureExt, try_join};
 use meridian_sql::SqlResult;
 use tokio::time::sleep;
 
@@ -29,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// What a workload uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Further databases.
+    /// Further databases, and renames in the first one.
     Databases,
     /// Roles and their privileges.
     Roles,
@@ -37,26 +38,17 @@ pub enum Feature {
     Slots,
     /// Session advisory locks.
     SessionLocks,
-    /// Renames beside new definitions.
-    Renames,
 }
 
 impl Feature {
-    /// Every feature.
-    pub const ALL: [Self; 5] = [
-        Self::Databases,
-        Self::Roles,
-        Self::Slots,
-        Self::SessionLocks,
-        Self::Renames,
-    ];
+    /// Every feature. A further one would change the plans of the seeds in regressions.txt.
+    pub const ALL: [Self; 4] = [Self::Databases, Self::Roles, Self::Slots, Self::SessionLocks];
 
     /// Creates its tables.
     pub(super) const fn setup(self) -> &'static str {
         match self {
             Self::Databases => databases::SETUP,
             Self::Roles => roles::SETUP,
-            Self::Renames => renames::SETUP,
             Self::Slots => slots::SETUP,
             Self::SessionLocks => "",
         }
@@ -66,7 +58,6 @@ impl Feature {
         match self {
             Self::Databases => "SQL: a database has only its own rows",
             Self::Roles => "SQL: an acknowledged revoke holds",
-            Self::Renames => "SQL: a rename changes the meaning of no definition",
             Self::Slots => "SQL: a slot has every committed change, in order",
             Self::SessionLocks => "SQL: session advisory locks exclude each other",
         }
@@ -77,9 +68,11 @@ impl Feature {
         working.set(working.get() + 1);
         process.notes.ready().await;
         let verdict = match self {
-            Self::Databases => until(process, Phase::Finish, databases::run(process)).await,
+            Self::Databases => {
+                let both = try_join(databases::run(process), renames::run(process).map(Ok));
+                until(process, Phase::Finish, both.map_ok(drop)).await
+            }
             Self::Roles => until(process, Phase::Finish, roles::run(process)).await,
-            Self::Renames => until(process, Phase::Finish, renames::run(process)).await,
             Self::Slots => slots::run(process).await,
             Self::SessionLocks => until(process, Phase::Finish, session_locks::run(process)).await,
         };

@@ -189,7 +189,7 @@ pub(super) fn revoking(plan: &mut Plan) {
 
 pub(super) fn swapping_names(plan: &mut Plan) {
     let clients = SqlClients {
-        feature: Some(Feature::Renames),
+        feature: Some(Feature::Databases),
         ..SqlClients::waiting(&[Work::Names])
     };
     racing(plan, clients);

@@ -5,13 +5,15 @@
 //! the view gives the result that its author has recorded
 //! ```
 
+use meridian_sql::error::state;
 use tokio::time::sleep;
 
-use super::{PAUSE, Verdict, ensure, insist, session};
+use super::{PAUSE, ensure, insist, session};
 use crate::sql::Process;
 use crate::sql::session::{Level, NO_REPLAY};
 
-pub(super) const SETUP: &str = "
+const RULE: &str = "SQL: a rename changes the meaning of no definition";
+const SETUP: &str = "
     CREATE FUNCTION heads() RETURNS int RETURN 1; CREATE FUNCTION tails() RETURNS int RETURN 2;
     CREATE VIEW coin AS SELECT heads() AS n;
     CREATE TABLE toss (id int PRIMARY KEY, n int); INSERT INTO toss VALUES (1, 1);";
@@ -19,7 +21,14 @@ const SWAP: &str = "ALTER FUNCTION heads RENAME TO edge; ALTER FUNCTION tails RE
     ALTER FUNCTION edge RENAME TO tails";
 const MISMATCH: &str = "SELECT coin.n, toss.n FROM coin, toss WHERE coin.n <> toss.n";
 
-pub(super) async fn run(process: &Process) -> Verdict {
+pub(super) async fn run(process: &Process) {
+    ensure(
+        process,
+        &mut session(process, "minter", 0),
+        SETUP,
+        &[state::DUPLICATE_FUNCTION],
+    )
+    .await;
     for round in 0.. {
         let define = format!(
             "CREATE OR REPLACE VIEW coin AS SELECT heads() + {round} AS n;
@@ -40,8 +49,11 @@ pub(super) async fn run(process: &Process) -> Verdict {
         let [reader, _] = &mut sessions;
         match insist(process, reader, MISMATCH, &[]).await {
             Ok(rows) if rows.is_empty() => sleep(2 * PAUSE).await,
-            found => return Err(format!("round {round}: `{MISMATCH}` gives {found:?}")),
+            found => {
+                let what = format!("round {round}: `{MISMATCH}` gives {found:?}");
+                process.notes.report(RULE, what);
+                return;
+            }
         }
     }
-    Ok(())
 }

@@ -257,11 +257,12 @@ fn has_outdated_objects(open: &TransactionState, before: &Arc<Catalog>, latest: 
         // Nothing records whether a statement has also named a routine that a definition calls. As
         // for columns, a name that is gone passes.
         let needs_no_name = |routine: &Arc<Routine>| {
-            let mut namesakes = latest.routines_named(&routine.name);
-            in_definitions.contains(&routine.oid)
-                && !namesakes.any(|it| {
-                    latest.schema_name(it.schema) == schema && it.input_types() == routine.input_types()
-                })
+            let namesakes = |catalog: &Catalog| {
+                let named = catalog.routines_named(&routine.name);
+                let in_schema = named.filter(|it| catalog.schema_name(it.schema) == schema);
+                BTreeSet::from_iter(in_schema.map(|it| it.oid))
+            };
+            in_definitions.contains(&routine.oid) && namesakes(latest).is_subset(&namesakes(before))
         };
         let followed = || (*renamed).as_ref()?.in_definitions.object(old.oid()).cloned();
         // The owner decides which policies apply.

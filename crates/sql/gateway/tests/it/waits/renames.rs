@@ -107,6 +107,18 @@ async fn optimistic_writers_pass_a_rename_and_a_further_change() {
 }
 
 #[tokio::test]
+async fn a_serializable_caller_notices_a_successor_with_other_parameters() {
+    let script = format!(
+        "
+        c: CREATE SCHEMA s; {OBJECTS}
+        a: BEGIN ISOLATION LEVEL SERIALIZABLE; {NO_REPLAY}; INSERT INTO s.x (a) VALUES (s.f(0))
+        b: {RENAME}; CREATE FUNCTION s.f(bigint) RETURNS int RETURN 3
+        a: COMMIT => error 40001"
+    );
+    Sessions::by_default().await.run(&script).await;
+}
+
+#[tokio::test]
 async fn a_policy_keeps_its_function_in_an_older_snapshot() {
     let script = format!(
         "

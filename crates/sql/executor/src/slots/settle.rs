@@ -44,11 +44,7 @@ impl Slots {
             }
             let latest = catalog::load(&*reserved.pin, creator.catalog).await?;
             let (held, tables) = (&creator.held, published_storage(&latest));
-            let waiting = Waiting {
-                wait: LockWait::Patiently,
-                tenure: Tenure::Firm,
-                ..Waiting::of(creator.context)
-            };
+            let waiting = Waiting::of(creator.context);
             let _shown = creator.context.backend.show_wait(WaitEvent::Relation);
             // Locks also show the writers of processes that cannot be asked, and deadlocks.
             if !tables.is_empty() && Feature::OnlineChanges.is_enabled(&*reserved.pin) {
@@ -57,11 +53,7 @@ impl Slots {
             }
             self.wait_for_writers(creator, coverage.changed, waiting.timeout_ms)
                 .await?;
-            let turn = lock_on(keys::fencing_turn(), LockMode::ForUpdate);
-            held.take(vec![turn], Vec::new(), waiting).await?;
-            let fenced = self.fence(&tables, coverage.changed).await;
-            held.release_all().await;
-            fenced?;
+            self.fence(held, &tables, coverage.changed).await?;
             let (pin, start) = self.locate().await?;
             reserved.pin = pin.into();
             reserved.start = start;
@@ -90,10 +82,24 @@ impl Slots {
     }
 
     /// Refuses the writers that were outdated by the changes up to this version.
-    async fn fence(&self, tables: &[u32], version: u64) -> SqlResult<()> {
+    async fn fence(&self, held: &HeldLocks, tables: &[u32], version: u64) -> SqlResult<()> {
+        // Others hold a gate only for one commit.
+        let waiting = Waiting {
+            wait: LockWait::Patiently,
+            tenure: Tenure::Firm,
+            timeout_ms: 0,
+        };
         for chunk in tables.chunks(CHUNK) {
             let fences = Vec::from_iter(chunk.iter().copied().map(keys::fence));
-            self.write_back(&fences).await?;
+            let gates = Vec::from_iter(
+                chunk
+                    .iter()
+                    .map(|table| lock_on(keys::commit_gate(*table), LockMode::ForUpdate)),
+            );
+            held.take(gates, Vec::new(), waiting).await?;
+            let written = self.write_back(&fences).await;
+            held.release_all().await;
+            written?;
         }
         let raise =
             |old: Option<Bytes>| -> SqlResult<Option<Bytes>> { Ok(old.max(Some(Coverage::encode(version)))) };
@@ -133,7 +139,10 @@ impl Slots {
     }
 }
 
+/// Ascending, which is the order in which writers take their gates.
 fn published_storage(catalog: &Catalog) -> Vec<u32> {
     let tables = catalog.tables_in(catalog.publications());
-    tables.into_iter().map(|table| table.storage).collect()
+    let mut storage = Vec::from_iter(tables.iter().map(|table| table.storage));
+    storage.sort_unstable();
+    storage
 }

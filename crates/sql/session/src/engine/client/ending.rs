@@ -57,6 +57,7 @@ impl EngineSession {
         self.block.state = BlockState::Failed;
         if let Some(open) = self.open.as_ref().filter(|open| open.savepoints.is_empty()) {
             open.scope.held.abandon();
+            open.scope.end_writing();
         }
         None
     }

@@ -1,9 +1,10 @@
 //! What a writer does about changes of publications, and about new slots: see [`Coverage`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meridian_sql_executor::lock_on;
 use meridian_sql_executor::slots::Counted;
-use meridian_sql_executor::{Waiting, lock_on};
 use meridian_sql_ir::catalog::{Catalog, Survey, Table, keys};
 use meridian_sql_ir::events::Coverage;
 use meridian_sql_ir::features::Feature;
@@ -12,13 +13,14 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
 
 use crate::engine::Engine;
+use crate::engine::locks::UNTIMED;
 use crate::engine::transaction::TransactionState;
 
 /// How a commit avoids the fences that a new slot writes.
 pub(in crate::engine) enum Fences {
     /// It uses no published table, or can be sent again.
     Harmless,
-    /// Slots wait for it.
+    /// Slots wait for it, which saves a writer without locks the round trips for its gates.
     HeldBack { _commit: Counted },
     /// It needs [`TransactionState::wait_for_fences`], and then a new snapshot.
     Expected,
@@ -96,7 +98,7 @@ impl TransactionState {
     }
 
     pub(in crate::engine) fn avoid_fences(&self, engine: &Engine, context: &Context) -> Fences {
-        if self.is_redoable() || self.locking_snapshot().is_none() || !self.uses_published_table() {
+        if self.is_redoable() || self.locking_snapshot().is_none() || self.published_tables().is_empty() {
             return Fences::Harmless;
         }
         let (writers, database) = (&engine.monitor.writers, self.before.database.number);
@@ -106,25 +108,26 @@ impl TransactionState {
         }
     }
 
-    fn uses_published_table(&self) -> bool {
+    /// The storage of the published tables whose fences its commit checks.
+    fn published_tables(&self) -> BTreeSet<u32> {
         if self.before.publisher().publications().is_empty() {
-            return false;
+            return BTreeSet::new();
         }
-        let mut used = self.scope.locks.read_objects();
-        used.extend(self.scope.locks.uses().iter().map(|used| used.lock.storage));
-        let mut tables = used.into_iter().filter_map(|storage| self.shared_table(storage));
-        tables.any(|table| !self.before.publications_of(table).is_empty())
+        let mut used = BTreeSet::from_iter(self.scope.locks.uses().iter().map(|used| used.lock.storage));
+        if self.begin.serializable {
+            used.extend(self.scope.locks.read_objects());
+        }
+        let is_published = |table: &Table| !self.before.publications_of(table).is_empty();
+        used.retain(|storage| self.shared_table(*storage).is_some_and(is_published));
+        used
     }
 
-    /// Takes turns with the slots that write fences. Its other locks come first, because their
-    /// holders may need a turn to commit.
+    /// Takes the commit gates, which a slot holds while it writes fences. Its other locks come
+    /// first, because their holders may need the gates to commit.
     pub(in crate::engine) async fn wait_for_fences(&self, context: &Context) -> SqlResult<()> {
         self.take_write_locks(context).await?;
-        let turn = lock_on(keys::fencing_turn(), LockMode::ForShare);
-        self.scope
-            .held
-            .take(vec![turn], Vec::new(), Waiting::of(context))
-            .await
-            .map(drop)
+        let gate = |storage: u32| lock_on(keys::commit_gate(storage), LockMode::ForKeyShare);
+        let gates = Vec::from_iter(self.published_tables().into_iter().map(gate));
+        self.scope.held.take(gates, Vec::new(), UNTIMED).await.map(drop)
     }
 }

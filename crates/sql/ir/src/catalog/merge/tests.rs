@@ -555,7 +555,7 @@ fn the_columns_of_an_index_are_merged_by_position() {
 }
 
 #[test]
-fn only_changes_of_different_publications_are_combined() {
+fn changes_of_different_publications_or_fields_are_combined() {
     let holding = |publications: Vec<Publication>| {
         Object::Schema(Schema {
             publications,
@@ -585,8 +585,12 @@ fn only_changes_of_different_publications_are_combined() {
     assert!(!merges_with_first(&namesake));
     let mut extended = named(1, "p");
     extended.members.push((PARENT, Oid(3)));
+    let renamed = Publication {
+        name: "q".to_owned(),
+        ..extended.clone()
+    };
     assert_eq!(
         combine(&first, &holding(vec![named(1, "q")]), &holding(vec![extended])),
-        None
+        Some(holding(vec![renamed]))
     );
 }

@@ -37,7 +37,7 @@ use meridian_sql_types::Oid;
 use self::aligned::{Aligned, is_merely_dropped};
 pub use self::locks::ObjectLocks;
 use self::needs::{needs, passes_domain_change, still_serves};
-use self::objects::{combine, is_defined_alike};
+use self::objects::{combine, is_defined_alike, may_have_stale_default};
 pub use self::records::merge_roles;
 use self::unaffected::is_unaffected;
 use super::owned::Owned;
@@ -328,7 +328,9 @@ pub fn merge_renamed(
         && !own.has_missed_writers(&other)
         && !own.has_unlogged_member(&other)
         && !other.has_unlogged_member(&own)
-        && (aligned.is_none() || own.survives_renames(&other) && other.survives_renames(&own))
+        && (aligned.is_none()
+            || own.survives_renames(own_renamed, &other, mentioned)
+                && other.survives_renames(other_renamed, &own, mentioned))
         && own_renamed.survives(other_renamed, mentioned, combines)
         && other_renamed.survives(own_renamed, mentioned, combines);
     if !commutes {
@@ -346,8 +348,12 @@ pub fn merge_renamed(
                 drop(merged.remove(*oid))
             }
             _ if other.changed.contains(oid) => {
-                let altered = ours.object(*oid)?;
-                let combined = combine(base.object(*oid)?, altered, theirs.object(*oid)?)?;
+                let (old, altered, committed) =
+                    (base.object(*oid)?, ours.object(*oid)?, theirs.object(*oid)?);
+                if aligned.is_none() && may_have_stale_default(old, altered, committed) {
+                    return None;
+                }
+                let combined = combine(old, altered, committed)?;
                 // Theirs may have granted to a role that ours has removed from the object.
                 if ours
                     .surveys

@@ -75,6 +75,32 @@ async fn a_view_is_dropped_beside_renames_in_its_table() {
 }
 
 #[tokio::test]
+async fn the_rename_of_an_attribute_passes_writers() {
+    let setup = "CREATE TYPE s.p AS (a int); CREATE TABLE s.x (p s.p); CREATE INDEX i ON s.x (((p).a))";
+    let case = (
+        "INSERT INTO s.x VALUES ('(1)')",
+        "ALTER TYPE s.p RENAME ATTRIBUTE a TO b",
+        "pg_get_indexdef('s.i'::regclass) LIKE '%).b%' AND (SELECT (p).b FROM s.x) = 1",
+    );
+    pass_each_other(setup, &[case]).await;
+}
+
+#[tokio::test]
+async fn a_body_that_has_waited_for_its_table_looks_the_name_up_again() {
+    let script = format!(
+        "
+        c: CREATE TABLE x AS SELECT 1 a; CREATE TABLE y AS SELECT 2 a
+        a: BEGIN; ALTER TABLE x RENAME TO z; ALTER TABLE y RENAME TO x
+        b: BEGIN; {NO_REPLAY}; CREATE FUNCTION f() RETURNS int RETURN (SELECT a FROM x) => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT
+        c: SELECT f() => 2"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
 async fn savepoints_follow_the_names_of_schemas() {
     let script = format!(
         "

@@ -484,7 +484,9 @@ async fn a_new_default_never_keeps_the_old_name_of_its_domain() {
         a: CREATE DOMAIN d AS int; SET meridian.read_committed = on
         a: BEGIN; SAVEPOINT s; ROLLBACK TO s; ALTER DOMAIN d SET DEFAULT 1::d
         b: ALTER DOMAIN d RENAME TO e
-        a: COMMIT => error 40001";
+        a: COMMIT
+        b: CREATE TABLE x (a e)
+        b: INSERT INTO x DEFAULT VALUES RETURNING a => 1";
     Sessions::by_default().await.run(script).await;
 }
 

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use meridian_sql_types::Oid;
 use meridian_types::mutation::{Rule, is_broken};
 
-use super::Side;
-use super::locks::opens;
+use super::locks::{opens, queries};
+use super::needs::needs;
+use super::{Mentioned, Side};
 use crate::catalog::{Catalog, Object, Renamed, Renames, Rewrite};
 
 pub(super) struct Aligned {
@@ -65,29 +66,40 @@ impl Aligned {
 }
 
 impl Side<'_> {
-    /// Whether its objects tolerate what [`Aligned::renamed_sides`] hides.
-    pub(super) fn survives_renames(&self, other: &Side<'_>) -> bool {
-        let renamed = Renames::between(self.base, &[other.catalog.as_ref()]).renamed_objects();
+    /// Whether its objects tolerate what [`Aligned::renamed_sides`] hides. `whole`: its side there.
+    pub(super) fn survives_renames(
+        &self,
+        whole: &Side<'_>,
+        other: &Side<'_>,
+        mentioned: Mentioned<'_>,
+    ) -> bool {
+        let mut renamed = Renames::between(self.base, &[other.catalog.as_ref()]).renamed_objects();
+        renamed.retain(|oid| {
+            self.base
+                .object(*oid)
+                .is_some_and(|found| found.lock_id().is_some())
+        });
+        if whole.has_opened(&renamed, mentioned) {
+            return false;
+        }
         let is_dropped = |oid: Oid| self.base.object(oid).is_some() && other.catalog.object(oid).is_none();
         self.stored().all(|(old, new)| {
             let is_placed = old.is_none_or(|old| old.schema() != new.schema());
-            let is_stale = is_placed && is_dropped(new.schema())
-                || self.has_opened(old, new, &renamed)
-                || self.has_stale_columns(old, new, other.catalog);
+            let is_stale =
+                is_placed && is_dropped(new.schema()) || self.has_stale_columns(old, new, other.catalog);
             !is_stale
         })
     }
 
     /// Whether a statement has locked one of these relations to define an object. After waiting
     /// for a rename, it must look the name up again.
-    fn has_opened(&self, old: Option<&Object>, new: &Object, objects: &BTreeSet<Oid>) -> bool {
-        let query = |object: &Object| object.any_view().map(|view| view.query.clone());
-        objects.iter().any(|oid| {
-            self.base
-                .object(*oid)
-                .is_some_and(|found| found.lock_id().is_some())
-                && opens(new, *oid)
-                && old.is_none_or(|old| !opens(old, *oid) || query(old) != query(new))
+    fn has_opened(&self, relations: &BTreeSet<Oid>, mentioned: Mentioned<'_>) -> bool {
+        self.stored().any(|(old, new)| {
+            relations.iter().any(|&oid| {
+                let query = |object: &Object| object.any_view().map(|view| view.query.clone());
+                opens(new, oid) && old.is_none_or(|old| !opens(old, oid) || query(old) != query(new))
+                    || queries(self.base, new, oid) && needs(self.catalog, new, mentioned).contains(&oid)
+            })
         })
     }
 

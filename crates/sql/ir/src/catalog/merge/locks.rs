@@ -88,7 +88,7 @@ pub(super) fn opens(object: &Object, relation: Oid) -> bool {
 }
 
 /// Whether a view, a policy or the body of a routine has got a query that names a needed relation.
-fn queries(before: &Catalog, new: &Object, relation: Oid) -> bool {
+pub(super) fn queries(before: &Catalog, new: &Object, relation: Oid) -> bool {
     let Some(relation) = before.object(relation) else {
         return false;
     };

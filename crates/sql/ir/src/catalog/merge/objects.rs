@@ -75,7 +75,7 @@ pub(super) fn combine(base: &Object, ours: &Object, theirs: &Object) -> Option<O
             Object::Sequence(fields::merge(base, ours, theirs).filter(|_| commutes)?)
         }
         [base, ours, theirs] => {
-            let commutes = has_independent_fields(base) && !may_have_stale_default(ours, theirs)
+            let commutes = has_independent_fields(base)
                 || is_defined_alike(base, ours)
                 || is_defined_alike(base, theirs);
             fields::merge(base, ours, theirs).filter(|_| commutes)?
@@ -124,7 +124,10 @@ fn has_independent_fields(object: &Object) -> bool {
 }
 
 /// Whether the new default of a domain may name that domain, which the other side has renamed.
-fn may_have_stale_default(ours: &Object, theirs: &Object) -> bool {
+pub(super) fn may_have_stale_default(base: &Object, ours: &Object, theirs: &Object) -> bool {
     let [own, other] = [ours, theirs].map(|object| object.as_type()?.as_domain()?.default.as_ref());
-    own != other && (ours.schema(), ours.name()) != (theirs.schema(), theirs.name())
+    own != other
+        && (ours.schema(), ours.name()) != (theirs.schema(), theirs.name())
+        && !is_defined_alike(base, ours)
+        && !is_defined_alike(base, theirs)
 }

@@ -1,7 +1,5 @@
 //! A cluster with the users of the scripts.
 
-use std::sync::Arc;
-
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
 use meridian_client::{AccessChange, password_verifier};
 use meridian_sql::Oid;
@@ -60,7 +58,6 @@ pub(crate) async fn nodes<const N: usize>(others: &[&str]) -> (Embedded, [String
 pub(crate) async fn edit_descriptor(cluster: &Embedded, oid: u32, edit: impl FnOnce(&str) -> String) {
     let store = ClientStore::new(cluster.store());
     let txn = store.begin(Begin::default()).await.unwrap();
-    let version = catalog::load(&*txn, &Arc::default()).await.unwrap().version;
     let key = keys::descriptor(Oid(oid));
     let stored = txn
         .get(vec![key.clone()], false)
@@ -70,7 +67,6 @@ pub(crate) async fn edit_descriptor(cluster: &Embedded, oid: u32, edit: impl FnO
         .unwrap_or_default();
     let edited = edit(std::str::from_utf8(&stored).unwrap());
     txn.put(key, edited.into()).await.unwrap();
-    let record = catalog::version_record(version + 1);
-    txn.put(keys::catalog_version(), record).await.unwrap();
+    catalog::touch_at(&*txn, 0, 0).await.unwrap();
     txn.commit().await.unwrap();
 }

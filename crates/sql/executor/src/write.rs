@@ -26,7 +26,7 @@ use super::rows::{Entry, key_of_row};
 use super::spill::{KeySet, Spool};
 use super::triggers::Triggers;
 use super::{Acting, Checks, ExecutionContext, check_entry};
-use meridian_sql_ir::catalog::{Event, Table, keys};
+use meridian_sql_ir::catalog::{Event, Table, WrittenBy, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::error::{ErrorNames, state};
@@ -161,7 +161,11 @@ impl<'r> Writer<'r> {
         // Their triggers may insert rows.
         self.run.expect_rows(rows);
         if rows > 0 {
-            self.run.transaction.locks.note_rows(self.table.storage, event);
+            let by = WrittenBy::user(&self.env.context.user, &self.table, &self.env.context.roles);
+            self.run
+                .transaction
+                .locks
+                .note_rows(self.table.storage, event, by);
         }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);

@@ -52,7 +52,7 @@ use std::sync::Arc;
 pub use basis::Basis;
 pub use change_log::log_changes;
 pub use column::{Column, Identity, stored_name};
-pub use compatibility::{Compatibility, TableWrites};
+pub use compatibility::{Compatibility, TableWrites, WrittenBy};
 pub use constraint::{Action, Check, ForeignKey};
 pub use databases::Database;
 pub use definitions::*;

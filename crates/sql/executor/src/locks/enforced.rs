@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, keys};
+use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, WrittenBy, keys};
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
@@ -323,13 +323,13 @@ impl Locks {
     }
 
     /// Records what a writer does to the rows of its table.
-    pub(crate) fn note_rows(&self, storage: u32, event: Event) {
+    pub(crate) fn note_rows(&self, storage: u32, event: Event, by: WrittenBy) {
         let mut state = self.0.lock();
         if event != Event::Insert {
             state.rely_on_indexes(storage);
         }
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
-            used.writes.note(event);
+            used.writes.note(event, by);
         }
     }
 

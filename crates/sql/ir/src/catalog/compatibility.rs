@@ -4,9 +4,11 @@
 //! is not named here does not fit.
 
 mod columns;
+mod policies;
 
 use meridian_sql_types::{Oid, Type};
 
+pub use self::policies::WrittenBy;
 use super::{Catalog, Column, Event, ForeignKey, Index, Object, RowSecurity, Table, Trigger};
 use crate::acl::Acl;
 
@@ -15,13 +17,15 @@ use crate::acl::Acl;
 pub struct TableWrites {
     /// A bit for each command that has changed rows.
     commands: u8,
+    by: WrittenBy,
     /// It has deleted rows, or changed their unique keys.
     pub removes_keys: bool,
 }
 
 impl TableWrites {
     /// Notes that a command has changed rows.
-    pub fn note(&mut self, command: Event) {
+    pub fn note(&mut self, command: Event, by: WrittenBy) {
+        self.by = self.by.max(by);
         self.commands |= 1 << (command as u8);
     }
 
@@ -350,12 +354,15 @@ fn can_refit(mut old: Table, mut new: Table, writes: TableWrites) -> bool {
         of_type: None,
         is_unlogged: false,
         replica_identity: None,
-        // Like privileges, these count when a statement runs.
         owner: String::new(),
         row_security: RowSecurity::default(),
         ..table
     };
-    entries_fit && columns_fit && triggers_fit(&old, &new, writes) && rest(old) == rest(new)
+    entries_fit
+        && columns_fit
+        && triggers_fit(&old, &new, writes)
+        && policies::fit(&old, &new, writes.by)
+        && rest(old) == rest(new)
 }
 
 #[cfg(test)]
@@ -367,7 +374,7 @@ mod tests {
     fn an_insert_passes_the_end_of_a_build() {
         let oid = Oid(20_000);
         let mut writes = TableWrites::default();
-        writes.note(Event::Insert);
+        writes.note(Event::Insert, WrittenBy::Owner);
         let found = [false, true].map(|is_unique| {
             let [during, after] = [true, false].map(|is_building| {
                 let mut table = Table::new(oid, PUBLIC, "t".to_owned(), "me".to_owned());

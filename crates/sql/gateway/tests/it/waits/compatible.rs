@@ -252,6 +252,38 @@ async fn a_writer_passes_the_changes_of_what_it_does_not_need() {
 }
 
 #[tokio::test]
+async fn no_row_commits_after_a_policy_that_may_forbid_it() {
+    let mut sessions = Sessions::by_default().await;
+    let setup = "
+        b: CREATE ROLE ann; CREATE ROLE bob; CREATE TABLE x (n int); GRANT ALL ON x TO PUBLIC
+        b: ALTER TABLE x OWNER TO bob; CREATE POLICY p ON x USING (n > 0)";
+    sessions.run(setup).await;
+    let refused = "error 40001";
+    for (user, change, expected) in [
+        ("ann", "ALTER TABLE x ENABLE ROW LEVEL SECURITY", refused),
+        ("ann", "CREATE POLICY q ON x USING (n < 9)", ""),
+        ("ann", "ALTER POLICY q ON x RENAME TO r", ""),
+        ("ann", "DROP POLICY r ON x", refused),
+        (
+            "ann",
+            "CREATE POLICY q ON x AS RESTRICTIVE USING (n > 1)",
+            refused,
+        ),
+        ("bob", "ALTER POLICY p ON x USING (false)", ""),
+        ("bob", "ALTER TABLE x OWNER TO ann", refused),
+        ("ann", "ALTER TABLE x FORCE ROW LEVEL SECURITY", refused),
+    ] {
+        let script = format!(
+            "
+            a: {BEGIN}; SET LOCAL ROLE {user}; INSERT INTO x VALUES (1); RESET ROLE
+            b: {change}
+            a: COMMIT => {expected}"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_writer_passes_a_wider_column_but_no_new_name() {
     let script = format!(
         "

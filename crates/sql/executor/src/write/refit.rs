@@ -67,7 +67,7 @@ impl<'r> Refit<'r> {
             writer,
             earlier,
             known,
-            lost: LostColumns::new(run, known, table, earlier, env)?,
+            lost: LostColumns::new(run, known, table, earlier, env),
         })
     }
 

@@ -27,6 +27,15 @@ pub(super) struct LostColumns {
     env: Env,
 }
 
+/// It may fail for a writer that has not used it, as with a setting that the session lacks.
+fn repeated_default(run: &ExecutionContext, table: &Table, column: &Column, env: &Env) -> SqlResult<Datum> {
+    let default = run.session.definitions.default(table, column, env)?;
+    match default.can_wait() || default.volatility() == Volatility::Volatile {
+        true => Ok(Datum::Null),
+        false => default.eval(&[], env),
+    }
+}
+
 impl LostColumns {
     /// Those of `old`, a table of the catalog `earlier`, if `new` has lost any.
     pub(super) fn new(
@@ -35,28 +44,25 @@ impl LostColumns {
         new: &Table,
         earlier: &Catalog,
         env: &Env,
-    ) -> SqlResult<Option<Self>> {
+    ) -> Option<Self> {
         let assignable = old.lost_columns(new).filter(|column| column.generated.is_none());
         let columns: Vec<Column> = assignable.cloned().collect();
         if columns.is_empty() || is_broken(Rule::LostColumn) {
-            return Ok(None);
+            return None;
         }
         let env = Env::new(env.context.clone(), Arc::new(earlier.clone()));
-        let mut defaults = Row::new();
-        for column in &columns {
-            let default = run.session.definitions.default(old, column, &env)?;
-            defaults.push(
-                match default.can_wait() || default.volatility() == Volatility::Volatile {
-                    true => Datum::Null,
-                    false => default.eval(&[], &env)?,
-                },
-            );
-        }
+        let default = |column: &Column| {
+            repeated_default(run, old, column, &env).unwrap_or_else(|error| {
+                tracing::debug!(code = error.code, "the default of a lost column is unknown");
+                Datum::Null
+            })
+        };
+        let defaults = columns.iter().map(default).collect();
         let table = Table {
             columns,
             ..old.clone()
         };
-        Ok(Some(Self { table, defaults, env }))
+        Some(Self { table, defaults, env })
     }
 
     /// An updated row must have kept its values, and a new one must have NULLs or the defaults.

@@ -247,7 +247,15 @@ async fn a_writer_passes_the_changes_of_what_it_does_not_need() {
         );
         sessions.run(&script).await;
     }
-    sessions.run("b: SELECT count(*), max(n) FROM x => 17|17").await;
+    let script = format!(
+        "
+        b: SELECT count(*), max(n) FROM x => 17|17
+        b: ALTER TABLE x ALTER last SET DEFAULT current_setting('app.unset')::int
+        a: {BEGIN}; UPDATE x SET n = 1
+        b: ALTER TABLE x DROP last
+        a: COMMIT"
+    );
+    sessions.run(&script).await;
     sessions.verify().await;
 }
 

@@ -53,6 +53,19 @@ impl TransactionState {
         fits
     }
 
+    /// Whether its schema changes commute with those that have led to `latest`.
+    pub(super) fn can_follow(&self, latest: &Arc<Catalog>) -> bool {
+        latest.version <= self.before.version
+            || merge(
+                &self.before,
+                &self.catalog,
+                latest,
+                self.is_read_committed(),
+                self.rewrite(),
+            )
+            .is_some()
+    }
+
     /// How its merges follow renames, if they do. The writers on older nodes compare the text of
     /// definitions, so a table whose text changes needs a lock and a new version.
     pub(super) fn rewrite(&self) -> Option<Rewrite> {

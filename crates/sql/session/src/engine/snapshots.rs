@@ -41,6 +41,16 @@ impl Engine {
         Ok(!open.is_refreshing)
     }
 
+    /// After a schema change in the snapshot that a cursor has kept: its locks do not cover all
+    /// that could make its commit fail, so it is also outdated if it cannot be merged.
+    async fn note_outdated_change(&self, open: &TransactionState) -> SqlResult<()> {
+        let (latest, snapshot) = self.latest_catalog(&open.before).await?;
+        if let Some(snapshot) = snapshot.filter(|_| !open.can_follow(&latest)) {
+            open.scope.held.note_outdated(snapshot);
+        }
+        Ok(())
+    }
+
     /// The committed catalog of the present, and the timestamp of that snapshot.
     pub(super) async fn latest_catalog(
         &self,
@@ -156,10 +166,18 @@ impl EngineSession {
     /// Comes after a statement. Returns whether it was outdated, and must run again in the snapshot
     /// that the transaction has now.
     pub(super) async fn restarts(&mut self, start: StatementStart) -> SqlResult<bool> {
-        let keeps_snapshot = start.0.is_none() && self.any_portal(|_, portal| portal.is_reading());
+        let is_reading = self.any_portal(|_, portal| portal.is_reading());
+        let keeps_snapshot = start.0.is_none() && is_reading;
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
+        if is_reading
+            && let Some((_, catalog, _)) = &start.0
+            && open.changes_schema()
+            && !Arc::ptr_eq(catalog, &open.catalog)
+        {
+            Box::pin(self.engine.note_outdated_change(open)).await?;
+        }
         let outdated = open.scope.held.take_outdated().filter(|_| !keeps_snapshot);
         outdated.inspect(|newest| open.scope.held.note_outdated(*newest));
         let Some((mark, catalog, undo)) = start.0 else {
@@ -180,7 +198,7 @@ impl EngineSession {
         open.release(&mark)?;
         if outdated.is_some() {
             self.contention.restarts();
-            if self.any_portal(|_, portal| portal.is_reading()) {
+            if is_reading {
                 Box::pin(self.spool_portals()).await;
             }
             Box::pin(self.refresh()).await?;
@@ -200,7 +218,10 @@ impl EngineSession {
         ];
         // A refusal says that the newest privileges of an object need its newest definition.
         let is_missing = missing.contains(&error.code) || error.is_refusal();
-        let is_reading = is_missing && self.any_portal(|_, portal| portal.is_reading());
+        // The snapshot that a cursor has kept may also have objects that are gone.
+        let is_about_schema =
+            is_missing || error.code.starts_with("42") || error.code == state::DEPENDENT_OBJECTS_STILL_EXIST;
+        let is_reading = is_about_schema && self.any_portal(|_, portal| portal.is_reading());
         let may_be_old = |open: &&TransactionState| {
             is_missing && open.concurrency == Concurrency::Optimistic
                 || is_reading && open.is_read_committed()

@@ -438,7 +438,15 @@ async fn a_cursor_that_is_too_large_to_prefetch_fails_no_writer() {
         a: MOVE 39999 c; FETCH ALL c => 40000|
         a: ROLLBACK; BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE wide
         b: ALTER TABLE t ADD more int
-        a: UPDATE t SET more = 1; ROLLBACK";
+        a: UPDATE t SET more = 1; ROLLBACK
+        a: CREATE VIEW long AS SELECT repeat(md5(g::text), 320) FROM generate_series(1, 4000) g
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; INSERT INTO child SELECT generate_series(1, 600)
+        a: DECLARE c NO SCROLL CURSOR FOR TABLE long
+        b: CREATE TABLE taken ()
+        a: CREATE TABLE IF NOT EXISTS taken (); COMMIT
+        a: BEGIN; DECLARE c NO SCROLL CURSOR FOR TABLE long
+        b: DROP TABLE taken
+        a: CREATE TABLE taken (); COMMIT";
     sessions.run(script).await;
 }
 

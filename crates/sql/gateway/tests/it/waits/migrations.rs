@@ -1,6 +1,6 @@
 //! Schema changes with concurrent transactions.
 
-use super::script::{Sessions, by_default, read_committed};
+use super::script::{Sessions, by_default, eventually, read_committed};
 
 #[tokio::test]
 async fn a_change_waits_for_writers_and_includes_their_rows() {
@@ -163,6 +163,28 @@ async fn a_query_whose_columns_change_while_it_waits_is_described_again() {
         a: COMMIT
         b resumes => 2|9";
     sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn an_unnamed_statement_on_a_new_table_is_described_again() {
+    let mut sessions = Sessions::read_committed().await;
+    // The catalog of the open block lacks the table, so the first presumption fails.
+    let script = "
+        b: BEGIN; TABLE child
+        a: CREATE TABLE late AS SELECT 1 AS n
+        a: BEGIN; ALTER TABLE late ADD more int DEFAULT 9";
+    sessions.run(script).await;
+    let update = sessions
+        .client("b")
+        .query_typed("UPDATE late SET n = 2 RETURNING *", &[]);
+    let commit = async {
+        let has_waiter = "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted";
+        eventually(sessions.client("c"), has_waiter, "t").await;
+        sessions.client("a").batch_execute("COMMIT").await.unwrap();
+    };
+    let (updated, ()) = tokio::join!(update, commit);
+    assert_eq!(updated.unwrap()[0].get::<_, i32>("more"), 9);
+    sessions.run("b: COMMIT; TABLE late => 2|9").await;
 }
 
 #[tokio::test]

@@ -194,9 +194,6 @@ impl Mutation {
                 "SQL clients, new indexes and constraints, no faults",
                 sql::constraining,
             ),
-            Self::Rule(Rule::LostColumn) => {
-                ("SQL clients, dropped columns, no faults", sql::dropping_columns)
-            }
             Self::Rule(Rule::EventColumns | Rule::OutdatedEvents) => {
                 ("SQL clients with a slot, no faults", sql::publishing)
             }
@@ -213,7 +210,10 @@ impl Mutation {
                 | Rule::MergedSequence
                 | Rule::MergedColumn,
             ) => ("SQL clients that revoke, no faults", sql::revoking),
-            Self::Rule(Rule::MergedNames) => ("SQL clients that swap names, no faults", sql::swapping_names),
+            Self::Rule(Rule::MergedNames | Rule::LostColumn) => (
+                "SQL clients that swap names and drop columns, no faults",
+                sql::swapping_names,
+            ),
             Self::Rule(Rule::RehearsalUndone) => ("SQL clients that transfer, no faults", sql::transferring),
             Self::Rule(Rule::GuardKey | Rule::UnawaitedReference) => {
                 ("SQL clients with foreign keys, lost locks", sql::losing_parents)

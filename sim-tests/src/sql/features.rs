@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `databases` | a database has only its own rows, and a dropped one is gone |
 //! | `renames`, beside `databases` | a definition keeps its objects when they swap names |
+//! | `stamps`, beside `databases` | no value commits into a dropped column |
 //! | `roles` | an acknowledged revoke holds |
 //! | `slots` | a consumer that restarts sees every committed change, in order |
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
@@ -13,10 +14,11 @@ mod renames;
 mod roles;
 mod session_locks;
 mod slots;
+mod stamps;
 
 use std::time::Duration;
 
-use futures::future::{FutureExt, TryFutureExt, try_join};
+use futures::future::{FutureExt, TryFutureExt, join, try_join};
 use meridian_sql::SqlResult;
 use tokio::time::sleep;
 
@@ -30,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// What a workload uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Further databases, and renames in the first one.
+    /// Further databases, and schema changes in the first one.
     Databases,
     /// Roles and their privileges.
     Roles,
@@ -69,7 +71,8 @@ impl Feature {
         process.notes.ready().await;
         let verdict = match self {
             Self::Databases => {
-                let both = try_join(databases::run(process), renames::run(process).map(Ok));
+                let changes = join(renames::run(process), stamps::run(process));
+                let both = try_join(databases::run(process), changes.map(Ok));
                 until(process, Phase::Finish, both.map_ok(drop)).await
             }
             Self::Roles => until(process, Phase::Finish, roles::run(process)).await,

@@ -1,15 +1,13 @@
 //! Rows that must fit a schema that changes. Each version of the table `form` accepts only rows
-//! with its own number. The column `stamp.mark` is dropped only while its table is empty.
+//! with its own number.
 //!
 //! ```text
 //! in every snapshot: ∀ form: form.version = the present version
-//! in every snapshot: ∀ stamp: it has its mark
 //! at the end, for each version: the rows that it had when it ended = those that clients inserted
 //! ```
 
 use std::collections::BTreeMap;
 
-use meridian_sql::error::state;
 use meridian_sql::{Datum, SqlResult};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -20,21 +18,10 @@ use super::session::{Session, integer};
 pub(super) const SETUP: &str = "
     CREATE TABLE form (id bigint PRIMARY KEY,
         version int NOT NULL DEFAULT 0 CONSTRAINT fits CHECK (version = 0));
-    CREATE TABLE stamp (id bigint PRIMARY KEY, mark int);
     CREATE TABLE ended (version int PRIMARY KEY, forms bigint NOT NULL);";
 
 /// Inserts rows, and remembers under which version.
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
-    if rng.random_bool(0.2) {
-        let text = format!(
-            "INSERT INTO stamp (id, mark) VALUES ({}, 1)",
-            rng.random::<u64>() >> 1
-        );
-        match session.write_slowly(&text).await {
-            Err(error) if error.code == state::UNDEFINED_COLUMN => session.leave().await,
-            result => return result,
-        }
-    }
     session.run("BEGIN").await?;
     let text = format!(
         "INSERT INTO form (id) VALUES ({}) RETURNING version",
@@ -46,28 +33,8 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes)
     result
 }
 
-/// Drops the column without querying it, so that only the writers' own check protects their values.
-async fn renew_marks(session: &mut Session) -> SqlResult<()> {
-    session
-        .run("DELETE FROM stamp WHERE to_jsonb(stamp) ->> 'mark' IS NOT NULL")
-        .await?;
-    let text = "ALTER TABLE stamp ADD CONSTRAINT unused CHECK (id < 0);
-        ALTER TABLE stamp DROP CONSTRAINT unused, DROP COLUMN IF EXISTS mark";
-    match session.run(text).await {
-        Err(error) if error.code != state::CHECK_VIOLATION => return Err(error),
-        _ => session.think().await,
-    }
-    session
-        .run("ALTER TABLE stamp ADD COLUMN IF NOT EXISTS mark int")
-        .await
-        .map(drop)
-}
-
 /// Ends the present version, and begins the next one.
 pub(super) async fn change(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
-    if rng.random_bool(0.3) {
-        return renew_marks(session).await;
-    }
     // The count is checked at the commit, so it covers all rows that were ever there.
     session.run("BEGIN ISOLATION LEVEL SERIALIZABLE").await?;
     let rows = session.run("SELECT count(*) FROM ended").await?;
@@ -98,11 +65,6 @@ pub(super) async fn change(session: &mut Session, rng: &mut StdRng) -> SqlResult
 }
 
 pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
-    let text = "SELECT count(*) FROM stamp WHERE to_jsonb(stamp) ->> 'mark' IS NULL";
-    let unmarked = integer(&session.run(text).await?, 0);
-    if unmarked > 0 {
-        return Ok(Some(format!("{unmarked} stamps have lost their marks")));
-    }
     let text = "SELECT count(*), min(version), max(version), (SELECT count(*) FROM ended) FROM form";
     let rows = session.run(text).await?;
     let [count, first, last, present] = [0, 1, 2, 3].map(|column| integer(&rows, column));

@@ -153,14 +153,6 @@ pub(super) fn constraining(plan: &mut Plan) {
     }
 }
 
-pub(super) fn dropping_columns(plan: &mut Plan) {
-    optimistic(plan, Work::Forms);
-    plan.is_quiet = false;
-    if let Some(sql) = &mut plan.sql {
-        sql.change_every = Some(Duration::from_millis(100));
-    }
-}
-
 pub(super) fn copying_names(plan: &mut Plan) {
     racing(plan, SqlClients::waiting(&[Work::Names]));
 }

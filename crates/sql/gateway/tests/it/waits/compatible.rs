@@ -267,6 +267,7 @@ async fn no_row_commits_after_a_policy_that_may_forbid_it() {
         b: ALTER TABLE x OWNER TO bob; CREATE POLICY p ON x USING (n > 0)";
     sessions.run(setup).await;
     let refused = "error 40001";
+    // The last query keeps the next round from counting as a retry, which would take locks.
     for (user, change, expected) in [
         ("ann", "ALTER TABLE x ENABLE ROW LEVEL SECURITY", refused),
         ("ann", "CREATE POLICY q ON x USING (n < 9)", ""),
@@ -285,7 +286,8 @@ async fn no_row_commits_after_a_policy_that_may_forbid_it() {
             "
             a: {BEGIN}; SET LOCAL ROLE {user}; INSERT INTO x VALUES (1); RESET ROLE
             b: {change}
-            a: COMMIT => {expected}"
+            a: COMMIT => {expected}
+            a: TABLE child"
         );
         sessions.run(&script).await;
     }

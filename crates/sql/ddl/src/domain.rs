@@ -7,6 +7,7 @@
 
 use meridian_sql_binder::DomainConstraints;
 use meridian_sql_ir::catalog::{Domain, DomainCheck, Object, Table, TypeDefinition, UserType};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{
     self, ColumnDefinition, ColumnProperty, Constraint, ConstraintKind, DomainAction, ObjectKind,
     QualifiedName,
@@ -206,7 +207,12 @@ impl Ddl<'_> {
             }
         }
         self.put_domain(found, domain);
-        let Some(which) = validated else { return Ok(()) };
+        // The writers on older nodes apply even a NOT VALID check to their earlier rows.
+        let stops_writers = matches!(action, DomainAction::AddConstraint(_))
+            && !Feature::OnlineChanges.is_enabled(&*self.run.txn);
+        if validated.is_none() && !stops_writers {
+            return Ok(());
+        }
         let mut tables: Vec<&Table> = self
             .catalog
             .columns_holding(oid)
@@ -214,7 +220,9 @@ impl Ddl<'_> {
             .collect();
         tables.dedup_by_key(|table| table.oid);
         for table in tables.into_iter().cloned().collect::<Vec<_>>() {
-            if !self.catalog.is_of_other_session(table.schema, self.context) {
+            if let Some(which) = validated
+                && !self.catalog.is_of_other_session(table.schema, self.context)
+            {
                 self.validate_domains(&table, which, &|_| true).await?;
             }
             self.put(Object::Table(table));

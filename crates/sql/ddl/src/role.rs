@@ -17,16 +17,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::catalog::owned::Owned;
+use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_parser::ast::RoleStatement;
-use meridian_sql_types::error::Refusal;
+use meridian_sql_types::error::state;
 use meridian_sql_types::roles::{READ_ALL_SETTINGS, Record, Roles, SIGNAL_BACKEND};
 use meridian_sql_types::types::datetime::calendar::UNIX_EPOCH_MICROS;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use self::edit::Edit;
+pub use self::uses::is_use;
 use super::Ddl;
 
 impl<'a> Ddl<'a> {
@@ -63,7 +65,9 @@ impl<'a> Ddl<'a> {
         if edit.roles.all().eq(before.all()) {
             return Ok(());
         }
-        self.refuse_removed_grantees(&before)?;
+        self.refuse_removed_grantees(&before).await?;
+        let author = self.context.user.clone();
+        self.run.transaction.role_authors.lock().insert(author);
         self.lock_roles(statement, &dropped);
         for newer in [READ_ALL_SETTINGS, SIGNAL_BACKEND] {
             if edit
@@ -97,22 +101,28 @@ impl<'a> Ddl<'a> {
     }
 
     /// The first change of roles makes `current` the transaction's own, so its commit would miss
-    /// that one of its new objects names a role that was removed before.
-    fn refuse_removed_grantees(&self, current: &Roles) -> SqlResult<()> {
+    /// that it has given an object or a privilege to a role that was removed before.
+    async fn refuse_removed_grantees(&self, current: &Roles) -> SqlResult<()> {
         let known = &self.context.roles;
-        let Some(committed) = self
-            .run
-            .committed
-            .as_ref()
-            .filter(|_| known.committed().is_none())
-        else {
+        let removed = current.removed_after(known.last_removal());
+        let Some(committed) = &self.run.committed else {
             return Ok(());
         };
-        for name in current.removed_after(known.last_removal()) {
+        if removed.is_empty() || known.committed().is_some() {
+            return Ok(());
+        }
+        let number = committed.database.number;
+        let mut others = Database::listed(&*self.run.txn, number).await?;
+        let consulted = &self.run.transaction.consulted;
+        others.retain(|other| other.number != number && consulted.lock().contains_key(&other.key()));
+        for name in removed {
             let mut naming = self.before.objects_naming(name);
-            if naming.any(|object| committed.object(object.oid()).is_none()) {
+            if naming.any(|new| committed.object(new.oid()).is_none_or(|old| !old.names(name)))
+                || self.before.database.names(name) && !committed.database.names(name)
+                || others.iter().any(|other| other.names(name))
+            {
                 let what = format!("role \"{name}\" was concurrently dropped");
-                return Err(Refusal::Outdated.with_message(what));
+                return Err(SqlError::new(state::UNDEFINED_OBJECT, what));
             }
         }
         Ok(())

@@ -90,6 +90,8 @@ pub struct TransactionScope {
     /// The keys of roles, databases and settings that schema changes have looked at, each with the
     /// snapshot of the last one. A single role has the key of its lock.
     pub consulted: Mutex<BTreeMap<Bytes, u64>>,
+    /// The users with whose rights it has changed roles.
+    pub role_authors: Mutex<BTreeSet<String>>,
     /// What it has assumed in place of the grants that it has not awaited.
     pub premises: Mutex<Premises>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
@@ -116,6 +118,7 @@ impl TransactionScope {
     pub fn new(held: Arc<HeldLocks>) -> Self {
         Self {
             consulted: Mutex::default(),
+            role_authors: Mutex::default(),
             pending_sequences: PendingSequences::default(),
             deferred: Mutex::default(),
             constraints: Mutex::default(),

@@ -121,6 +121,11 @@ impl Record for Users {
         Ok(bytes)
     }
 
+    fn are_equivalent(&self, one: Option<Bytes>, other: Option<Bytes>) -> SqlResult<bool> {
+        let [one, other] = [one, other].map(|stored| Catalogue::decode(stored).map_err(refusal));
+        Ok(one?.definitions() == other?.definitions())
+    }
+
     fn learn(&self, stored: Option<Bytes>) -> SqlResult<()> {
         let catalogue = Catalogue::decode(stored).map_err(refusal)?;
         if let Some(access) = &self.access {

@@ -270,6 +270,9 @@ pub trait Record: Send + Sync {
         removal: u64,
     ) -> SqlResult<Bytes>;
 
+    /// Whether two values have the same roles with the same permissions, which [`Roles`] lack.
+    fn are_equivalent(&self, one: Option<Bytes>, other: Option<Bytes>) -> SqlResult<bool>;
+
     /// Lets the directory use a committed value, if it is newer than its own.
     fn learn(&self, stored: Option<Bytes>) -> SqlResult<()>;
 

@@ -199,7 +199,8 @@ impl Ddl<'_> {
     }
 }
 
-/// The schema of a session's temporary tables outlives them, and keeps no role from being dropped.
-fn is_use(object: &Object, name: &str) -> bool {
+/// Whether an object keeps a role from being dropped. The schema of a session's temporary tables
+/// does not, because it outlives them.
+pub fn is_use(object: &Object, name: &str) -> bool {
     object.names(name) && !(object.as_schema().is_some() && object.name().starts_with("pg_temp_"))
 }

@@ -260,6 +260,7 @@ impl TransactionState {
     fn must_catch_up(&self) -> bool {
         !self.is_redoable()
             && (self.catalog.version != self.before.version
+                || self.may_merge_own_records()
                 || !self.begin.serializable && !self.scope.locks.uses().is_empty())
             && self.locking_snapshot().is_some()
             && self.begin.at.is_none()
@@ -302,6 +303,7 @@ impl Engine {
         let changes_schema = open.catalog.version != before.version;
         open.lock_out_builders(context).await?;
         if !changes_schema
+            && !open.may_merge_own_records()
             && open.scope.held.count() == 0
             && self.latest_catalog(&before).await?.0.version <= before.version
         {
@@ -312,7 +314,9 @@ impl Engine {
             open.lock_catalog(context).await?;
         }
         let needs_same_objects = changes_schema && !open.is_read_committed();
-        if !self.refresh(open).await? || needs_same_objects && !open.before.has_permanent_objects_of(&before)
+        if !self.refresh(open).await?
+            || needs_same_objects && !open.before.has_permanent_objects_of(&before)
+            || open.may_merge_own_records() && !Box::pin(self.merge_changed_records(open, context)).await?
         {
             let what = "could not serialize access due to concurrent update (OC001)";
             return Err(Refusal::Outdated

@@ -4,10 +4,11 @@
 //! changes therefore conflict. Where no replay resolves that, a redo merges the values that the
 //! transaction has written with the committed ones. Nothing here relies on locks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_ddl::applied_removals;
+use meridian_sql_ddl::{applied_removals, is_use};
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::subscriptions::Subscription;
@@ -30,12 +31,14 @@ struct Versions {
     theirs: Option<Bytes>,
 }
 
-/// Whether a key is that of such a record, or the version of another database's catalog.
+/// Whether a key is that of such a record or a subscription, or the version of another
+/// database's catalog.
 pub(super) fn is_shared_record(key: &Bytes, context: &Context) -> bool {
     let (_, inner) = keys::split_database(key);
     keys::database_name(key).is_some()
         || inner != *key && keys::orders_schema_changes(&inner)
         || key.starts_with(&keys::role_settings(ALL_ROLES))
+        || key.starts_with(&keys::subscriptions(None).0)
         || context
             .directory
             .0
@@ -51,7 +54,7 @@ pub(super) async fn count_uses(txn: &dyn Transaction, current: u32, role: &str) 
         count += usize::from(database.names(role));
         if database.number != current {
             let objects = catalog::read_objects(txn, current, database.number).await?;
-            count += objects.iter().filter(|object| object.names(role)).count();
+            count += objects.iter().filter(|object| is_use(object, role)).count();
         }
     }
     Ok(count)
@@ -70,11 +73,26 @@ impl TransactionState {
             && is_shared_record(key, context)
     }
 
-    /// Whether a statement has looked up a role that differs between these two.
+    /// Whether it has run a statement about roles or databases, at the level that merges them.
+    pub(super) fn may_merge_own_records(&self) -> bool {
+        self.is_read_committed() && !self.changes.is_empty() && !self.scope.consulted.lock().is_empty()
+    }
+
+    /// Whether these two differ in a role that a statement has looked up, or in a membership
+    /// between two such roles.
     fn has_consulted_outdated(&self, base: &Roles, hidden: &Roles) -> bool {
         let consulted = self.scope.consulted.lock();
-        let mut names = base.all().chain(hidden.all()).map(|role| role.name.as_str());
-        names.any(|name| base.get(name) != hidden.get(name) && consulted.contains_key(&keys::role_lock(name)))
+        let is_consulted = |name: &str| consulted.contains_key(&keys::role_lock(name));
+        let [base, hidden] = [base, hidden].map(|roles| {
+            let mut found = Vec::from_iter(roles.all().filter(|role| is_consulted(&role.name)).cloned());
+            for role in &mut found {
+                for group in roles.direct(&role.name).filter(|group| !is_consulted(group)) {
+                    role.leave(group);
+                }
+            }
+            found
+        });
+        base != hidden
     }
 
     /// Its commit checks the key only from the present snapshot on.
@@ -117,6 +135,25 @@ impl TransactionState {
 }
 
 impl Engine {
+    /// Before the only attempt of a commit with a token: [`Self::merge_records`], if the present
+    /// snapshot shows a conflict.
+    pub(super) async fn merge_changed_records(
+        &self,
+        open: &mut TransactionState,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        let committed = open.workspace.committed();
+        for key in open.workspace.checked_keys() {
+            if open.may_merge_record(&key, context)
+                && let Some(since) = open.workspace.usage(&key).await?.since
+                && self.value_at(&key, since).await? != value(&committed, &key).await?
+            {
+                return self.merge_records(open, &key, context).await;
+            }
+        }
+        Ok(true)
+    }
+
     /// In a redo: returns whether the refused key has been merged. If not, the commit must fail.
     pub(super) async fn merge_records(
         &self,
@@ -136,6 +173,13 @@ impl Engine {
             if is_shared_record(&key, context) && !open.workspace.usage(&key).await?.is_written {
                 open.pass_record(key);
             }
+        }
+        // `can_remove` has read them again, and REASSIGN OWNED means only those that it has seen.
+        let subscriptions = keys::subscriptions(None);
+        if open.workspace.checks_within(&subscriptions) {
+            let now = open.workspace.snapshot().unwrap_or_default();
+            open.workspace.remove_checks(&subscriptions);
+            open.workspace.check_span_since(subscriptions, now);
         }
         Ok(open.workspace.usage(refused).await?.since >= open.workspace.snapshot())
     }
@@ -204,23 +248,29 @@ impl Engine {
     ) -> SqlResult<bool> {
         let key = record.key();
         let Some(Versions {
-            base,
+            base: replaced,
             hidden,
             theirs: stored,
         }) = self.record_versions(open, &key).await?
         else {
             return Ok(true);
         };
-        let (base, ours) = (
-            record.decode(base)?,
-            record.decode(value(&*open.txn, &key).await?)?,
-        );
+        let written = value(&*open.txn, &key).await?;
+        let (base, ours) = (record.decode(replaced.clone())?, record.decode(written.clone())?);
         if open.has_consulted_outdated(&base, &record.decode(hidden)?) {
             return Ok(false);
         }
         let theirs = record.decode(stored.clone())?;
         base.check_still_valid(&theirs, context)?;
-        let Some(merged) = catalog::merge_roles(&base, &ours, &theirs, context.session_user()) else {
+        let authors = open.scope.role_authors.lock().clone();
+        let authors = Vec::from_iter(authors.iter().map(String::as_str));
+        // After SET ROLE or in a SECURITY DEFINER routine, they are not the users of the session.
+        for author in &authors {
+            let mut acting = context.clone();
+            acting.run_as(author);
+            base.check_still_valid(&theirs, &acting)?;
+        }
+        let Some(merged) = catalog::merge_roles(&base, &ours, &theirs, &authors) else {
             return Ok(false);
         };
         let removed = Vec::from_iter(
@@ -235,6 +285,15 @@ impl Engine {
             return Ok(false);
         }
         let time = ours.last_removal().max(applied.saturating_add(1));
+        // Roles tell neither whose permissions a renamed one has, nor whether a superuser is one
+        // only through a group. So they must at least reproduce what the statements have written.
+        let reproduced = encode_roles(record, replaced, &ours, &removed, time)?;
+        let Some((reproduced, _)) = reproduced else {
+            return Ok(false);
+        };
+        if !record.are_equivalent(Some(reproduced), written)? {
+            return Ok(false);
+        }
         let Some((stored, after)) = encode_roles(record, stored, &merged, &removed, time)? else {
             return Ok(false);
         };
@@ -251,14 +310,28 @@ impl Engine {
     async fn merge_settings(&self, open: &TransactionState, record: &dyn Record) -> SqlResult<bool> {
         let txn = &*open.txn;
         let roles = record.decode(value(txn, &record.key()).await?)?;
+        let committed = open.workspace.committed();
+        // RESET deletes a record that becomes empty.
+        let mut all = BTreeMap::new();
+        for theirs in RoleSettings::load_all(&committed).await? {
+            all.insert(theirs.role, None);
+        }
         for ours in RoleSettings::load_all(txn).await? {
-            let key = keys::role_settings(&ours.role);
+            all.insert(ours.role.clone(), Some(ours));
+        }
+        for (role, ours) in all {
+            let key = keys::role_settings(&role);
             let Some(Versions { base, hidden, theirs }) = self.record_versions(open, &key).await? else {
                 continue;
             };
             if hidden != base {
                 return Ok(false);
             }
+            let ours = match ours {
+                Some(ours) => ours,
+                None if theirs == base => continue,
+                None => RoleSettings::for_update(txn, &role, &roles).await?,
+            };
             let base: Option<RoleSettings> = base.map(|stored| decode(&stored)).transpose()?;
             let theirs: Option<RoleSettings> = theirs.map(|stored| decode(&stored)).transpose()?;
             // The settings of an earlier role of this name must not pass to the present one.
@@ -274,7 +347,7 @@ impl Engine {
 }
 
 /// The record `stored` with the `merged` roles, and those in it. `None`: they would differ, as if
-/// both sides have demoted an administrator, or a renamed role had permissions on keys.
+/// both sides have demoted an administrator, or the record would lack a removal.
 fn encode_roles(
     record: &dyn Record,
     mut stored: Option<Bytes>,
@@ -282,9 +355,10 @@ fn encode_roles(
     removed: &[String],
     time: u64,
 ) -> SqlResult<Option<(Bytes, Roles)>> {
+    let before = record.decode(stored.clone())?;
     if !removed.is_empty() {
         // A step of its own records the removal of a name that is used again.
-        let mut rest = record.decode(stored.clone())?;
+        let mut rest = before.clone();
         removed.iter().for_each(|name| rest.remove(name));
         stored = Some(record.encode(stored, &rest, None, time)?);
     }
@@ -297,5 +371,8 @@ fn encode_roles(
                 .map(|role| (role.name.clone(), role.is_superuser, role.has_permissions)),
         )
     });
-    Ok((wanted == found).then_some((stored, after)))
+    let has_removals = removed
+        .iter()
+        .all(|name| before.get(name).is_none() || after.was_removed(name, before.last_removal()));
+    Ok((wanted == found && has_removals).then_some((stored, after)))
 }

@@ -276,3 +276,40 @@ async fn a_bulk_load_or_a_large_transaction_stores_its_roles_too() {
         expect(&[(&admin, &format!("ALTER USER {user} CREATEDB"), "")]).await;
     }
 }
+
+#[tokio::test]
+async fn a_merge_of_roles_neither_adds_nor_loses_permissions() {
+    let cluster = Secured::open(&["ann", "keys"]).await;
+    cluster.change(AccessChange::AddRole("operators".to_owned()));
+    cluster.change(AccessChange::Grant(Grant {
+        to: Some(grant::To::Role("operators".to_owned())),
+        what: Some(grant::What::Permission(Permission {
+            action: Action::Admin.into(),
+            ..Permission::default()
+        })),
+    }));
+    cluster.change(read_all(grant::To::User("keys".to_owned())));
+    cluster.store_users().await;
+    let (one, other) = (
+        cluster.connect(0, "admin").await,
+        cluster.connect(0, "admin").await,
+    );
+    expect(&[(
+        &one,
+        "SET meridian.read_committed = on; ALTER ROLE keys SUPERUSER",
+        "",
+    )])
+    .await;
+    for (change, unrelated) in [
+        ("GRANT operators TO ann", "CREATE ROLE a"),
+        ("ALTER ROLE keys RENAME TO renamed", "CREATE ROLE b"),
+    ] {
+        expect(&[
+            (&one, "BEGIN; SAVEPOINT s; ROLLBACK TO s", ""),
+            (&one, change, ""),
+            (&other, unrelated, ""),
+            (&one, "COMMIT", "40001"),
+        ])
+        .await;
+    }
+}

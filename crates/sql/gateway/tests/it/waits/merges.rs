@@ -39,6 +39,11 @@ async fn an_object_passes_the_changes_of_dependencies_that_do_not_concern_it() {
             "NOT EXISTS (SELECT FROM g())",
         ],
         [
+            "CREATE TABLE copies (v child)",
+            "ALTER TABLE child DROP CONSTRAINT child_pkey",
+            "NOT EXISTS (TABLE copies)",
+        ],
+        [
             "CREATE VIEW v AS SELECT f()",
             "CREATE OR REPLACE FUNCTION f(n int DEFAULT 2) RETURNS int RETURN n",
             "(TABLE v) = 2",
@@ -204,4 +209,91 @@ async fn a_revoke_that_has_missed_a_membership_is_not_merged() {
         a: REVOKE g FROM r; COMMIT => error 40001"
     );
     Sessions::by_default().await.run(&script).await;
+}
+
+/// For scripts whose roles must not stay on a PostgreSQL server. Only `a` takes locks.
+async fn beside_optimistic(script: &str) {
+    let mut sessions = Sessions::by_default().await;
+    sessions
+        .run("a: SET meridian.read_committed = on; CREATE ROLE r; CREATE ROLE g")
+        .await;
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn roles_pass_other_memberships_and_settings() {
+    beside_optimistic(&format!(
+        "
+        a: ALTER ROLE r SET work_mem = 999
+        a: {BEGIN}; CREATE ROLE other; ALTER ROLE r RESET ALL
+        b: GRANT g TO r; ALTER ROLE r IN DATABASE meridian SET work_mem = 888
+        a: GRANT other TO r; COMMIT
+        a: SELECT pg_has_role('r', 'g', 'MEMBER') AND pg_has_role('r', 'other', 'MEMBER') => t
+        a: SELECT setconfig[1] FROM pg_db_role_setting => work_mem=888"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_commit_with_a_token_merges_roles() {
+    let mut sessions = Sessions::by_default().await;
+    sessions
+        .run("a: SET meridian.read_committed = on\na: BEGIN; CREATE ROLE r")
+        .await;
+    sessions
+        .client("a")
+        .batch_execute("SHOW meridian.commit_token")
+        .await
+        .unwrap();
+    let script = "
+        b: CREATE ROLE g
+        a: COMMIT
+        a: SELECT to_regrole('r') <> to_regrole('g') => t";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_grant_is_not_merged_after_its_author_has_lost_the_right() {
+    beside_optimistic(&format!(
+        "
+        a: CREATE ROLE boss; GRANT g TO boss WITH ADMIN OPTION
+        a: {BEGIN}; SET ROLE boss; GRANT g TO r; RESET ROLE
+        b: REVOKE g FROM boss
+        a: COMMIT => error 40001"
+    ))
+    .await;
+}
+
+#[tokio::test]
+async fn a_change_of_roles_passes_no_grant_to_the_next_holder_of_a_name() {
+    let grants = [
+        "CREATE TABLE x (); GRANT ALL ON x",
+        "GRANT ALL ON t",
+        "GRANT CREATE ON DATABASE meridian",
+    ];
+    let cases = grants.map(|grant| {
+        format!(
+            "
+            a: BEGIN; {grant} TO r
+            b: DROP ROLE r; CREATE ROLE r
+            a: CREATE ROLE other => error 42704
+            a: ROLLBACK"
+        )
+    });
+    beside_optimistic(&cases.concat()).await;
+}
+
+#[tokio::test]
+async fn a_migration_with_one_snapshot_repeats_its_first_queries() {
+    let cases = ["REPEATABLE READ", "SERIALIZABLE"].map(|level| {
+        format!(
+            "
+            a: UPDATE t SET n = 0
+            a: BEGIN ISOLATION LEVEL {level}; SELECT max(n) FROM t => 0
+            a: CREATE TABLE x (); UPDATE t SET n = n + 1
+            b: UPDATE t SET n = n + 1
+            a: COMMIT => error 40001"
+        )
+    });
+    beside_optimistic(&cases.concat()).await;
 }

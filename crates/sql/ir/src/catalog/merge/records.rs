@@ -46,11 +46,11 @@ impl RoleSettings {
     }
 }
 
-/// `theirs` with the changes that `author` has made from `base` to `ours`, if they commute.
+/// `theirs` with the changes that `authors` have made from `base` to `ours`, if they commute.
 ///
 /// Invariant: a membership that either side has ended is not in the result, and nothing of one side
 /// applies to a later role of the same name.
-pub fn merge_roles(base: &Roles, ours: &Roles, theirs: &Roles, author: &str) -> Option<Roles> {
+pub fn merge_roles(base: &Roles, ours: &Roles, theirs: &Roles, authors: &[&str]) -> Option<Roles> {
     if !spares_removed(base, ours, theirs) || !spares_removed(base, theirs, ours) {
         return None;
     }
@@ -65,10 +65,13 @@ pub fn merge_roles(base: &Roles, ours: &Roles, theirs: &Roles, author: &str) -> 
             _ => return None,
         }
     }
+    let is_by_superusers = authors
+        .iter()
+        .all(|author| ours.is_superuser(author) && theirs.is_superuser(author));
     let is_valid = own.iter().all(|name| {
         let mut groups = merged.direct(name);
         groups.all(|group| merged.exists(group) && !merged.is_member(group, name))
-            && (theirs.is_superuser(author) || privileged(&merged, name).is_subset(&privileged(ours, name)))
+            && (is_by_superusers || privileged(&merged, name).is_subset(&privileged(ours, name)))
     });
     is_valid.then_some(merged)
 }
@@ -155,11 +158,11 @@ mod tests {
     fn a_new_membership_makes_no_cycle_and_reaches_no_unforeseen_role() {
         let (base, ours) = (roles(&[]), roles(&[("a", "b")]));
         let promoted = roles(&[("b", "root")]);
-        assert!(merge_roles(&base, &ours, &promoted, "root").is_some());
-        assert!(merge_roles(&base, &ours, &promoted, "a").is_none());
-        assert!(merge_roles(&base, &ours, &roles(&[("b", "a")]), "root").is_none());
+        assert!(merge_roles(&base, &ours, &promoted, &["root"]).is_some());
+        assert!(merge_roles(&base, &ours, &promoted, &["root", "a"]).is_none());
+        assert!(merge_roles(&base, &ours, &roles(&[("b", "a")]), &["root"]).is_none());
         let replaced = roles(&[]).with_removals([("b".to_owned(), 1)]);
-        assert!(merge_roles(&base, &ours, &replaced, "root").is_none());
-        assert!(merge_roles(&base, &replaced, &ours, "root").is_none());
+        assert!(merge_roles(&base, &ours, &replaced, &["root"]).is_none());
+        assert!(merge_roles(&base, &replaced, &ours, &["root"]).is_none());
     }
 }

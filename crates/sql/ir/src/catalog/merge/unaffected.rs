@@ -24,6 +24,13 @@ pub(super) fn is_unaffected(
     if has_only_signature(dependent) && old.as_routine().is_none() {
         return true;
     }
+    if old.as_table().is_some()
+        && needs_only_columns(dependent, needed)
+        && (old.name(), old.schema()) == (new.name(), new.schema())
+        && old.columns().map(shape).eq(new.columns().map(shape))
+    {
+        return true;
+    }
     // The author of `altered` knew the uses in the base, and has refused, adapted or dropped them.
     let Some(known) = side.base.object(dependent.oid()) else {
         return false;
@@ -50,6 +57,16 @@ fn may_use_lost_extension(dependent: &Object, catalog: &Catalog, old: &Schema, n
         .filter(|extension| !new.extensions.contains(extension));
     lost.flat_map(|extension| catalog.possible_users_of_extension(extension.oid))
         .any(|user| user.oid() == dependent.oid())
+}
+
+/// Whether an object has no query or foreign key that could rely on the indexes of a table.
+fn needs_only_columns(object: &Object, needed: Oid) -> bool {
+    object.as_type().is_some()
+        || object.as_table().is_some_and(|table| {
+            table.materialized.is_none()
+                && table.row_security.policies.is_empty()
+                && table.foreign_keys.iter().all(|key| key.to != needed)
+        })
 }
 
 /// Whether it is a routine that holds types only by their OIDs, and binds its body when it runs.

@@ -103,7 +103,7 @@ impl Locker {
     }
 
     /// Sets how long later requests wait before they search for a deadlock across ranges: by
-    /// default a second. A cycle within one range is found at once.
+    /// default and at most a second. A cycle within one range is found at once.
     pub fn set_deadlock_timeout(&self, timeout: Duration) {
         *self.holder().deadlock_timeout.lock() = Some(timeout);
     }

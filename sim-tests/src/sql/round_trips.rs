@@ -6,6 +6,7 @@
 //! once, and those that nobody awaits do not count.
 
 mod cases;
+mod deadlock;
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -86,6 +87,7 @@ pub async fn run(shared: &Shared) -> Outcome<Vec<String>> {
     if !is_scattered(shared) {
         missed.push("the rows of the table scattered are not in all ranges".to_owned());
     }
+    missed.extend(deadlock::judge(shared, &port).await?);
     Ok(missed)
 }
 

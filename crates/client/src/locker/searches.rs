@@ -11,8 +11,10 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Searches(Duration);
 
 impl Searches {
+    /// No timeout delays the search: only a waiter itself can let those behind it pass, or give up
+    /// as the last of a cycle.
     pub(super) fn new(timeout: Option<Duration>) -> Self {
-        Self(timeout.unwrap_or(SEARCH_EVERY))
+        Self(timeout.unwrap_or(SEARCH_EVERY).min(SEARCH_EVERY))
     }
 
     /// Whether a message that is sent now searches.
@@ -46,9 +48,9 @@ mod tests {
     }
 
     #[test]
-    fn searches_begin_at_the_timeout() {
+    fn searches_begin_at_the_timeout_or_after_a_second() {
         assert_eq!(first_searches(None), [1_000, 2_000, 3_000]);
         assert_eq!(first_searches(Some(10)), [10, 110, 220]);
-        assert_eq!(first_searches(Some(2_500)), [2_500, 3_500, 4_500]);
+        assert_eq!(first_searches(Some(2_500)), first_searches(None));
     }
 }

@@ -191,6 +191,17 @@ fn a_cycle_that_depends_on_the_order_of_a_queue_is_no_deadlock() {
 }
 
 #[test]
+fn a_wait_goes_ahead_of_all_that_wait_for_its_session() {
+    let mut range = Range::new();
+    assert!(range.gets(1, Patiently, "a", AccessExclusive) && range.gets(2, Patiently, "b", AccessShare));
+    assert!(!range.gets(2, Patiently, "a", AccessShare));
+    assert!(!range.gets(3, Patiently, "b", AccessExclusive));
+    assert!(!range.gets(4, Patiently, "b", AccessExclusive));
+    range.ask(1, Patiently, "b", AccessShare);
+    assert_eq!(range.holders("b"), [1, 2]);
+}
+
+#[test]
 fn of_two_waits_that_could_go_ahead_the_newest_stays() {
     let mut range = Range::new();
     assert!(range.gets(1, Patiently, "a", AccessShare) && range.gets(2, Patiently, "b", AccessShare));

@@ -1,8 +1,7 @@
 //! Deadlock detection: decides from listings of all waits whether a session is the victim.
 //!
 //! Each waiter decides only for itself, and gives up if it is the last member of a cycle that began
-//! to wait. The others come to the same order from their own listings, and go on waiting. If that
-//! member has a long deadlock timeout, they stand in for it, one after the other.
+//! to wait. The others come to the same order from their own listings, and go on waiting.
 //!
 //! A cycle is no deadlock if it needs a *soft edge*: a wait for a session that is only ahead in the
 //! queue. That session goes to the end of the queue instead.
@@ -18,8 +17,6 @@ const TIE_MS: u64 = 50;
 /// Two listings can disagree on whether waits are tied, so that no member sees itself as the last.
 /// Among waits that have lasted this long, only the sessions count, on which all agree.
 const OVERDUE_MS: u64 = 4_000;
-/// How long each member of an overdue cycle has to give up, before the next one does.
-const TURN_MS: u64 = 3_000;
 
 /// A node of the waits-for graph.
 struct Waiter {
@@ -81,9 +78,7 @@ pub(super) fn remedy(session: u64, waits: &[LockEntry], all: &[LockEntry]) -> Op
     };
     let hard = with_edges(waits, |wait, other| !is_soft(wait, other));
     if is_in_cycle(session, &hard) {
-        return cycle_ended_by(session, &hard)
-            .or_else(|| cycle_left_to(session, &hard))
-            .map(Remedy::GiveUp);
+        return cycle_ended_by(session, &hard).map(Remedy::GiveUp);
     }
     let behind = with_edges(waits, |wait, other| other != session || is_soft(wait, other));
     is_in_cycle(session, &behind).then_some(Remedy::Requeue)
@@ -122,19 +117,6 @@ pub(super) fn is_in_cycle(session: u64, waits: &[LockEntry]) -> bool {
 /// A shortest cycle in which `session` began to wait last, beginning with `session`.
 fn cycle_ended_by(session: u64, waits: &[LockEntry]) -> Option<Vec<u64>> {
     shortest_cycle(session, waits, Waiter::began_before)
-}
-
-/// A shortest cycle of `session`, if all its members with higher sessions have missed their turns.
-fn cycle_left_to(session: u64, waits: &[LockEntry]) -> Option<Vec<u64>> {
-    let (cycle, waiters) = (shortest_cycle(session, waits, |_, _| true)?, graph(waits));
-    let turns_ms: u64 = cycle
-        .iter()
-        .filter(|other| **other > session)
-        .map(|_| TURN_MS)
-        .sum();
-    let members = cycle.iter().filter_map(|member| waiters.get(member));
-    let age_ms = members.map(|waiter| waiter.waited_ms).min()?;
-    (age_ms >= OVERDUE_MS + turns_ms).then_some(cycle)
 }
 
 /// `may_join`: whether a waiter can be a member, given the one of `session`.
@@ -257,13 +239,6 @@ mod tests {
         let ring = |ms| [wait(1, ms, &[2]), wait(2, ms + 40, &[3]), wait(3, ms + 80, &[1])];
         assert!(given_up(&ring(1_000)).is_empty());
         assert_eq!(given_up(&ring(OVERDUE_MS)), [[3, 1, 2]]);
-    }
-
-    #[test]
-    fn another_member_stands_in_for_one_that_does_not_search() {
-        let after = |ms| remedy(1, &[wait(1, 60_000, &[2]), wait(2, ms, &[1])], &[]);
-        assert_eq!(after(OVERDUE_MS), None);
-        assert_eq!(after(OVERDUE_MS + TURN_MS), Some(Remedy::GiveUp(vec![1, 2])));
     }
 
     #[test]

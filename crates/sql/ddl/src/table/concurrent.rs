@@ -21,7 +21,8 @@ impl Ddl<'_> {
             return Ok(false);
         };
         // The row events of open writers would not suit a table without its replica identity.
-        self.is_concurrent = self.may_be_concurrent(table) && !index.is_replica_identity;
+        let has_events = index.is_replica_identity && !self.catalog.publications_of(table).is_empty();
+        self.is_concurrent = self.may_be_concurrent(table) && !has_events;
         if !self.is_concurrent || index.is_building {
             return Ok(false);
         }
@@ -30,6 +31,7 @@ impl Ddl<'_> {
         let mut table = table.clone();
         if let Some(index) = table.indexes.iter_mut().find(|index| index.oid == oid) {
             index.retire();
+            index.is_replica_identity = false;
         }
         job.store(&*self.run.txn).await?;
         self.building.push(oid);

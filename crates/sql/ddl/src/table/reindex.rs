@@ -124,9 +124,19 @@ impl Ddl<'_> {
         let is_wanted = |index: &&Index| {
             only.is_none_or(|only| index.oid == only) && !index.is_building && !is_replaced(index.id)
         };
-        let wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
+        let mut wanted: Vec<_> = old.indexes.iter().skip(1).filter(is_wanted).collect();
         let primary = old.primary().filter(is_wanted);
         let moves_rows = primary.map_or(Ok(false), |primary| self.is_outdated(&old, primary))?;
+        if self.is_concurrent && !moves_rows {
+            for index in wanted.extract_if(.., |index| index.is_exclusion()) {
+                let what = format!(
+                    "cannot reindex exclusion constraint index \"{}.{}\" concurrently, skipping",
+                    self.catalog.schema_name(old.schema),
+                    index.name
+                );
+                self.warn(SqlError::no_feature(what));
+            }
+        }
         if wanted.is_empty() && !moves_rows {
             return Ok(());
         }

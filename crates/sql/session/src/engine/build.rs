@@ -45,15 +45,16 @@ mod step;
 use std::sync::OnceLock;
 
 use futures::future::BoxFuture;
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
 use meridian_sql_ir::liveness::is_vacant;
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::Begin;
-use meridian_sql_types::error::state;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlResult};
 
 use self::locks::Waiter;
-use self::step::{Obstacle, Step, Work};
+use self::step::{Ending, Obstacle, Step, Work};
 use super::Engine;
 use super::locks::rows_of;
 
@@ -114,6 +115,7 @@ impl Engine {
     /// `waiter`: the session of its statement, if it has one.
     async fn build(&self, index: Oid, waiter: Option<&Waiter<'_>>) -> SqlResult<()> {
         let background = waiter.is_none().then_some(&self.jobs.indexes);
+        let concurrent = waiter.filter(|waiter| waiter.is_concurrent);
         let runner = OnceLock::new();
         let mut work = Work {
             index,
@@ -123,10 +125,20 @@ impl Engine {
             is_scanned: false,
             obstacle: None,
             awaited: None,
+            timeout_ms: concurrent.map(|waiter| Waiting::of(waiter.context).timeout_ms),
         };
         let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
-            match self.build_step(begin, work).await {
+            let step = self.build_step(begin, work).await;
+            if let (Some(waiter), Err(error)) = (concurrent, &step)
+                && let Some(Refusal::Locked(key)) = error.refusal()
+            {
+                if let Some(runner) = runner.get() {
+                    runner.note_waiting();
+                }
+                Box::pin(waiter.await_obstacle(key.clone())).await?;
+            }
+            match step {
                 Ok(Step::Ended(result)) => return result,
                 Ok(Step::Advanced { job, is_scanned }) => {
                     (work.pace, failures) = (work.pace.advanced(), 0);
@@ -160,9 +172,10 @@ impl Engine {
                     work.obstacle = Obstacle::of(&error);
                     begin = Begin::after(&error);
                 }
+                Err(error) if error.code == state::LOCK_NOT_AVAILABLE => return Err(error),
                 // A single row exceeds a limit if a value is too long for an index.
                 Err(error) if matches!(error.code, state::DISK_FULL | state::PROGRAM_LIMIT_EXCEEDED) => {
-                    self.end_building(index, Some(&error)).await?
+                    self.end_building(index, Ending::Failed(&error)).await?
                 }
                 Err(error) => {
                     failures += 1;

@@ -90,7 +90,10 @@ impl EngineSession {
         }
         match done.building.is_empty() {
             true => Ok(Execution::Done(done.tag)),
-            false => self.build(prepared, done.building, done.tag).await,
+            false => {
+                self.build(prepared, done.building, done.tag, done.is_concurrent)
+                    .await
+            }
         }
     }
 
@@ -324,7 +327,7 @@ impl TransactionState {
 }
 
 /// Whether a statement creates, drops or rebuilds indexes with CONCURRENTLY.
-pub(super) fn is_concurrent(statement: &Statement) -> bool {
+fn is_concurrent(statement: &Statement) -> bool {
     let Some(ast::Statement::Ddl(ddl)) = syntax::tree(statement) else {
         return false;
     };

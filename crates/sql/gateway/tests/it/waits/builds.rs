@@ -227,6 +227,55 @@ async fn a_concurrent_build_obeys_timeouts_and_cancellation_and_shows_in_deadloc
 }
 
 #[tokio::test]
+async fn a_later_step_waits_in_the_name_of_its_statement() {
+    let mut sessions = Sessions::read_committed().await;
+    sessions.run("b: SELECT pg_advisory_lock(1)").await;
+    let command = "CREATE INDEX CONCURRENTLY i ON t (n)";
+    after_first_step(&mut sessions, command, "UPDATE t SET n = 0").await;
+    let script = "
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; ALTER TABLE t ALTER n SET STATISTICS 5
+        a: SELECT pg_advisory_xact_lock(1) => waits
+        c: COMMIT
+        b resumes => error 40P01
+        b: SELECT pg_advisory_unlock(1) => t
+        a resumes
+        a: COMMIT";
+    sessions.run(script).await;
+}
+
+#[tokio::test]
+async fn a_retired_key_suits_older_and_newer_upserts() {
+    let mut sessions = Sessions::read_committed().await;
+    let script = "
+        a: CREATE UNIQUE INDEX i ON t (n); ALTER TABLE t ALTER n SET NOT NULL
+        a: ALTER TABLE t REPLICA IDENTITY USING INDEX i";
+    sessions.run(script).await;
+    let upsert = "INSERT INTO t VALUES (5, 50) ON CONFLICT (n) DO NOTHING";
+    after_first_step(&mut sessions, "DROP INDEX CONCURRENTLY i", upsert).await;
+    let script = format!(
+        "
+        a: {upsert} => error 42P10
+        a: INSERT INTO t VALUES (6, 10) ON CONFLICT DO NOTHING
+        a: {WRITER}; INSERT INTO t VALUES (7, 70)
+        c: COMMIT
+        b resumes
+        a: INSERT INTO t VALUES (8, 70); COMMIT
+        c: SELECT id FROM t WHERE id > 4 ORDER BY id => 5 7 8"
+    );
+    sessions.run(&script).await;
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn a_concurrent_rebuild_skips_exclusion_constraints() {
+    let script = "
+        a: CREATE TABLE e (n int, EXCLUDE (n WITH =))
+        a: REINDEX TABLE CONCURRENTLY e
+        a: SELECT count(*) FROM sys.jobs => 0";
+    Sessions::read_committed().await.run(script).await;
+}
+
+#[tokio::test]
 async fn a_cancelled_build_does_not_wait_for_writers() {
     let mut sessions = waiting_builder().await;
     sessions.cancel("a").await;

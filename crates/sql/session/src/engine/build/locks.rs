@@ -1,10 +1,12 @@
 //! What a builder locks, and whom it waits for.
 
-use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock};
+use bytes::Bytes;
+use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::{Index, Job, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::backends::WaitEvent;
+use meridian_sql_types::error::Refusal;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -45,7 +47,35 @@ impl Stage {
 pub(super) struct Waiter<'a> {
     pub(super) held: HeldLocks,
     pub(super) context: &'a Context,
+    /// It has CONCURRENTLY, and began with cluster version 13.
     pub(super) is_concurrent: bool,
+}
+
+impl Waiter<'_> {
+    /// Waits for the holders of a key that has held up a step. The step has a session of its own,
+    /// so its wait would show neither in `pg_blocking_pids` nor in a deadlock.
+    pub(super) async fn await_obstacle(&self, key: Bytes) -> SqlResult<()> {
+        let is_table = keys::storage(&key).is_some_and(|storage| key == keys::table_version(storage));
+        let mode = match is_table {
+            true => LockMode::Share,
+            false => LockMode::ForNoKeyUpdate,
+        };
+        self.await_holders(lock_on(key, mode), Waiting::of(self.context))
+            .await
+    }
+
+    async fn await_holders(&self, lock: Lock, waiting: Waiting) -> SqlResult<()> {
+        let locks = vec![lock];
+        let _shown = self.context.backend.show_wait(wait_event(&locks));
+        match self.held.wait_for_holders(locks, waiting).await {
+            Err(error) if has_ended_wait(&error) => Err(error),
+            // The build is right without the wait, and outlasts a longer fault than a request does.
+            waited => {
+                logged(waited, "wait for the older users of a table");
+                Ok(())
+            }
+        }
+    }
 }
 
 impl Engine {
@@ -68,19 +98,7 @@ impl Engine {
             // PostgreSQL would hold SHARE by now: beside other such holders, and beyond a timeout.
             false => (LockMode::Share, UNTIMED),
         };
-        let _shown = waiter.context.backend.show_wait(WaitEvent::Relation);
-        match waiter
-            .held
-            .wait_for_holders(vec![table_lock(storage, mode)], waiting)
-            .await
-        {
-            Err(error) if has_ended_wait(&error) => Err(error),
-            // The build is right without the wait, and outlasts a longer fault than a request does.
-            waited => {
-                logged(waited, "wait for the older users of a table");
-                Ok(())
-            }
-        }
+        waiter.await_holders(table_lock(storage, mode), waiting).await
     }
 }
 
@@ -112,11 +130,17 @@ pub(super) fn excludes_writers(open: &TransactionState, index: Oid) -> bool {
         || open
             .catalog
             .index(index)
-            .is_some_and(|(_, found)| !found.is_announced && !found.exclusion.is_empty())
+            .is_some_and(|(_, found)| !found.exclusion.is_empty())
 }
 
 /// Locks the table of an index for a change of its descriptor. `spares_writers`: the version stays.
-pub(super) async fn lock_table(open: &TransactionState, index: Oid, spares_writers: bool) -> SqlResult<()> {
+/// `queueing`: how it waits for other schema changes; `None`: it fails with [`Refusal::Locked`].
+pub(super) async fn lock_table(
+    open: &TransactionState,
+    index: Oid,
+    spares_writers: bool,
+    queueing: Option<Waiting>,
+) -> SqlResult<()> {
     let Some((table, _)) = open.catalog.index(index) else {
         return Ok(());
     };
@@ -138,11 +162,11 @@ pub(super) async fn lock_table(open: &TransactionState, index: Oid, spares_write
         descriptor,
     ];
     let held = &open.scope.held;
-    if !try_all(open, &online).await?
-        && !try_all(open, &beside_share).await?
-        && let Some(grant) = held.take(online.to_vec(), Vec::new(), UNTIMED).await?
-    {
-        held.note_outdated(grant.newest.0);
+    if !try_all(open, &online).await? && !try_all(open, &beside_share).await? {
+        let waiting = queueing.ok_or_else(|| Refusal::Locked(keys::table_version(table.storage)).error())?;
+        if let Some(grant) = held.take(online.to_vec(), Vec::new(), waiting).await? {
+            held.note_outdated(grant.newest.0);
+        }
     }
     if !spares_writers {
         open.lock_out_tokens([table.storage].into()).await?;
@@ -185,7 +209,7 @@ pub(super) async fn try_share(open: &TransactionState, storage: u32) -> SqlResul
 }
 
 /// Keeps writers from the row at which a job goes on. Returns whether it has locked one.
-pub(super) async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlResult<bool> {
+pub(super) async fn lock_next_row(open: &TransactionState, index: Oid, timeout_ms: u64) -> SqlResult<bool> {
     let found = open
         .catalog
         .index(index)
@@ -199,7 +223,7 @@ pub(super) async fn lock_next_row(open: &TransactionState, index: Oid) -> SqlRes
     let waiting = Waiting {
         wait: LockWait::Briefly,
         tenure: Tenure::Yielding,
-        timeout_ms: 0,
+        timeout_ms,
     };
     let held = &open.scope.held;
     let grant = held

@@ -15,9 +15,9 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::super::client::EngineSession;
 use super::locks::Waiter;
+use super::step::Ending;
 use crate::engine::conflict_queue::has_ended_wait;
 use crate::engine::replay::NoReplay;
-use crate::engine::schema_change::is_concurrent;
 use crate::session::{Execution, Prepared, Statement};
 
 impl EngineSession {
@@ -46,6 +46,7 @@ impl EngineSession {
         prepared: &Arc<Prepared>,
         indexes: Vec<Oid>,
         tag: String,
+        is_concurrent: bool,
     ) -> SqlResult<Execution> {
         // Its indexes would get other numbers.
         self.forbid_replay(NoReplay::Used("an online index build"));
@@ -72,11 +73,11 @@ impl EngineSession {
         let mut result = Ok(());
         for index in indexes {
             if result.is_ok() {
-                result = self.run_job(index, is_concurrent(&prepared.statement)).await;
+                result = self.run_job(index, is_concurrent).await;
             }
         }
         if result.as_ref().is_err_and(has_ended_wait) {
-            Box::pin(self.cancel_building()).await;
+            Box::pin(self.end_builds(Ending::Blocked)).await;
         }
         self.building.clear();
         result.map(|()| Execution::Done(tag))
@@ -118,9 +119,13 @@ impl EngineSession {
 
     /// Removes the indexes of a statement that was cancelled.
     pub(in crate::engine) async fn cancel_building(&mut self) {
+        self.end_builds(Ending::Cancelled).await;
+    }
+
+    async fn end_builds(&mut self, ending: Ending<'_>) {
         for index in std::mem::take(&mut self.building) {
             // After an error, the index will be completed.
-            let ended = self.engine.end_building(index, None).await;
+            let ended = self.engine.end_building(index, ending).await;
             meridian_sql_transaction::logged(ended, "remove the index of a cancelled statement");
         }
     }

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Runner, is_vacant};
@@ -13,6 +14,7 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::super::Engine;
+use super::super::locks::UNTIMED;
 use super::super::transaction::TransactionState;
 use super::Pace;
 use super::entries::{absent, next_rows, put_all};
@@ -63,6 +65,30 @@ pub(super) struct Work<'a> {
     pub(super) obstacle: Option<Obstacle>,
     /// The last stage in which it has waited for older transactions.
     pub(super) awaited: Option<Stage>,
+    /// The `lock_timeout` of a statement with CONCURRENTLY.
+    pub(super) timeout_ms: Option<u64>,
+}
+
+impl Work<'_> {
+    /// How it waits for the table. With CONCURRENTLY, its statement waits first.
+    fn queueing(self) -> Option<Waiting> {
+        match self.timeout_ms {
+            Some(timeout_ms) => self.obstacle.map(|_| Waiting {
+                timeout_ms,
+                ..UNTIMED
+            }),
+            None => Some(UNTIMED),
+        }
+    }
+}
+
+/// Why an index is not completed.
+#[derive(Clone, Copy)]
+pub(super) enum Ending<'a> {
+    Failed(&'a SqlError),
+    Cancelled,
+    /// A timeout or a deadlock has ended a wait of its statement.
+    Blocked,
 }
 
 /// What another transaction has locked.
@@ -88,7 +114,10 @@ impl Engine {
     pub(super) async fn build_step(&self, begin: Begin, mut work: Work<'_>) -> SqlResult<Step> {
         let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
-        if work.pace.is_starving() && work.obstacle.is_none() && lock_next_row(&open, work.index).await? {
+        if work.pace.is_starving()
+            && work.obstacle.is_none()
+            && lock_next_row(&open, work.index, work.timeout_ms.unwrap_or(0)).await?
+        {
             (open, rows) = (self.reopen(&open).await?, 1);
         }
         let (mut is_locked, mut conflicts) = (false, 0);
@@ -105,7 +134,7 @@ impl Engine {
                     runner.note_waiting();
                 }
                 let spares_writers = !open.workspace.has_written_version(storage);
-                lock_table(&open, work.index, spares_writers).await?;
+                lock_table(&open, work.index, spares_writers, work.queueing()).await?;
                 is_locked = true;
                 work.is_scanned = matches!(step, Step::Ended(Ok(())) | Step::Swapped);
             } else {
@@ -143,6 +172,7 @@ impl Engine {
             mut is_scanned,
             obstacle,
             awaited,
+            timeout_ms: _,
         } = work;
         let txn = &*open.txn;
         let Some(mut job) = Job::load(txn, index).await? else {
@@ -235,9 +265,13 @@ impl Engine {
         Ok(None)
     }
 
-    /// Removes an index that is still being built: because of an error, or because its statement
-    /// was cancelled.
-    pub(super) async fn end_building(&self, index: Oid, error: Option<&SqlError>) -> SqlResult<()> {
+    /// Removes an index that is still being built.
+    pub(super) async fn end_building(&self, index: Oid, ending: Ending<'_>) -> SqlResult<()> {
+        let (error, queueing) = match ending {
+            Ending::Failed(error) => (Some(error), Some(UNTIMED)),
+            Ending::Cancelled => (None, Some(UNTIMED)),
+            Ending::Blocked => (None, None),
+        };
         let mut open = self.open(Begin::default()).await?;
         let is_retired = open
             .catalog
@@ -249,7 +283,7 @@ impl Engine {
             return Ok(());
         }
         let is_locked = {
-            let locking = pin!(lock_table(&open, index, false));
+            let locking = pin!(lock_table(&open, index, false, queueing));
             match error {
                 Some(_) => locking.await.map(|()| true)?,
                 // The statement may have been cancelled because it waited for this lock.
@@ -259,6 +293,11 @@ impl Engine {
                 ),
             }
         };
+        if !is_locked && matches!(ending, Ending::Blocked) {
+            // The removal could fail the schema change that holds the table, or wait for it.
+            self.jobs.indexes.wake();
+            return Ok(());
+        }
         loop {
             open = self.reopen(&open).await?;
             self.write_end(&open, index, error, is_locked).await?;

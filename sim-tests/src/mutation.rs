@@ -235,7 +235,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::OlderWriters => "SQL: a concurrent build neither awaits nor fences older writers",
         Rule::CompatibleChange => "SQL: a writer passes new indexes and constraints without a refit",
         Rule::LostColumn => "SQL: a writer commits values of a column that was dropped",
-        Rule::OutdatedEvents => "SQL: a writer from before a publication commits after a new slot",
+        Rule::OutdatedEvents => "SQL: a writer passes a new publication without events",
         Rule::EventColumns => "SQL: row events lack a column that was added before their commit",
         Rule::KeyShare => "SQL: the holder of FOR KEY SHARE passes a change of its row's key",
         Rule::VoidReserved => "SQL: values that were reserved ahead outlive setval and RESTART",

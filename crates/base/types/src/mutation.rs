@@ -336,7 +336,7 @@ pub enum Rule {
     RehearsalUndone,
     /// SQL: a writer that passes a new column adds it to its row events.
     EventColumns,
-    /// SQL: a writer with the events of older publications does not commit after a new slot.
+    /// SQL: a writer that passes a new publication records its earlier rows.
     OutdatedEvents,
     /// SQL: a writer does not pass the loss of a column that it has given a value.
     LostColumn,

@@ -163,7 +163,6 @@ impl<'a> Ddl<'a> {
             tag: command,
             ..Self::new(frame, numbers, &statement.text, frame.env().catalog.clone())
         };
-        ddl.run.begin_writing(&ddl.catalog);
         // After a rename, the name could mean another relation on the search path.
         let named = ddl.named_locks(tree);
         let queried = ddl.run.transaction.locks.queried_objects();

@@ -77,7 +77,7 @@ impl Ddl<'_> {
             }
         }
         if matches!(statement, ast::Ddl::Publication(_)) {
-            self.republished_tables()
+            self.tables_with_stopped_writers()
                 .iter()
                 .for_each(|table| need((table.oid, for_version)));
         }

@@ -34,7 +34,7 @@ impl Ddl<'_> {
         let publications = publications.filter(|found| roles.contains(&found.owner));
         let publications: BTreeSet<_> = publications.map(|found| found.oid).collect();
         self.drop_all(&targets, cascade).await?;
-        self.drop_publications(&publications).await?;
+        self.drop_publications(&publications);
         self.give_up(&roles, None, &databases).await
     }
 

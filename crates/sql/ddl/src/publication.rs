@@ -1,17 +1,13 @@
 //! CREATE, ALTER and DROP PUBLICATION.
 //!
-//! They pass the writers of their tables, for which a [new slot](meridian_sql_ir::events::Coverage)
-//! waits. Below cluster version 13 none does, so they write the versions of these tables instead.
+//! The commit writes the version of every table whose events change, so that its writers notice.
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{
-    Event, Object, PG_CATALOG, Publication, Survey, Table, keys, unknown_publication,
-};
+use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -38,12 +34,12 @@ impl Ddl<'_> {
                     self.require_superuser_to("create FOR TABLES IN SCHEMA publication")?;
                 }
                 self.change_members(&mut new, MemberChange::Add, objects).await?;
-                self.put_publication(new).await?;
+                self.put_publication(new);
             }
             PublicationStatement::Alter { name, action } => {
                 let mut publication = self.owned_publication(&name.value)?;
                 self.alter_publication(&mut publication, action).await?;
-                self.put_publication(publication).await?;
+                self.put_publication(publication);
             }
             PublicationStatement::Drop { names, if_exists } => {
                 let mut dropped = BTreeSet::new();
@@ -53,13 +49,13 @@ impl Ddl<'_> {
                         Err(error) => self.skip_missing(error, *if_exists)?,
                     }
                 }
-                self.drop_publications(&dropped).await?;
+                self.drop_publications(&dropped);
             }
             PublicationStatement::Comment { name, text } => {
                 let mut publication = self.owned_publication(&name.value)?;
                 self.lock_members(publication.oid);
                 publication.comment = text.clone().filter(|text| !text.is_empty());
-                self.put_publication(publication).await?;
+                self.put_publication(publication);
             }
         }
         Ok(())
@@ -312,56 +308,41 @@ impl Ddl<'_> {
         Ok(found.clone())
     }
 
-    async fn put_publication(&mut self, publication: Publication) -> SqlResult<()> {
+    fn put_publication(&mut self, publication: Publication) {
         let mut all = self.catalog.publications().to_vec();
         all.retain(|known| known.oid != publication.oid);
         all.push(publication);
         all.sort_by_key(|known| known.oid);
-        self.store_publications(all).await
+        self.store_publications(all);
     }
 
-    pub(super) async fn drop_publications(&mut self, dropped: &BTreeSet<Oid>) -> SqlResult<()> {
+    pub(super) fn drop_publications(&mut self, dropped: &BTreeSet<Oid>) {
         for publication in dropped {
             self.lock_members(*publication);
             self.lock_options(*publication);
         }
         let mut all = self.catalog.publications().to_vec();
         all.retain(|known| !dropped.contains(&known.oid));
-        self.store_publications(all).await
+        self.store_publications(all);
     }
 
-    async fn store_publications(&mut self, all: Vec<Publication>) -> SqlResult<()> {
+    fn store_publications(&mut self, all: Vec<Publication>) {
         if all == self.catalog.publications() {
-            return Ok(());
+            return;
         }
         self.change(PG_CATALOG, |object| {
             if let Object::Schema(schema) = object {
                 schema.publications = all;
             }
         });
-        self.catalog.set_publisher(None);
-        if !Feature::OnlineChanges.is_enabled(&*self.run.txn) {
-            self.catalog.surveys.insert(Survey::Published);
-        }
-        for table in self.republished_tables() {
-            self.run
-                .txn
-                .put(keys::table_version(table.storage), Bytes::new())
-                .await?;
-        }
-        Ok(())
     }
 
-    /// The tables whose writers must stop, because the statement has changed their events.
-    pub(super) fn republished_tables(&self) -> Vec<&Table> {
-        if !self.catalog.surveys.contains(&Survey::Published) {
-            return Vec::new();
+    /// The tables whose open writers could not bring their events up to the statement.
+    pub(super) fn tables_with_stopped_writers(&self) -> Vec<&Table> {
+        let mut tables = self.before.republished_tables(&self.catalog);
+        if Feature::OnlineChanges.is_enabled(&*self.run.txn) {
+            tables.retain(|table| !self.before.added_commands(&self.catalog, table).is_empty());
         }
-        let old = self.before.publications();
-        let new = self.catalog.publications();
-        let is_changed = |found: &&Publication| !old.contains(found) || !new.contains(found);
-        let mut tables = self.catalog.tables_in(old.iter().chain(new).filter(is_changed));
-        tables.retain(|table| !self.catalog.publishes_like(&self.before, table));
         tables
     }
 }

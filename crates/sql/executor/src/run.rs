@@ -65,8 +65,6 @@ pub struct SessionScope {
     pub functions: crate::EngineFunctions,
     /// The engine's means by which those, and system relations, reach all SQL nodes.
     pub monitor: Arc<dyn std::any::Any + Send + Sync>,
-    /// The open writers, for which a new slot waits.
-    pub writers: Arc<dyn crate::slots::Writers>,
 }
 
 /// What the statements of a transaction share.
@@ -107,8 +105,6 @@ pub struct TransactionScope {
     pub has_diverged: AtomicBool,
     /// The number of its next row event. Undone ones leave gaps.
     pub(crate) next_event: AtomicU64,
-    /// Set from its first statement that may write.
-    pub(crate) writing: Mutex<Option<crate::slots::Counted>>,
     /// The file of checks, which may outlive their statements.
     pub(crate) spill: OnceLock<Arc<Spill>>,
 }
@@ -134,7 +130,6 @@ impl TransactionScope {
             written: Written::default(),
             has_diverged: AtomicBool::new(false),
             next_event: AtomicU64::new(0),
-            writing: Mutex::default(),
             spill: OnceLock::new(),
         }
     }

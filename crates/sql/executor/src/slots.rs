@@ -10,7 +10,6 @@
 //! | `head` | finds the current position |
 //! | `record` | the stored format |
 //! | `stored` | reads and changes records |
-//! | `settle`, `writers` | let a new slot start after the writers that its publications have missed |
 //! | `consumed` | keeps consumed changes for the next run of a statement |
 //! | `functions` | the functions of SQL, and `pg_replication_slots` |
 
@@ -18,10 +17,8 @@ mod consumed;
 mod functions;
 mod head;
 mod record;
-mod settle;
 mod stored;
 mod wal;
-mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,11 +37,9 @@ pub(crate) use self::consumed::Consumed;
 pub(crate) use self::functions::FUNCTIONS;
 pub use self::head::advance_head;
 pub use self::record::Slot;
-pub use self::settle::Creator;
 pub use self::stored::{Listing, present, system_identifier};
 use self::stored::{change, insert, too_early};
 pub use self::wal::{Anchor, Commit, Trail, WalReader};
-pub use self::writers::{Counted, OpenWriters, Writers};
 
 /// The only output plugin.
 pub const PLUGIN: &str = "pgoutput";
@@ -215,7 +210,7 @@ impl Slots {
         })
     }
 
-    /// Completes the creation of a [settled](Self::settle) slot, and returns its position.
+    /// Completes the creation of a slot, and returns its position.
     pub async fn complete(&self, reserved: Reserved, context: &Context) -> SqlResult<u64> {
         let Reserved {
             start,

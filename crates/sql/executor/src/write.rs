@@ -17,7 +17,7 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use self::events::Recorder;
 pub use self::index_gaps::IndexGaps;
-pub use self::refit::{Refit, RefitPass};
+pub use self::refit::{NetPass, Refit, RefitPass};
 pub(crate) use self::results::Results;
 use super::access::{failing_row, may_read_columns};
 use super::duplicates::key_text;
@@ -86,7 +86,6 @@ impl<'r> Writer<'r> {
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
         run.transaction.written_tables.lock().insert(table.storage);
-        run.begin_writing(&env.catalog);
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
         if run.locking.locks_writes {

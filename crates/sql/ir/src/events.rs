@@ -26,17 +26,15 @@
 //! the text. So decoding needs no catalog. Numbers have four bytes, big-endian, and
 //! names end with the byte 0.
 
-mod coverage;
 mod decode;
 mod encode;
 mod republish;
 #[cfg(test)]
 mod tests;
 
-pub use self::coverage::Coverage;
 pub use self::decode::{Attribute, Change, Decoder, Relation, Step, Value, size_bytes};
 pub use self::encode::{Published, PublishedColumn, RowEvent, outbox_value, truncate_record};
-pub use self::republish::{Redescription, Rewriter};
+pub use self::republish::{Labels, Redescription, Rewriter};
 use crate::catalog::Event;
 
 /// The most bytes of events in a commit itself, and in each staged part. LSNs are computed from it,

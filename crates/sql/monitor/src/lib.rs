@@ -26,7 +26,6 @@
 //! | `statement_table`, `call_counters` | counts the calls of statements |
 //! | `statements` | `pg_stat_statements`, `meridian.statement_plans` |
 //! | `tables` | the counts of databases, tables and indexes |
-//! | `writers` | finds the writers that a new replication slot waits for |
 //!
 //! This crate is an internal part of Meridian, whose interface may change in any release.
 #![forbid(unsafe_code)]
@@ -52,13 +51,11 @@ mod sizes;
 pub mod statement_table;
 mod statements;
 mod tables;
-mod writers;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use bytes::Bytes;
-use meridian_sql_executor::slots::OpenWriters;
 use meridian_sql_executor::{ExecutionContext, WaitingFunction};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::system::Relation;
@@ -147,8 +144,6 @@ pub struct Monitor {
     version: String,
     /// The open sessions.
     pub backends: Arc<Backends>,
-    /// The open transactions that write.
-    pub writers: Arc<OpenWriters>,
     next_pid: AtomicU32,
     /// The statistics of the open databases.
     pub databases: tables::Databases,
@@ -176,7 +171,6 @@ impl Monitor {
             jobs: Jobs::default(),
             version: version.to_owned(),
             backends: Arc::default(),
-            writers: Arc::default(),
             // So that a restart does not give out the same pids again.
             next_pid: AtomicU32::new(clock() as u32),
             databases: tables::Databases::default(),
@@ -229,7 +223,6 @@ impl Monitor {
             tables::OfDatabases::TOPIC => self.reply::<tables::OfDatabases>(question),
             tables::OfRelations::TOPIC => self.reply::<tables::OfRelations>(question),
             tables::ResetCounts::TOPIC => self.reply::<tables::ResetCounts>(question),
-            writers::HasOlder::TOPIC => self.reply::<writers::HasOlder>(question),
             _ => Err(format!(
                 "its release, {}, does not know \"{topic}\"",
                 self.version

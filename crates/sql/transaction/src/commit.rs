@@ -11,7 +11,6 @@
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 
-mod coverage;
 mod outbox;
 mod partition;
 mod progress;
@@ -30,8 +29,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
 
-use self::coverage::Events;
-pub use self::coverage::RecordedEvents;
 pub(crate) use self::outbox::OUTBOX;
 use self::partition::PartitionedWrites;
 pub(crate) use self::progress::Progress;
@@ -54,10 +51,6 @@ pub struct CommitSettings {
     /// The committed catalog of the last snapshot. With it, entries of non-unique indexes are not
     /// checked from earlier ones: their rows protect them.
     pub catalog: Option<Arc<Catalog>>,
-    /// How its row events compare with that catalog.
-    pub events: RecordedEvents,
-    /// It has a token, and a new slot may have written fences since its last snapshot.
-    pub needs_new_snapshot: bool,
     /// The session that holds the transaction's locks; 0: it has none.
     pub session: u64,
     /// It has not asked for the locks on some keys that it writes, so any lock there refuses it
@@ -83,7 +76,6 @@ struct Commit {
     /// That of the next attempt.
     snapshot: Arc<Snapshot>,
     has_advanced: bool,
-    events: Events,
     /// The owners cannot check its keys from their own snapshots.
     needs_storage: bool,
     waits: Waits,
@@ -193,7 +185,6 @@ impl Commit {
             horizon,
             snapshot: state.snapshot.clone(),
             has_advanced: false,
-            events: Events::Current,
             needs_storage: false,
             waits: Waits::default(),
             refusals: Refusals::default(),
@@ -209,9 +200,6 @@ impl Commit {
         let mut committed = Ok(());
         if self.refusals.total > 0 || self.must_advance() {
             committed = Box::pin(self.advance_snapshot()).await;
-        }
-        if committed.is_ok() && self.may_have_outdated_events() {
-            committed = Box::pin(self.check_events()).await;
         }
         // Staging and waiting can outlast the engine's last look at the locks (R23a).
         if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
@@ -254,14 +242,13 @@ impl Commit {
                 || state.committer.as_ref().is_some_and(is_elsewhere)
                 || self.workspace.begin.at.is_some()
                 || self.workspace.begin.read_only
-                || self.settings.needs_new_snapshot
                 || self.snapshot.is_suspended()
                 || self.is_old())
     }
 
     /// Returns whether a refusal is incidental, and notes what the next attempt must do about it.
     fn prepare_resubmission(&mut self, refusal: &Refusal, is_sent: bool) -> bool {
-        if self.has_token || !self.snapshot.has_layers || self.events == Events::Refused {
+        if self.has_token || !self.snapshot.has_layers {
             return false;
         }
         let Some(key) = refusal.key() else {
@@ -276,10 +263,6 @@ impl Commit {
         }
         // Garbage collection has emptied that part of the outbox since its snapshot.
         if keys::is_outbox(key) {
-            return true;
-        }
-        // The next attempt compares its events again.
-        if *key == keys::settled_publications() {
             return true;
         }
         let storage = keys::storage(key);
@@ -532,9 +515,6 @@ impl Commit {
         }
         // Also if its snapshot has no layers yet: the cluster version may rise before it commits.
         self.footprint.fences().for_each(|fence| add((fence, None), now));
-        if self.events == Events::Outdated || self.footprint.is_unbounded() {
-            add((keys::settled_publications(), None), now);
-        }
         groups
     }
 }

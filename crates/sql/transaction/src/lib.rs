@@ -57,7 +57,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Budget;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
-pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, RecordedEvents, Submission};
+pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
 pub use self::layer::{covers_any, listed_layers};
 pub use self::workspace::{Usage, Workspace};
 

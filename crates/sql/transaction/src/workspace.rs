@@ -43,7 +43,6 @@ pub struct Workspace {
     pub(crate) shared: Arc<Transactions>,
     pub(crate) begin: Begin,
     has_weak_locks: bool,
-    has_online_changes: bool,
     pub(crate) buffer: Arc<Buffer>,
     /// From the first bulk load on.
     pub(crate) chunks: futures::lock::Mutex<Option<Box<Chunks>>>,
@@ -158,7 +157,6 @@ impl Workspace {
         };
         let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
         let has_weak_locks = begin.at.is_none() && Feature::WeakLocks.is_enabled(&*snapshot.txn);
-        let has_online_changes = Feature::OnlineChanges.is_enabled(&*snapshot.txn);
         let mut state = State {
             first_snapshot: snapshot.timestamp.unwrap_or_default(),
             snapshot,
@@ -186,7 +184,6 @@ impl Workspace {
             shared: shared.clone(),
             begin,
             has_weak_locks,
-            has_online_changes,
             buffer: Arc::new(Buffer::new(shared.clone(), budget)),
             chunks: futures::lock::Mutex::default(),
             has_events: AtomicBool::new(false),
@@ -232,11 +229,6 @@ impl Workspace {
     /// version that rises later does not tell, and an imported snapshot may be older than it.
     pub fn has_weak_locks(&self) -> bool {
         self.has_weak_locks
-    }
-
-    /// Whether it began at cluster version 13 or later.
-    pub fn has_online_changes(&self) -> bool {
-        self.has_online_changes
     }
 
     /// The present snapshot without the transaction's own writes. Its reads do not join the read

@@ -1,8 +1,5 @@
 //! The functions of SQL for slots and positions, and `pg_replication_slots`.
 
-use std::sync::Arc;
-
-use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::LogHold;
 use meridian_sql_types::context::backend_pid;
@@ -10,7 +7,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
-use super::{Creator, Listing, NewSlot, PLUGIN, Slot, WalReader, require_slot_user};
+use super::{Listing, NewSlot, PLUGIN, Slot, WalReader, require_slot_user};
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare, void};
 
@@ -89,20 +86,7 @@ async fn create(run: &ExecutionContext, env: &Env, args: &[Datum]) -> SqlResult<
         is_temporary: is_true(2),
     };
     let slots = &run.session.locks.slots;
-    let mut reserved = slots.reserve(new, &env.context).await?;
-    // A routine may have changed the statement's catalog, so none of its objects is used.
-    let mut unread = Catalog::default();
-    unread.database.clone_from(&env.catalog.database);
-    let catalog = Arc::new(unread);
-    let creator = Creator {
-        writers: &*run.session.writers,
-        held: run.session.locks.new_holder(),
-        catalog: &catalog,
-        context: &env.context,
-    };
-    // It must not wait for its own transaction.
-    run.transaction.end_writing();
-    slots.settle(&mut reserved, &creator).await?;
+    let reserved = slots.reserve(new, &env.context).await?;
     let position = slots.complete(reserved, &env.context).await?;
     Ok(slot_at(name, "lsn", position))
 }

@@ -13,7 +13,7 @@ use meridian_types::LockEntry;
 use super::{Anchor, Slot, head};
 
 /// How often a change is tried under conflicts on the same key.
-pub(super) const ATTEMPTS: usize = 100;
+const ATTEMPTS: usize = 100;
 
 /// A read-only transaction that sees all acknowledged commits, and its snapshot.
 pub async fn present(store: &dyn Store) -> SqlResult<(Box<dyn Transaction>, u64)> {

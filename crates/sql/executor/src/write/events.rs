@@ -61,6 +61,13 @@ impl ExecutionContext {
         }
         Ok(number)
     }
+
+    /// Appends an empty piece, and returns its key, which stays written until a rollback undoes it.
+    pub async fn mark_events(&self) -> SqlResult<Bytes> {
+        let key = keys::event(self.transaction.next_event.fetch_add(1, Relaxed));
+        self.txn.put(key.clone(), Bytes::new()).await?;
+        Ok(key)
+    }
 }
 
 impl Writer<'_> {
@@ -153,7 +160,7 @@ impl Writer<'_> {
     }
 
     /// The key of a row, and its unique keys in the secondary ones of these indexes.
-    fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
+    pub(super) fn unique_keys(&self, indexes: &[usize], row: &Row) -> SqlResult<Vec<Bytes>> {
         let (key, mut all) = (self.key(row)?, Vec::new());
         for index in indexes.iter().filter(|index| **index > 0) {
             let entry = self.entry(*index, &key, row)?;

@@ -3,6 +3,7 @@
 //! Each row counts as one change, from its committed version to its last written one.
 
 mod lost_columns;
+mod net_changes;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
 use self::lost_columns::LostColumns;
+pub use self::net_changes::NetPass;
 use super::Writer;
 use crate::foreign_keys::{positions, values};
 use crate::key_types::unpad;

@@ -181,15 +181,69 @@ async fn a_row_that_waits_for_its_key_is_recorded_when_the_key_is_free() {
 }
 
 #[tokio::test]
-async fn each_statement_records_for_the_newest_publications() {
+async fn a_writer_without_a_replay_sends_its_net_changes_to_a_new_publication() {
+    let (mut publisher, a) = Publisher::open("").await;
+    let b = publisher.server.connect().await;
+    let setup = "CREATE UNIQUE INDEX ON t (v); INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0);
+        CREATE TABLE keyless AS SELECT 1 AS n; CREATE TABLE large (id int PRIMARY KEY);
+        CREATE TABLE known (id int PRIMARY KEY); CREATE PUBLICATION q FOR TABLE known";
+    rows(&a, setup).await;
+    let many = Vec::from_iter((1..=300).map(|id| format!("I large {id}"))).join(", ");
+    for (table, writes, expected) in [
+        (
+            "t",
+            "DELETE FROM t WHERE id = 2; UPDATE t SET v = 'b'; INSERT INTO t VALUES (0, 'a')",
+            "D t 1|-, D t 2|-, I t 0|a, I t 1|b",
+        ),
+        (
+            "counter",
+            "UPDATE counter SET n = n + 1 WHERE id = 1",
+            "U counter 1|1",
+        ),
+        ("keyless", "UPDATE keyless SET n = 2", "U keyless 1>2"),
+        (
+            "large",
+            "INSERT INTO large SELECT generate_series(1, 300)",
+            many.as_str(),
+        ),
+        // These events exist, and only lack the publication's name.
+        (
+            "known",
+            "INSERT INTO known VALUES (1); DELETE FROM known",
+            "I known 1, D known 1",
+        ),
+    ] {
+        rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
+        rows(&b, &format!("ALTER PUBLICATION p ADD TABLE {table}")).await;
+        publisher.run(&a, &format!("COMMIT => {expected}")).await;
+    }
+
+    rows(&b, "ALTER PUBLICATION p SET (publish = 'insert')").await;
+    rows(&a, "BEGIN; SAVEPOINT s; ROLLBACK TO s; DELETE FROM t").await;
+    rows(&b, "ALTER PUBLICATION p SET (publish = 'insert, delete')").await;
+    assert_eq!(code(&a, "COMMIT").await, SqlState::T_R_SERIALIZATION_FAILURE);
+}
+
+#[tokio::test]
+async fn an_addition_from_before_a_publication_is_sent_with_its_sum() {
+    let (mut publisher, a) = Publisher::open("").await;
+    let b = publisher.server.connect().await;
+    rows(&a, "ALTER TABLE t ADD n int; INSERT INTO t VALUES (1, 'a', 0)").await;
+    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await;
+    rows(&b, "UPDATE t SET n = n + 10 WHERE id = 1").await;
+    rows(&b, "ALTER PUBLICATION p ADD TABLE t").await;
+    publisher.run(&a, "COMMIT => U t 1|a|11").await;
+}
+
+#[tokio::test]
+async fn a_replay_records_what_is_committed() {
     let (mut publisher, a) = Publisher::open("").await;
     let b = publisher.server.connect().await;
     rows(&a, "ALTER TABLE t ADD n int").await;
     rows(&a, "BEGIN; INSERT INTO t VALUES (1, 'a', 0)").await;
     rows(&b, "ALTER PUBLICATION p ADD TABLE t").await;
-    publisher
-        .run(&a, "INSERT INTO t VALUES (2, 'b', 0); COMMIT => I t 2|b|0")
-        .await;
+    publisher.run(&a, "COMMIT => I t 1|a|0").await;
 
     // Without the publication, the owner of the row would repeat the addition.
     rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 1").await;
@@ -200,9 +254,7 @@ async fn each_statement_records_for_the_newest_publications() {
 
     rows(&a, "BEGIN; CREATE TABLE new (id int); INSERT INTO new VALUES (1)").await;
     rows(&b, "DROP PUBLICATION p; CREATE PUBLICATION p FOR ALL TABLES").await;
-    publisher
-        .run(&a, "INSERT INTO new VALUES (2); COMMIT => I new 2")
-        .await;
+    publisher.run(&a, "COMMIT => I new 1").await;
     assert_eq!(
         code(&a, "DELETE FROM new").await,
         SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE

@@ -137,7 +137,6 @@ impl Basis {
             return true;
         }
         let holds = catalog.overlay.outdated.is_empty()
-            && catalog.overlay.publisher.is_none()
             && self.database == catalog.database
             && self.reads.hold(catalog);
         if holds {

@@ -29,7 +29,8 @@ impl TableWrites {
         self.commands |= 1 << (command as u8);
     }
 
-    fn has(self, command: Event) -> bool {
+    /// Whether a command has changed rows.
+    pub fn has(self, command: Event) -> bool {
         self.commands & (1 << (command as u8)) != 0
     }
 
@@ -175,7 +176,7 @@ impl Catalog {
     }
 
     /// A refit can add and remove the columns of row events, but it knows neither old keys nor the
-    /// values of generated columns. The commit itself compares the publications.
+    /// values of generated columns. Changed publications are followed separately.
     fn events_fit(&self, later: &Self, old: &Table, new: &Table, writes: TableWrites) -> bool {
         if self.publications_of(old).is_empty() {
             return later.is_publishable(old) || later.publications_of(new).is_empty();

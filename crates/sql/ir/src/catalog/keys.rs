@@ -25,8 +25,6 @@
 //! PREFIX 'n' 1                            the next number for rows that are committed before their table
 //! PREFIX 'n' 2                            the guard key of the catalog: deleted when a permanent object changes
 //! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
-//! PREFIX 'n' 2 0xfffffffe                 the last change of publications that a slot has followed
-//! PREFIX 'n' 2 0xffffffff                 the last change of publications
 //! PREFIX 'n' 3 oid                        never written: locked to depend on an object, or to drop it
 //! PREFIX 'n' 4 kind name 0 oids           never written: locked to give an object this name
 //! PREFIX 's' oid                          the last value of a sequence
@@ -270,16 +268,6 @@ pub fn next_ahead() -> Bytes {
 /// A slot of the catalog's change log. It lies outside the ranges that earlier releases scan.
 pub fn catalog_change(slot: u32) -> Bytes {
     key(b'n', &[2, slot]).into()
-}
-
-/// [`Coverage::changed`](crate::events::Coverage::changed).
-pub fn changed_publications() -> Bytes {
-    key(b'n', &[2, u32::MAX]).into()
-}
-
-/// [`Coverage::settled`](crate::events::Coverage::settled).
-pub fn settled_publications() -> Bytes {
-    key(b'n', &[2, u32::MAX - 1]).into()
 }
 
 /// Deleted with each new version of the catalog, unless only temporary objects have changed.
@@ -567,12 +555,6 @@ pub fn chunk(storage: u32, id: &[u8; 16], number: u32) -> Bytes {
     key.put_slice(id);
     key.put_u32(number);
     key.into()
-}
-
-/// A key that is only locked: by the commits with a token, and by the online changes and new slots
-/// that would refuse them.
-pub fn commit_gate(storage: u32) -> Bytes {
-    lock_marker(storage, u64::MAX - 1)
 }
 
 /// A key that holders of a lock on the table delete. No index has the number 0.

@@ -13,8 +13,7 @@
 //!   way that matters to it;
 //! - ours has changed all objects of a group, to which theirs adds one;
 //! - ours has created an object with outdated default privileges, as `lacks_defaults` decides;
-//! - one of them makes a table unlogged, which the other adds to a publication;
-//! - ours has stopped the writers of a publication, of which theirs adds more.
+//! - one of them makes a table unlogged, which the other adds to a publication.
 //!
 //! Only descriptors are compared. Conflicts about rows are left to the store.
 
@@ -56,8 +55,6 @@ pub enum Survey {
     Owned(String),
     /// The same for a role that is dropped or renamed, so that none may be missed.
     Role(String),
-    /// Below cluster version 13: the tables of a changed publication, which get new versions.
-    Published,
 }
 
 impl Survey {
@@ -65,7 +62,6 @@ impl Survey {
         match self {
             Self::Schema(schema) => object.schema() == *schema && object.as_schema().is_none(),
             Self::Owned(role) | Self::Role(role) => object.names(role),
-            Self::Published => false,
         }
     }
 }
@@ -237,21 +233,6 @@ impl<'a> Side<'a> {
         created.any(|(_, object)| differs(PG_CATALOG, object) || differs(object.schema(), object))
     }
 
-    /// Whether this side had to stop the writers of its publications, but the other one has stored
-    /// such a table or publication. This one may then lack a table's storage.
-    fn has_missed_writers(&self, other: &Side<'_>) -> bool {
-        if !self.catalog.surveys.contains(&Survey::Published) {
-            return false;
-        }
-        let mut base = self.base.clone();
-        base.set_publisher(None);
-        let mut tables = other.redefined().filter_map(Object::as_table);
-        let mut known = base.publications().iter();
-        let (ours, theirs) = (self.catalog.publications(), other.catalog.publications());
-        tables.any(|table| !base.publishes_like(self.catalog, table))
-            || known.any(|found| !ours.contains(found) && !theirs.contains(found))
-    }
-
     /// Whether this side has made a table unlogged that the other one has added to a publication.
     fn has_unlogged_member(&self, other: &Side<'_>) -> bool {
         let tables = self.stored().filter_map(|(_, new)| new.as_table());
@@ -325,7 +306,6 @@ pub fn merge_renamed(
         && own.new_claims().is_disjoint(&other.new_claims())
         && !own.has_missed(&other, combines)
         && !own.lacks_defaults(&other, combines)
-        && !own.has_missed_writers(&other)
         && !own.has_unlogged_member(&other)
         && !other.has_unlogged_member(&own)
         && (aligned.is_none()

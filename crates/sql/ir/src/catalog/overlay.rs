@@ -32,8 +32,6 @@ pub(super) struct Overlay {
     pub(super) outdated: BTreeSet<Oid>,
     /// Whether the catalog has privileges or objects of a later version than its own.
     pub(super) is_mixed: bool,
-    /// A later catalog whose publications decide what writers record.
-    pub(super) publisher: Option<Arc<Catalog>>,
 }
 
 /// The privileges that the catalogs of a transaction lack.
@@ -128,7 +126,6 @@ impl Catalog {
         }
         let mut catalog = self.clone();
         let overlay = std::mem::take(&mut catalog.overlay);
-        catalog.overlay.publisher = overlay.publisher;
         overlay
             .covered
             .into_values()

@@ -3,7 +3,6 @@
 //! They belong to no schema, so the descriptor of `pg_catalog` holds those of a database.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use serde::{Deserialize, Serialize};
@@ -92,26 +91,9 @@ impl Catalog {
             && !self.is_temporary_schema(table.schema)
     }
 
-    /// The catalog whose publications decide what writers record: this one, or a later one.
-    pub fn publisher(&self) -> &Self {
-        self.overlay.publisher.as_deref().unwrap_or(self)
-    }
-
-    /// Lets writers follow the publications of a later catalog, or with `None` its own again.
-    pub fn set_publisher(&mut self, later: Option<Arc<Self>>) {
-        self.overlay.is_mixed |= later.is_some();
-        self.overlay.publisher = later;
-    }
-
-    /// The last committed version whose publications its writers follow. `committed`: the catalog
-    /// from which a transaction has derived this one.
-    pub fn publisher_version(&self, committed: &Self) -> u64 {
-        self.overlay.publisher.as_deref().unwrap_or(committed).version
-    }
-
-    /// The publications for which the writers of a table record events.
+    /// The publications that include a table.
     pub fn publications_of(&self, table: &Table) -> Vec<&Publication> {
-        let all = self.publisher().publications().iter();
+        let all = self.publications().iter();
         all.filter(|found| found.covers(table) && self.is_publishable(table))
             .collect()
     }
@@ -138,6 +120,31 @@ impl Catalog {
         tables.filter(|table| self.is_publishable(table)).collect()
     }
 
+    /// Its tables whose publications differ in a later catalog.
+    pub fn republished_tables(&self, later: &Self) -> Vec<&Table> {
+        let (old, new) = (self.publications(), later.publications());
+        let is_changed = |found: &&Publication| !old.contains(found) || !new.contains(found);
+        let mut tables = self.tables_in(old.iter().chain(new).filter(is_changed));
+        tables.retain(|table| !self.publishes_like(later, table));
+        tables
+    }
+
+    /// The commands whose rows the writers of a table record.
+    pub fn recorded_commands(&self, table: &Table) -> Vec<Event> {
+        let publications = self.publications_of(table);
+        let mut commands = vec![Event::Insert, Event::Update, Event::Delete];
+        commands.retain(|command| publications.iter().any(|found| found.events.contains(command)));
+        commands
+    }
+
+    /// The commands that a later catalog adds for a table that had some. Net changes cannot make up
+    /// for these: they would replace events that the earlier subscribers need.
+    pub fn added_commands(&self, later: &Self, table: &Table) -> Vec<Event> {
+        let (old, mut new) = (self.recorded_commands(table), later.recorded_commands(table));
+        new.retain(|command| !(old.is_empty() || old.contains(command)));
+        new
+    }
+
     /// Whether the writers of a table record the same events under both catalogs.
     pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
         let (ours, theirs) = (self.publications_of(table), other.publications_of(table));
@@ -147,11 +154,6 @@ impl Catalog {
 }
 
 impl Table {
-    /// Whether a subscriber can find its rows.
-    pub fn has_replica_identity(&self) -> bool {
-        self.replica_identity == Some('f') || self.identity_index().is_some()
-    }
-
     /// The index by which a subscriber finds its rows.
     pub fn identity_index(&self) -> Option<&Index> {
         let found = match self.replica_identity {

@@ -134,12 +134,12 @@ fn damaged() -> SqlError {
     .hint("Create the replication slot again, and repeat the initial copy of the tables.")
 }
 
-fn take(bytes: &mut Bytes) -> Option<Bytes> {
+pub(super) fn take(bytes: &mut Bytes) -> Option<Bytes> {
     let length = bytes.try_get_u32().ok()? as usize;
     (length <= bytes.len()).then(|| bytes.split_to(length))
 }
 
-fn take_name(bytes: &mut Bytes) -> Option<String> {
+pub(super) fn take_name(bytes: &mut Bytes) -> Option<String> {
     let length = bytes.iter().position(|byte| *byte == 0)?;
     let name = String::from_utf8(bytes[..length].to_vec()).ok()?;
     bytes.advance(length + 1);

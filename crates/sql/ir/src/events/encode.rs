@@ -156,12 +156,7 @@ impl Published {
         end_record(start, &mut out)?;
         Ok(Some(Self {
             commands,
-            // An identity that is newer than the snapshot leads to a replay at the commit.
-            has_identity: table.has_replica_identity()
-                || catalog
-                    .publisher()
-                    .table(table.oid)
-                    .is_some_and(Table::has_replica_identity),
+            has_identity: is_full || index.is_some(),
             is_full,
             description: out.into(),
             columns,

@@ -1,13 +1,51 @@
-//! Brings an open transaction's records up to the present columns of their tables.
+//! Brings an open transaction's records up to the present columns and publications of their tables.
 //!
 //! A subscriber must not get an older description after a newer one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::decode::take_attribute;
+use super::decode::{take, take_attribute, take_name};
+use super::flag;
+use crate::catalog::Publication;
+
+/// The changed publications of a table, each with the flags of the commands that it sends now.
+#[derive(Clone, Default)]
+pub struct Labels(BTreeMap<String, u8>);
+
+impl Labels {
+    /// Adds the differences between two lists of the table's publications.
+    pub fn follow(&mut self, old: &[&Publication], new: &[&Publication]) {
+        for gone in old.iter().filter(|found| !new.contains(found)) {
+            self.0.insert(gone.name.clone(), 0);
+        }
+        for added in new.iter().filter(|found| !old.contains(found)) {
+            let flags = added.events.iter().fold(0, |all, event| all | flag(*event));
+            self.0.insert(added.name.clone(), flags);
+        }
+    }
+}
+
+/// The parts of an `R` record without its length: the OID, the columns' names, and the labels.
+fn split_description(record: &[u8]) -> Option<(Oid, Vec<String>, Bytes)> {
+    let mut body = record.get(1..)?;
+    let oid = Oid(body.try_get_u32().ok()?);
+    // Two names and the letter of the identity precede the number of columns.
+    let mut rest = Bytes::copy_from_slice(body.splitn(3, |byte| *byte == 0).nth(2)?.get(1..)?);
+    let mut names = Vec::new();
+    for _ in 0..rest.try_get_u32().ok()? {
+        names.push(take_attribute(&mut rest)?.name);
+    }
+    Some((oid, names, rest))
+}
+
+fn put_record(record: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    out.put_u32(u32::try_from(record.len()).ok()?);
+    out.put_slice(record);
+    Some(())
+}
 
 /// The new form of a table's records. Their remaining columns must be the first ones of it.
 pub struct Redescription {
@@ -22,6 +60,8 @@ pub struct Redescription {
 #[derive(Default)]
 pub struct Rewriter {
     tables: BTreeMap<Oid, Redescription>,
+    labels: BTreeMap<Oid, Labels>,
+    omitted: BTreeSet<Oid>,
     /// Begins with a record.
     buffer: BytesMut,
     /// The table of the next rows, and for each of their columns whether it remains.
@@ -29,6 +69,15 @@ pub struct Rewriter {
 }
 
 impl Rewriter {
+    /// Changes the publications of tables, and leaves out the rows of those that are `omitted`.
+    pub fn relabelling(labels: BTreeMap<Oid, Labels>, omitted: BTreeSet<Oid>) -> Self {
+        Self {
+            labels,
+            omitted,
+            ..Self::default()
+        }
+    }
+
     /// Gives the records of a table a new form.
     pub fn replace(&mut self, table: Oid, form: Redescription) {
         self.tables.insert(table, form);
@@ -50,19 +99,24 @@ impl Rewriter {
 
     fn rewrite(&mut self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let (&letter, mut body) = record.get(4..)?.split_first()?;
-        if letter == b'R' {
-            let oid = Oid(body.try_get_u32().ok()?);
-            // Two names and the letter of the identity precede the number of columns.
-            let mut rest = Bytes::copy_from_slice(body.splitn(3, |byte| *byte == 0).nth(2)?.get(1..)?);
-            let (form, mut kept) = (self.tables.get(&oid), Vec::new());
-            for _ in 0..rest.try_get_u32().ok()? {
-                let name = take_attribute(&mut rest)?.name;
-                kept.push(form.is_none_or(|form| !form.dropped.contains(&name)));
+        if letter == b'T' {
+            let mut tables = Bytes::copy_from_slice(body);
+            let mut new = vec![letter, tables.try_get_u8().ok()?];
+            while !tables.is_empty() {
+                self.relabel(&take(&mut tables)?, &mut new)?;
             }
-            self.current = Some((oid, kept));
+            return put_record(&new, out);
         }
-        let current = self.current.as_ref().filter(|_| letter != b'T');
+        if letter == b'R' {
+            let (oid, names, _) = split_description(&record[4..])?;
+            let form = self.tables.get(&oid);
+            let is_kept = |name: &String| form.is_none_or(|form| !form.dropped.contains(name));
+            self.current = Some((oid, names.iter().map(is_kept).collect()));
+        }
+        let current = self.current.as_ref();
         match current.and_then(|(oid, kept)| Some((self.tables.get(oid)?, kept))) {
+            _ if current.is_some_and(|(oid, _)| self.omitted.contains(oid)) => {}
+            None if letter == b'R' => self.relabel(&record[4..], out)?,
             None => out.put_slice(record),
             Some((form, _)) if letter == b'R' => out.put_slice(&form.description),
             Some((form, kept)) => {
@@ -73,11 +127,28 @@ impl Rewriter {
                 if !matches!(letter, b'D' | b'd') {
                     form.convert(body, kept, false, &mut new)?;
                 }
-                out.put_u32(u32::try_from(new.len()).ok()?);
-                out.append(&mut new);
+                put_record(&new, out)?;
             }
         }
         Some(())
+    }
+
+    /// Appends an `R` record, given without its length, with the present publications.
+    fn relabel(&self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
+        let (oid, _, mut old) = split_description(record)?;
+        let Some(Labels(mut labels)) = self.labels.get(&oid).cloned() else {
+            return put_record(record, out);
+        };
+        let mut new = record[..record.len() - old.len()].to_vec();
+        while !old.is_empty() {
+            let (name, flags) = (take_name(&mut old)?, old.try_get_u8().ok()?);
+            labels.entry(name).or_insert(flags);
+        }
+        for (name, flags) in labels {
+            new.put_slice(name.as_bytes());
+            new.put_slice(&[0, flags]);
+        }
+        put_record(&new, out)
     }
 }
 

@@ -50,6 +50,9 @@ impl TransactionState {
                 self.merged_objects.insert(oid);
             }
         }
+        if fits {
+            self.compare_publications(&before);
+        }
         fits
     }
 
@@ -153,7 +156,6 @@ impl TransactionState {
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
         self.store_merged_objects().await?;
-        self.unsettle_publications().await?;
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.
@@ -197,7 +199,6 @@ impl TransactionState {
         &mut self,
         mut replace: impl FnMut(&Arc<Catalog>) -> Option<Arc<Catalog>>,
     ) -> bool {
-        let (before, own) = (self.before.clone(), self.catalog.clone());
         // In the order of time, in which equal ones are adjacent.
         let saved = self.savepoints.iter_mut().map(|savepoint| &mut savepoint.catalog);
         let mut all = vec![&mut self.before];
@@ -213,7 +214,6 @@ impl TransactionState {
             *old = new;
         }
         self.followed.version = 0;
-        self.compare_publications(&before, &own);
         true
     }
 }

@@ -24,7 +24,6 @@ use super::conflict_queue::Contender;
 use super::contention_stats::Phase;
 use super::notifications::{Lane, Listener};
 use super::replay::NoReplay;
-use super::replication::Fences;
 use super::transaction::{Redo, TransactionState, no_transaction};
 
 /// How a commit ends, unless it fails.
@@ -45,7 +44,6 @@ pub(super) struct Attempt {
     roles: Option<Bytes>,
     began: Option<i64>,
     _shown: Option<Shown>,
-    _fences: Fences,
 }
 
 impl EngineSession {
@@ -169,18 +167,22 @@ impl EngineSession {
         if open.catalog.version != open.before.version {
             Box::pin(open.choose_catalog_version()).await?;
         }
+        if open.changes_publications() {
+            Box::pin(open.lock_published_tables(&self.context)).await?;
+        }
         if open.must_catch_up() {
             Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;
+            // The newer catalog may have further tables.
+            if open.changes_publications() {
+                Box::pin(open.lock_published_tables(&self.context)).await?;
+            }
         }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let is_cautious = open.needs_commit_locks()
             && open.changes_schema()
             && Box::pin(open.may_commit_cautiously()).await?;
         let waiting = Waiting::of(&self.context);
-        let fences = open.avoid_fences(&self.engine, &self.context);
         open.workspace.begin_commit(CommitSettings {
-            events: open.recorded_events(),
-            needs_new_snapshot: matches!(fences, Fences::Expected),
             catalog: Some(open.before.clone()),
             session: open.scope.held.session(),
             is_cautious,
@@ -190,14 +192,7 @@ impl EngineSession {
         });
         let lane = self
             .engine
-            .prepare_commit(
-                open,
-                &self.context,
-                &self.sequences,
-                is_block,
-                is_cautious,
-                &fences,
-            )
+            .prepare_commit(open, &self.context, &self.sequences, is_block, is_cautious)
             .await?;
         let new = || Listener::new(self.engine.hub.clone(), &self.context);
         open.prepare_listening(&mut self.listener, new).await?;
@@ -211,7 +206,6 @@ impl EngineSession {
             roles,
             began,
             _shown,
-            _fences: fences,
         })
     }
 
@@ -349,7 +343,6 @@ impl Engine {
         sequences: &Arc<Mutex<SequenceState>>,
         is_block: bool,
         is_cautious: bool,
-        fences: &Fences,
     ) -> SqlResult<Option<Lane>> {
         if open.needs_refit() {
             Box::pin(self.refit(open, context, sequences)).await?;
@@ -379,10 +372,12 @@ impl Engine {
                 open.txn.check_at_commit(key).await?;
             }
         }
-        if matches!(fences, Fences::Expected) {
-            Box::pin(open.wait_for_fences(context)).await?;
-        } else if open.needs_write_locks(context) {
+        if open.needs_write_locks(context) {
             Box::pin(open.take_write_locks(context)).await?;
+        }
+        // After the write locks, which would stop the writers of these tables.
+        if open.changes_publications() {
+            Box::pin(open.write_published_versions()).await?;
         }
         open.locks.check(&*open.txn, &open.locked).await?;
         if let Some(validation) = open.txn.validation() {

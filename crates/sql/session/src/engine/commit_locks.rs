@@ -337,7 +337,7 @@ impl TransactionState {
     }
 
     /// Returns the newest write of the locked keys.
-    async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<u64> {
+    pub(super) async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<u64> {
         if locks.is_empty() {
             return Ok(0);
         }

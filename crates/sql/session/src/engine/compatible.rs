@@ -4,6 +4,7 @@
 //! closer, and replaces it by an exact one. Nothing here relies on the locks at the owners.
 
 mod backfill;
+mod publications;
 mod refit;
 mod republish;
 mod tokens;
@@ -25,6 +26,7 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::Mutex;
 
+use self::publications::OutdatedEvents;
 use super::Engine;
 use super::catalog_merge::with_names_of;
 use super::locks::{CHUNK, conflicting_markers};
@@ -60,6 +62,10 @@ impl TransactionState {
             return is_gate.then_some(CoarseCheck::Gate);
         }
         if *key == keys::table_version(storage) {
+            // A change of publications only writes the version, which any redo repeats.
+            if self.changes_publications() && locks.uses().iter().all(|used| used.lock.storage != storage) {
+                return None;
+            }
             return self.workspace.has_weak_locks().then_some(CoarseCheck::Version);
         }
         if locks.mode_of_row(key) == Some(LockMode::ForKeyShare) {
@@ -347,4 +353,5 @@ pub(super) struct Refined {
     changed_tables: BTreeMap<u32, Option<Arc<Catalog>>>,
     /// Those of them whose events are outdated.
     republished: BTreeSet<u32>,
+    events: OutdatedEvents,
 }

@@ -333,7 +333,6 @@ impl EngineSession {
             let (prepared, params) = (frame.prepared.clone(), frame.env.params.to_vec());
             frame = self.frame(&prepared, params).await?;
         }
-        frame.run.begin_writing(&frame.env.catalog);
         frame.run.begin_postponing();
         self.copy = Some(CopyIn {
             format,

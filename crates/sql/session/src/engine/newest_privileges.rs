@@ -1,4 +1,4 @@
-//! Gives the statements of open transactions the newest privileges and publications.
+//! Gives the statements of open transactions the newest privileges.
 //!
 //! A read of the newest catalog may take a round trip to another region, so statements make none
 //! until their node has heard of a change:
@@ -32,8 +32,6 @@ pub(super) struct Followed {
     newest: Arc<AtomicU64>,
     /// The version whose privileges lie over the transaction's catalogs; 0: none.
     pub(super) version: u64,
-    /// See [`meridian_sql_transaction::RecordedEvents::outdated_after`].
-    pub(super) outdated_after: Option<u64>,
 }
 
 impl Followed {
@@ -41,11 +39,7 @@ impl Followed {
         let newest = engine.newest_version.clone();
         // Only now do the jobs see that a transaction is open.
         engine.jobs.wake_for_transaction();
-        Self {
-            newest,
-            version: 0,
-            outdated_after: None,
-        }
+        Self { newest, version: 0 }
     }
 }
 
@@ -57,16 +51,15 @@ impl EngineSession {
         if heard <= open.before.version.max(open.followed.version) {
             return Ok(());
         }
-        if self.engine.known_catalog().version < heard {
-            Box::pin(self.engine.read_newest_catalog()).await?;
-        }
-        let mut newest = self.engine.known_catalog();
-        open.follow_publications(&newest);
         // A predefined role is no superuser, even where all other names are.
         let roles = &self.context.roles;
         if roles.is_unrestricted() && !roles.exists(&self.context.user) {
             return Ok(());
         }
+        if self.engine.known_catalog().version < heard {
+            Box::pin(self.engine.read_newest_catalog()).await?;
+        }
+        let mut newest = self.engine.known_catalog();
         let base = open.before.clone();
         // Policies bind in the snapshot, so they need its names.
         if newest.version > base.version
@@ -90,7 +83,7 @@ impl EngineSession {
         let roles = &self.context.roles;
         let has_changed_roles = roles.committed().is_some();
         let has_changed_privileges = open.changes_schema() && open.before.privileges_differ(&open.catalog);
-        (has_changed_roles || has_changed_privileges || open.changes_publications()).then(|| Announcement {
+        (has_changed_roles || has_changed_privileges).then(|| Announcement {
             database: open.catalog.database.number,
             catalog_version: open.catalog.version,
             roles_version: 0,

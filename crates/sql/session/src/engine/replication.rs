@@ -5,12 +5,11 @@
 //! The protocol is in [`meridian_sql_replication::walsender`].
 
 mod upkeep;
-mod writers;
 
 use std::sync::Arc;
 
 use meridian_sql_executor::ExportedSnapshot;
-use meridian_sql_executor::slots::{self, Creator, NewSlot, PLUGIN, require_walsender};
+use meridian_sql_executor::slots::{self, NewSlot, PLUGIN, require_walsender};
 use meridian_sql_ir::store::{Locker, Transaction};
 use meridian_sql_replication::walsender::command::{self, Command, Snapshot};
 use meridian_sql_replication::walsender::{Output, Sender};
@@ -22,7 +21,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, random};
 use meridian_types::{LockRequest, LockWait, LockerId};
 
 pub use self::upkeep::SlotHold;
-pub(super) use self::writers::Fences;
 use super::block::BlockState;
 use super::client::EngineSession;
 use super::describe::computed_column;
@@ -123,24 +121,13 @@ impl EngineSession {
             self.locks.clone(),
             self.context.clone(),
         );
-        let (monitor, catalog) = (self.engine.monitor.clone(), self.engine.known_catalog());
         let new = NewSlot {
             name,
             plugin,
-            database: catalog.database.number,
+            database: self.engine.known_catalog().database.number,
             is_temporary,
         };
-        let mut reserved = locks.slots.reserve(new, &context).await?;
-        let creator = Creator {
-            writers: &*monitor,
-            held: locks.new_holder(),
-            catalog: &catalog,
-            context: &context,
-        };
-        if let Some(open) = &self.open {
-            open.scope.end_writing();
-        }
-        Box::pin(locks.slots.settle(&mut reserved, &creator)).await?;
+        let reserved = locks.slots.reserve(new, &context).await?;
         let at = reserved.start.at - 1;
         let (mut exported, mut export) = (Datum::Null, None);
         match snapshot {

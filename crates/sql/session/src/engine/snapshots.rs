@@ -106,6 +106,7 @@ impl EngineSession {
         if self.engine.refresh(open).await? {
             if open.needs_refit() {
                 Box::pin(self.refit_entries()).await?;
+                Box::pin(self.record_earlier_rows()).await?;
             }
             return Ok(true);
         }

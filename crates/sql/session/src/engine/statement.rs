@@ -305,9 +305,6 @@ impl EngineSession {
         if self.block.is_autocommit() && frame.run.attempt == 0 {
             self.contention.begin_trace(&self.context);
         }
-        if plan.properties.writes {
-            frame.run.begin_writing(&frame.env.catalog);
-        }
         if plan.properties.writes && self.has_portals() {
             Box::pin(self.read_ahead_of_write()).await;
         }

@@ -266,7 +266,6 @@ impl Engine {
                 routines: open.host.clone(),
                 functions: meridian_sql_monitor::WAITING_FUNCTIONS,
                 monitor: self.monitor.clone(),
-                writers: self.monitor.clone(),
             })
         };
         let first = open.session.get_or_init(new);

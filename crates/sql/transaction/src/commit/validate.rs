@@ -78,11 +78,6 @@ impl Footprint {
         self.tables.as_deref().unwrap_or_default()
     }
 
-    /// Whether it has too many tables to check their fences.
-    pub(super) fn is_unbounded(&self) -> bool {
-        self.tables.is_none()
-    }
-
     pub(super) fn meets(&self, layer: &Layer) -> bool {
         !is_broken(Rule::LayerFence)
             && (self.tables.as_ref()).is_none_or(|tables| tables.iter().any(|storage| layer.covers(*storage)))

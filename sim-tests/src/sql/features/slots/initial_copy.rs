@@ -1,10 +1,8 @@
-//! A table is published beside an open writer. A subscriber then creates a slot, and copies it.
+//! A table is published beside an open writer. A subscriber with an older slot then copies it.
 //!
 //! ```text
 //! every row of the table is in that copy or in the slot
 //! ```
-//!
-//! The simulated SQL nodes cannot ask each other, so a slot waits only for writers on its own.
 
 use meridian_sql::error::state;
 use rand::Rng;
@@ -32,12 +30,13 @@ pub(super) async fn run(process: &Process) -> Verdict {
         let first = if rng.random() { NO_REPLAY } else { "SELECT 1" };
         let begin = format!("BEGIN; {first}; INSERT INTO late VALUES ('round {round}')");
         let stored = format!("SELECT count(*) FROM late WHERE label = 'round {round}'");
+        create_slot(process, &mut subscriber, "late").await;
         ensure(process, &mut writer, &begin, &[]).await;
         let mut subscribing = Box::pin(async {
             ensure(process, &mut subscriber, PUBLISH, &[state::DUPLICATE_OBJECT]).await;
-            create_slot(process, &mut subscriber, "late").await;
             count(process, &mut subscriber, &stored).await
         });
+        // Below cluster version 13, the publication may wait for the writer.
         let early = timeout(10 * PAUSE, &mut subscribing).await;
         drop(attempt(process, &mut writer, "COMMIT", &[]).await);
         writer.leave().await;

@@ -1,6 +1,6 @@
-//! Changes of publications pass writers, for which a new slot waits.
+//! Changes of publications pass writers, whose rows reach the existing slots.
 
-use super::script::{Sessions, eventually, read_committed};
+use super::script::{Sessions, read_committed};
 use crate::nodes::answer;
 
 const NO_REPLAY: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s";
@@ -8,83 +8,69 @@ const CREATE_SLOT: &str = "SELECT slot_name FROM pg_create_logical_replication_s
 const COUNT_INSERTS: &str = "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('s', NULL, NULL, \
     'proto_version', '1', 'publication_names', 'p') WHERE get_byte(data, 0) = ascii('I')";
 
-async fn ask_for_token(sessions: &Sessions, name: &str) {
-    let token = answer(sessions.client(name), "SHOW meridian.commit_token").await;
-    assert!(!token.starts_with("error"), "{token}");
-}
-
 #[tokio::test]
-async fn the_slot_waits_for_a_writer_and_the_publication_does_not() {
+async fn a_publication_passes_a_writer_and_gets_all_its_rows() {
     let script = format!(
         "
+        b: {CREATE_SLOT} => s
         a: {NO_REPLAY}; INSERT INTO t VALUES (5); CREATE TABLE x AS SELECT 1
-        b: BEGIN; CREATE PUBLICATION p FOR TABLE t; CREATE PUBLICATION q FOR ALL TABLES
-        c: INSERT INTO t VALUES (6)
+        b: {NO_REPLAY}; CREATE PUBLICATION p FOR ALL TABLES
+        c: INSERT INTO t VALUES (6); CREATE TABLE y (n int)
+        c: {NO_REPLAY}; INSERT INTO y VALUES (1); SAVEPOINT early
         b: COMMIT
-        b: {CREATE_SLOT} => waits
-        c: INSERT INTO t VALUES (7)
+        a: INSERT INTO t VALUES (7)
+        a: DELETE FROM t WHERE id = 7
         a: COMMIT
-        b resumes => s
-        a: INSERT INTO t VALUES (8)
-        b: {COUNT_INSERTS} => 1"
+        b: {COUNT_INSERTS} => 3
+        c: INSERT INTO y VALUES (2)
+        c: ROLLBACK TO early; COMMIT
+        b: {COUNT_INSERTS} => 4"
     );
-    read_committed(&script).await;
+    Sessions::read_committed().await.run(&script).await;
 }
 
 #[tokio::test]
-async fn a_new_slot_fails_no_optimistic_writer_with_a_token() {
-    let mut sessions = Sessions::by_default().await;
-    let script = "
-        a: BEGIN; INSERT INTO t VALUES (5)
-        c: BEGIN; SELECT count(*) FROM t => 4
-        b: CREATE PUBLICATION p FOR TABLE t";
-    sessions.run(script).await;
-    ask_for_token(&sessions, "a").await;
-    ask_for_token(&sessions, "c").await;
-    let commit = async {
-        let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'relation'";
-        eventually(sessions.client("a"), waits, "1").await;
-        assert_eq!(answer(sessions.client("a"), "COMMIT").await, "");
-    };
-    let (created, ()) = tokio::join!(answer(sessions.client("b"), CREATE_SLOT), commit);
-    assert_eq!(created, "s");
-    // The slot has not waited for the reader, whose snapshot is older than the publication.
-    let script = format!(
-        "
-        c: INSERT INTO t VALUES (6); COMMIT
-        b: {COUNT_INSERTS} => 1
-        b: SELECT pg_drop_replication_slot('s')
-        b: ALTER PUBLICATION p ADD TABLE child
-        a: BEGIN; INSERT INTO t VALUES (7)"
-    );
-    sessions.run(&script).await;
-    // This writer has the newest catalog, but its snapshot precedes the fences.
-    ask_for_token(&sessions, "a").await;
-    let script = format!(
-        "
-        b: {CREATE_SLOT} => s
-        a: COMMIT
-        b: {COUNT_INSERTS} => 1"
-    );
-    sessions.run(&script).await;
+async fn a_writer_with_a_token_passes_a_publication() {
+    for mut sessions in [Sessions::by_default().await, Sessions::read_committed().await] {
+        let script = format!("b: {CREATE_SLOT} => s\na: BEGIN; INSERT INTO t VALUES (5)");
+        sessions.run(&script).await;
+        let token = answer(sessions.client("a"), "SHOW meridian.commit_token").await;
+        assert!(!token.starts_with("error"), "{token}");
+        let script = format!(
+            "
+            b: CREATE PUBLICATION p FOR TABLE t
+            a: COMMIT
+            b: {COUNT_INSERTS} => 1"
+        );
+        sessions.run(&script).await;
+    }
 }
 
 #[tokio::test]
-async fn a_writer_that_the_slot_cannot_wait_for_is_replayed() {
+async fn an_insert_with_an_unawaited_lock_passes_a_publication() {
     let script = format!(
         "
-        a: BEGIN; INSERT INTO t VALUES (5)
-        b: CREATE PUBLICATION p FOR TABLE t
-        b: BEGIN; LOCK child
-        c: BEGIN; LOCK child => waits
-        b: {CREATE_SLOT} => s
-        b: ROLLBACK
-        c resumes
-        c: ROLLBACK
-        a: COMMIT
-        b: {COUNT_INSERTS} => 1"
+        b: CREATE TABLE item (id serial PRIMARY KEY)
+        a: {CREATE_SLOT} => s
+        b: BEGIN; INSERT INTO item DEFAULT VALUES
+        a: CREATE PUBLICATION p FOR TABLE item
+        b: SAVEPOINT s; ROLLBACK TO s; COMMIT
+        a: {COUNT_INSERTS} => 1"
     );
-    Sessions::by_default().await.run(&script).await;
+    Sessions::with_far_owner().await.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_further_command_of_a_published_table_waits_for_its_writers() {
+    let script = format!(
+        "
+        b: CREATE PUBLICATION p FOR TABLE t WITH (publish = 'insert')
+        a: {NO_REPLAY}; DELETE FROM t WHERE id = 1
+        b: ALTER PUBLICATION p SET (publish = 'insert, delete') => waits
+        a: COMMIT
+        b resumes"
+    );
+    Sessions::read_committed().await.run(&script).await;
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ async fn cross(mut sessions: Sessions, waiting: &str) {
 
 #[tokio::test]
 async fn schema_changes_wait_for_table_locks_by_default() {
-    cross(Sessions::by_default().await, "Xmd").await;
+    cross(Sessions::by_default().await, "Xd").await;
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn schema_changes_wait_for_table_locks_under_read_committed() {
         if std::env::var("POSTGRES").is_ok() {
             "Xpr"
         } else {
-            "Xmr"
+            "Xr"
         },
     )
     .await;

@@ -390,7 +390,7 @@ fn the_unused_number_is_above_all_but_those_of_rows_committed_ahead() {
 }
 
 #[test]
-fn a_publication_that_stops_writers_misses_no_new_table() {
+fn a_new_table_merges_with_its_publication_and_is_not_adopted_without_it() {
     fn publish(catalog: &mut Catalog, member: Oid) {
         let publication = Publication {
             members: vec![(member, Oid(40_001))],
@@ -399,17 +399,16 @@ fn a_publication_that_stops_writers_misses_no_new_table() {
         alter_schema(catalog, PG_CATALOG, |schema| {
             schema.publications.push(publication);
         });
-        catalog.surveys.insert(Survey::Published);
     }
     let of_schema: Change = |catalog| publish(catalog, SCHEMA);
     let of_parent: Change = |catalog| publish(catalog, PARENT);
-    for (change, commutes) in [(of_schema, false), (of_parent, true)] {
+    for (change, is_adopted) in [(of_schema, false), (of_parent, true)] {
         assert!(merged(create_a, change).is_some());
-        assert_eq!(merged(change, create_a).is_some(), commutes);
+        assert!(merged(change, create_a).is_some());
         let base = base();
         let latest = changed(&changed(&base, create_a), change);
         let adopted = created_since(&base, &[], &latest, &|_, _| Vec::new());
-        assert_eq!(adopted.len(), usize::from(commutes));
+        assert_eq!(adopted.len(), usize::from(is_adopted));
     }
 }
 

@@ -57,7 +57,6 @@ impl EngineSession {
         self.block.state = BlockState::Failed;
         if let Some(open) = self.open.as_ref().filter(|open| open.savepoints.is_empty()) {
             open.scope.held.abandon();
-            open.scope.end_writing();
         }
         None
     }
@@ -87,7 +86,6 @@ impl EngineSession {
     /// Takes the last run of a transaction that ends, and counts the rows that it has written.
     pub(in crate::engine) fn take_ended(&mut self) -> Option<TransactionState> {
         let open = self.open.take()?;
-        open.scope.end_writing();
         open.scope.changes.report(&self.context.tally);
         Some(open)
     }

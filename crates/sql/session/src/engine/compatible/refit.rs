@@ -23,7 +23,7 @@ use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
 
 /// How many written keys are handled in one batch.
-const CHUNK: usize = 256;
+pub(super) const CHUNK: usize = 256;
 
 impl EngineSession {
     /// Between statements: adds the written rows to the indexes that a new snapshot has brought.
@@ -60,13 +60,22 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
+        // The rows may precede SET TRANSACTION READ ONLY.
+        open.workspace.set_read_only(false);
         // Only the last pass reads indexes, and they have all rows by then.
         open.scope.locks.note_refit(false);
         self.refit_rows(open, &RefitPass::ALL, context, sequences)
             .await
             .map_err(as_conflict)?;
+        // A rewrite of the events removes the mark that this needs.
+        let unrecorded = open.unrecorded_tables().await?;
         if !open.refined.republished.is_empty() {
             Box::pin(self.republish(open, context, sequences))
+                .await
+                .map_err(as_conflict)?;
+        }
+        if !open.refined.events.is_empty() {
+            Box::pin(self.follow_publications(open, &unrecorded, context, sequences))
                 .await
                 .map_err(as_conflict)?;
         }
@@ -113,7 +122,7 @@ impl Engine {
 impl TransactionState {
     /// Whether it has followed a change of a table that it writes.
     pub(in crate::engine) fn needs_refit(&self) -> bool {
-        !self.refined.changed_tables.is_empty()
+        !self.refined.changed_tables.is_empty() || !self.refined.events.is_empty()
     }
 
     /// The tables that need a refit, each with the catalog that its rows fit.
@@ -189,7 +198,7 @@ pub(super) fn changed_schema() -> SqlError {
 }
 
 /// Turns an error about a row into a conflict, without values that only the owner may see.
-fn as_conflict(error: SqlError) -> SqlError {
+pub(super) fn as_conflict(error: SqlError) -> SqlError {
     match error.code.get(..2) {
         Some("23") => changed_schema().detail(format!(
             "Another transaction has changed the schema, and now: {}.",

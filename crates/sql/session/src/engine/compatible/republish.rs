@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{Effects, Refit, SequenceState};
+use meridian_sql_executor::{Effects, ExecutionContext, Refit, SequenceState};
 use meridian_sql_ir::catalog::{Compatibility, Table, keys};
 use meridian_sql_ir::events::Rewriter;
 use meridian_sql_ir::expr::Env;
@@ -48,22 +48,31 @@ impl Engine {
             }
             rewriter.replace(table.oid, form);
         }
+        open.rewrite_events(&run, rewriter).await
+    }
+}
+
+impl TransactionState {
+    /// Replaces all its events by their new form.
+    pub(super) async fn rewrite_events(
+        &self,
+        run: &ExecutionContext,
+        mut rewriter: Rewriter,
+    ) -> SqlResult<()> {
         let end = run.append_events(&[]).await?;
         let mut rest = (keys::event(0), keys::event(end));
         while rest.0 < rest.1
-            && let Some(pieces) = open.workspace.next_writes(&mut rest, PIECES).await?
+            && let Some(pieces) = self.workspace.next_writes(&mut rest, PIECES).await?
         {
             for (key, piece) in pieces {
                 let records = rewriter.feed(&piece.unwrap_or_default())?;
-                open.txn.delete(key).await?;
+                self.txn.delete(key).await?;
                 run.append_events(&records).await?;
             }
         }
         Ok(())
     }
-}
 
-impl TransactionState {
     /// The written tables whose events are outdated. Fails if it has changed one of them itself.
     fn republished_tables(&self) -> SqlResult<Vec<&Table>> {
         let mut tables = Vec::new();

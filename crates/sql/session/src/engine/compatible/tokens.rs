@@ -16,7 +16,7 @@ use crate::engine::locks::UNTIMED;
 use crate::engine::transaction::TransactionState;
 
 fn commit_gate(storage: u32, mode: LockMode) -> Lock {
-    lock_on(keys::commit_gate(storage), mode)
+    lock_on(keys::lock_marker(storage, u64::MAX - 1), mode)
 }
 
 impl TransactionState {

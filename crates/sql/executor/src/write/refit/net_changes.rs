@@ -1,0 +1,70 @@
+//! Records events for rows that were written before their table was published.
+
+use bytes::Bytes;
+use meridian_sql_ir::events::RowEvent;
+use meridian_sql_ir::expr::Row;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::SqlResult;
+
+use super::Refit;
+use crate::pace;
+
+/// One pass over all written rows. A subscriber checks unique keys row by row, so there are two.
+#[derive(Clone, Copy)]
+pub enum NetPass {
+    /// The rows give up their old keys.
+    Free,
+    /// They take their new keys and values.
+    Take,
+}
+
+impl Refit<'_> {
+    /// Takes some rows through a pass. `written`: their keys, and their values unless deleted.
+    pub async fn record_changes(
+        &mut self,
+        pass: NetPass,
+        written: Vec<(Bytes, Option<Bytes>)>,
+        committed: &dyn Transaction,
+    ) -> SqlResult<()> {
+        let run = self.writer.run;
+        let row_keys: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
+        let stored = committed.get(row_keys, false).await?;
+        for ((_, new), old) in written.into_iter().zip(stored) {
+            pace(1).await;
+            let old = self.decode(committed, old).await?;
+            let new = self.decode(&*run.txn, new).await?;
+            let event = match (pass, &old, &new) {
+                (NetPass::Free, Some(old), None) => RowEvent::Delete(old),
+                (NetPass::Free, Some(old), Some(new)) if self.changes_keys(old, new)? => {
+                    RowEvent::Vacate(old)
+                }
+                (NetPass::Take, None, Some(new)) => RowEvent::Insert(new),
+                (NetPass::Take, Some(old), Some(new)) if self.changes_keys(old, new)? => {
+                    RowEvent::Reinsert(new)
+                }
+                (NetPass::Take, Some(old), Some(new)) => RowEvent::Update {
+                    old,
+                    new,
+                    unchanged: &[],
+                },
+                _ => continue,
+            };
+            self.writer.record(event).await?;
+        }
+        Ok(())
+    }
+
+    /// Records the insert of a stored row.
+    pub async fn record_insert(&mut self, stored: Bytes) -> SqlResult<()> {
+        pace(1).await;
+        let run = self.writer.run;
+        let row = self.decode(&*run.txn, Some(stored)).await?.unwrap_or_default();
+        self.writer.record(RowEvent::Insert(&row)).await
+    }
+
+    fn changes_keys(&self, old: &Row, new: &Row) -> SqlResult<bool> {
+        let indexes = self.writer.table.indexes.iter().enumerate();
+        let unique = Vec::from_iter(indexes.filter(|(_, index)| index.is_unique).map(|(at, _)| at));
+        Ok(self.writer.unique_keys(&unique, old)? != self.writer.unique_keys(&unique, new)?)
+    }
+}

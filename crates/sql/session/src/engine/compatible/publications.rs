@@ -1,0 +1,263 @@
+//! Lets a change of publications pass the open writers, and gives these the events that they lack.
+//!
+//! ```text
+//! change   its commit writes the versions of the tables, so their writers must follow its catalog
+//! writer   labels its records with the new publications; without records, it sends its net changes
+//! ```
+//!
+//! Invariant: no transaction commits after a change with the events of the publications before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_executor::{Effects, ExecutionContext, NetPass, Refit, SequenceState, table_lock};
+use meridian_sql_ir::catalog::{Catalog, Event, Table, keys};
+use meridian_sql_ir::events::{Labels, Rewriter};
+use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::store::Scan;
+use meridian_sql_types::error::Refusal;
+use meridian_sql_types::{Context, Oid, SqlResult};
+use meridian_types::LockMode;
+use meridian_types::mutation::{Rule, is_broken};
+use parking_lot::Mutex;
+
+use super::refit::{CHUNK, as_conflict, changed_schema};
+use crate::engine::Engine;
+use crate::engine::client::EngineSession;
+use crate::engine::locks::rows_of;
+use crate::engine::transaction::TransactionState;
+
+/// How the publications of a transaction's written tables have changed.
+#[derive(Default)]
+pub(super) struct OutdatedEvents {
+    /// Has an entry for each such table.
+    labels: BTreeMap<Oid, Labels>,
+    /// Those that it has written while none of their rows were published.
+    unrecorded: BTreeSet<Oid>,
+    /// Those of them whose net changes precede `mark`.
+    caught_up: BTreeSet<Oid>,
+    /// A key among its events. It is gone if a rollback has undone these net changes.
+    mark: Option<Bytes>,
+    /// It has used one of the [`Catalog::added_commands`], so only a replay can commit.
+    is_partial: bool,
+}
+
+impl OutdatedEvents {
+    pub(super) fn is_empty(&self) -> bool {
+        self.labels.is_empty()
+    }
+}
+
+impl TransactionState {
+    pub(in crate::engine) fn changes_publications(&self) -> bool {
+        self.changes_schema() && self.catalog.publications() != self.before.publications()
+    }
+
+    /// Takes the locks for [`Self::write_published_versions`]. Its other locks come first, because
+    /// their holders may need the commit gates.
+    pub(in crate::engine) async fn lock_published_tables(&self, context: &Context) -> SqlResult<()> {
+        let tables = self.before.republished_tables(&self.catalog);
+        if tables.is_empty() || self.locking_snapshot().is_none() {
+            return Ok(());
+        }
+        if self.needs_commit_locks() {
+            self.take_commit_locks(context).await?;
+        }
+        let is_online = Feature::OnlineChanges.is_enabled(&*self.txn);
+        let (mut locks, mut passed) = (BTreeSet::new(), BTreeSet::new());
+        for table in tables {
+            let mode = if is_online && self.before.added_commands(&self.catalog, table).is_empty() {
+                passed.insert(table.storage);
+                LockMode::ShareUpdateExclusive
+            } else {
+                self.mode_for_cluster(LockMode::ShareRowExclusive)
+            };
+            locks.insert(table_lock(table.storage, mode));
+        }
+        let newest = self.queue_for(locks, context).await?;
+        if !self.is_redoable() {
+            self.scope.held.note_outdated(newest);
+        }
+        if passed.is_empty() {
+            return Ok(());
+        }
+        self.take_write_locks(context).await?;
+        self.lock_out_tokens(passed).await
+    }
+
+    /// Belongs to one attempt to commit, because a merge may bring further tables.
+    pub(in crate::engine) async fn write_published_versions(&self) -> SqlResult<()> {
+        for table in self.before.republished_tables(&self.catalog) {
+            if !self.workspace.has_written_version(table.storage) {
+                self.txn
+                    .put(keys::table_version(table.storage), Bytes::new())
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After it has moved on from the committed catalog `earlier`: notes what its events lack.
+    pub(in crate::engine) fn compare_publications(&mut self, earlier: &Catalog) {
+        let latest = self.before.clone();
+        if earlier.publications() == latest.publications() {
+            return;
+        }
+        // A rollback can bring back a table that it has created and dropped.
+        let mut catalogs = Vec::from_iter(self.savepoints.iter().map(|saved| saved.catalog.clone()));
+        catalogs.push(self.catalog.clone());
+        catalogs.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        for own in &catalogs {
+            let mut tables = Vec::from_iter(own.differing_tables(&latest));
+            tables.retain(|table| latest.table_stored_at(table.storage).is_none());
+            for storage in self.scope.written_tables.lock().iter() {
+                tables.extend(own.table_stored_at(*storage));
+            }
+            tables.retain(|table| !earlier.publishes_like(&latest, table));
+            for table in tables {
+                let is_partial = self.has_used(table, &earlier.added_commands(&latest, table));
+                let events = &mut self.refined.events;
+                events.is_partial |= is_partial;
+                let labels = events.labels.entry(table.oid).or_default();
+                labels.follow(&earlier.publications_of(table), &latest.publications_of(table));
+                if earlier.recorded_commands(table).is_empty() {
+                    events.unrecorded.insert(table.oid);
+                    events.caught_up.remove(&table.oid);
+                }
+            }
+        }
+    }
+
+    /// Whether it has changed rows of a table by one of these commands.
+    fn has_used(&self, table: &Table, commands: &[Event]) -> bool {
+        self.scope.locks.uses().iter().any(|used| {
+            used.lock.storage == table.storage && commands.iter().any(|command| used.writes.has(*command))
+        })
+    }
+
+    /// The published tables whose written rows lack their events.
+    pub(super) async fn unrecorded_tables(&self) -> SqlResult<Vec<&Table>> {
+        let events = &self.refined.events;
+        let mut is_marked = false;
+        if let Some(mark) = &events.mark {
+            let mut span = (mark.clone(), keys::prefix_end(mark));
+            let found = self.workspace.next_writes(&mut span, 1).await?;
+            is_marked = found.iter().flatten().any(|(_, piece)| piece.is_some());
+        }
+        let mut tables = Vec::from_iter(
+            events
+                .unrecorded
+                .iter()
+                .filter_map(|oid| self.catalog.table(*oid)),
+        );
+        tables.retain(|table| !(is_marked && events.caught_up.contains(&table.oid)));
+        tables.retain(|table| !self.catalog.recorded_commands(table).is_empty());
+        Ok(tables)
+    }
+
+    /// Records the changes from the committed rows of a table to its written ones.
+    async fn record_net_changes(&self, run: &ExecutionContext, table: &Table, env: &Env) -> SqlResult<()> {
+        let Some(shared) = self.before.table(table.oid) else {
+            return self.record_all_rows(run, table, env).await;
+        };
+        if shared.storage != table.storage {
+            return Err(changed_schema());
+        }
+        let mut sent = table.clone();
+        // It is too late to refuse these statements, so subscribers get the whole old rows.
+        if table.identity_index().is_none() && self.has_used(table, &[Event::Update, Event::Delete]) {
+            sent.replica_identity = Some('f');
+        }
+        let mut refit = Refit::new(run, &sent, &self.catalog, env)?;
+        let committed = self.workspace.committed();
+        for pass in [NetPass::Free, NetPass::Take] {
+            let mut rest = rows_of(table);
+            while let Some(written) = self.workspace.next_writes(&mut rest, CHUNK).await? {
+                refit.record_changes(pass, written, &committed).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The same for a table that it has created. A bulk load leaves no rows in the write buffer.
+    async fn record_all_rows(&self, run: &ExecutionContext, table: &Table, env: &Env) -> SqlResult<()> {
+        let mut refit = Refit::new(run, table, &self.catalog, env)?;
+        let (mut start, end) = rows_of(table);
+        loop {
+            let scan = Scan {
+                start,
+                end: end.clone(),
+                limit: CHUNK as u64,
+                ..Scan::default()
+            };
+            let page = self.txn.scan(scan).await?.next().await?;
+            let Some((last, _)) = page.last() else {
+                return Ok(());
+            };
+            start = Bytes::from([&last[..], &[0]].concat());
+            for (_, row) in page {
+                refit.record_insert(row).await?;
+            }
+        }
+    }
+}
+
+impl Engine {
+    /// Brings a writer's events up to the publications that it has followed. Returns a new mark.
+    pub(super) async fn follow_publications(
+        &self,
+        open: &TransactionState,
+        unrecorded: &[&Table],
+        context: &Arc<Context>,
+        sequences: &Arc<Mutex<SequenceState>>,
+    ) -> SqlResult<Bytes> {
+        let events = &open.refined.events;
+        if events.is_partial {
+            return Err(changed_schema());
+        }
+        let env = Env::new(context.clone(), open.catalog.clone());
+        let run = self.new_run(open, sequences, Effects::default());
+        let omitted = BTreeSet::from_iter(unrecorded.iter().map(|table| table.oid));
+        let rewriter = Rewriter::relabelling(events.labels.clone(), omitted);
+        open.rewrite_events(&run, rewriter).await?;
+        if !is_broken(Rule::OutdatedEvents) {
+            for table in unrecorded {
+                open.record_net_changes(&run, table, &env).await?;
+            }
+        }
+        run.mark_events().await
+    }
+}
+
+impl EngineSession {
+    /// Between statements: records the net changes so far, so that later statements keep their own
+    /// events.
+    pub(in crate::engine) async fn record_earlier_rows(&mut self) -> SqlResult<()> {
+        let is_read_only = self.refuses_all_writes();
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let unrecorded = open.unrecorded_tables().await?;
+        if unrecorded.is_empty() {
+            return Ok(());
+        }
+        // The rows may precede SET TRANSACTION READ ONLY.
+        open.workspace.set_read_only(false);
+        let followed = self
+            .engine
+            .follow_publications(open, &unrecorded, &self.context, &self.sequences)
+            .await;
+        open.workspace.set_read_only(is_read_only);
+        let events = &mut open.refined.events;
+        match followed.map_err(as_conflict) {
+            Ok(mark) => {
+                events.caught_up.clone_from(&events.unrecorded);
+                events.mark = Some(mark);
+                Ok(())
+            }
+            // The commit meets this again, and may be replayed.
+            Err(error) if error.refusal() == Some(&Refusal::Outdated) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -304,6 +304,17 @@ async fn worker(engine: Arc<Engine>) -> Option<JoinHandle<SqlResult<()>>> {
 }
 
 #[tokio::test]
+async fn dropping_a_role_passes_the_subscriptions_of_others() {
+    let server = node_without_key().await;
+    let (first, second) = (server.connect().await, server.connect().await);
+    rows(&first, "SET meridian.read_committed = on; CREATE ROLE r").await;
+    rows(&first, "BEGIN; SAVEPOINT s; ROLLBACK TO s; DROP ROLE r").await;
+    let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)";
+    rows(&second, create).await;
+    assert_eq!(answer(&first, "COMMIT").await, "");
+}
+
+#[tokio::test]
 async fn the_second_creator_of_a_name_waits_for_the_first() {
     let server = node_without_key().await;
     let (first, second) = (server.connect().await, server.connect().await);

@@ -101,6 +101,11 @@ fn single() -> Vec<Case> {
             each(["CREATE TABLE t# (id int PRIMARY KEY REFERENCES item)"]),
         ),
         case("ALTER TABLE", [1, 2], each(["ALTER TABLE review ADD c# int"])),
+        case(
+            "update, commit token",
+            [1, 2],
+            committed([update, "SHOW meridian.commit_token"]),
+        ),
         case("update, ROLLBACK", [0, 1], rolled_back([update])),
         // Within a savepoint, an insert awaits its locks.
         case("update, ROLLBACK TO, insert", [1, 3], committed(undone)),

@@ -168,13 +168,13 @@ impl EngineSession {
             Box::pin(open.choose_catalog_version()).await?;
         }
         if open.changes_publications() {
-            Box::pin(open.lock_published_tables(&self.context)).await?;
+            Box::pin(open.lock_published_tables(&self.engine, &self.context)).await?;
         }
         if open.must_catch_up() {
             Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;
             // The newer catalog may have further tables.
             if open.changes_publications() {
-                Box::pin(open.lock_published_tables(&self.context)).await?;
+                Box::pin(open.lock_published_tables(&self.engine, &self.context)).await?;
             }
         }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
@@ -295,7 +295,10 @@ impl Engine {
     ) -> SqlResult<()> {
         let before = open.before.clone();
         let changes_schema = open.catalog.version != before.version;
-        open.lock_out_builders(context).await?;
+        let expects_builders = open.expects_builders();
+        if expects_builders {
+            open.lock_out_builders(context).await?;
+        }
         if !changes_schema
             && !open.may_merge_own_records()
             && open.scope.held.count() == 0
@@ -308,7 +311,12 @@ impl Engine {
             open.lock_catalog(context).await?;
         }
         let needs_same_objects = changes_schema && !open.is_read_committed();
-        if !self.refresh(open).await?
+        // The lock on the catalog keeps online changes out, too.
+        let has_followed = match expects_builders || changes_schema {
+            true => self.refresh(open).await?,
+            false => Box::pin(self.refresh_past_builders(open, context)).await?,
+        };
+        if !has_followed
             || needs_same_objects && !open.before.has_permanent_objects_of(&before)
             || open.may_merge_own_records() && !Box::pin(self.merge_changed_records(open, context)).await?
         {

@@ -133,17 +133,16 @@ impl EngineSession {
                 }
             };
             let is_beside_writers = done.as_ref().is_ok_and(|done| done.is_concurrent);
-            if is_beside_writers && !std::mem::replace(&mut has_waited, true) {
-                Box::pin(open.await_present_users(&frame.env.context)).await?;
-            }
-            if is_beside_writers && open.needs_commit_locks() {
-                // Any writer would refuse a cautious commit.
-                Box::pin(open.take_commit_locks(&frame.env.context)).await?;
-            }
-            if open.is_read_committed() {
-                let is_intermittent = !is_beside_writers && is_concurrent(&prepared.statement);
-                open.lock_changed_tables(&engine, &frame.env, is_intermittent)
+            let is_read_committed = open.is_read_committed();
+            if is_beside_writers {
+                let is_first = !std::mem::replace(&mut has_waited, true);
+                let locking = open.lock_beside_writers(&engine, &frame.env, is_first);
+                Box::pin(engine.warn_tokens_during(Box::pin(locking))).await?;
+            } else if is_read_committed {
+                open.lock_changed_tables(&engine, &frame.env, is_concurrent(&prepared.statement))
                     .await?;
+            }
+            if is_read_committed {
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {

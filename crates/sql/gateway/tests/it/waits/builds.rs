@@ -5,6 +5,7 @@ use meridian_sql::catalog::keys;
 
 use super::script::Sessions;
 use crate::nodes::answer;
+use crate::server::AnyCluster;
 
 /// `a` starts a build, and `c` begins to write after its first step.
 async fn builder_and_writer(build: &str) -> Sessions {
@@ -164,7 +165,7 @@ async fn a_commit_with_a_token_passes_a_step_that_commits_during_it() {
     let storage = answer(sessions.client("a"), "SELECT 't'::regclass::oid").await;
     let gate = Lock {
         key: Key(keys::lock_marker(storage.parse().unwrap(), u64::MAX - 1)),
-        mode: LockMode::ForKeyShare,
+        mode: LockMode::AccessShare,
     };
     let request = LockRequest {
         locks: vec![gate],
@@ -186,6 +187,9 @@ async fn a_commit_with_a_token_passes_a_step_that_commits_during_it() {
         .await
         .unwrap();
     sessions.run("a: COMMIT => waits").await;
+    assert!(keys::change_warning().ends_with(b"n\0\0\0\x05"));
+    let warning = client.get(Key(keys::change_warning())).await.unwrap().unwrap();
+    assert!(warning.iter().all(u8::is_ascii_digit), "its stored form");
     slow.unlock_all().await;
     sessions.run("a resumes\nb resumes").await;
     sessions.verify().await;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::{Index, Job, keys};
+use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::backends::WaitEvent;
@@ -103,9 +104,29 @@ impl Engine {
 }
 
 impl TransactionState {
+    /// Takes the locks of a statement with CONCURRENTLY. `is_first`: it has not been restarted.
+    pub(in crate::engine) async fn lock_beside_writers(
+        &self,
+        engine: &Engine,
+        env: &Env,
+        is_first: bool,
+    ) -> SqlResult<()> {
+        if is_first {
+            self.await_present_users(&env.context).await?;
+        }
+        if self.is_read_committed() {
+            self.lock_changed_tables(engine, env, false).await?;
+        } else if self.needs_commit_locks() {
+            // Any writer would refuse a cautious commit.
+            self.take_commit_locks(&env.context).await?;
+        }
+        Ok(())
+    }
+
     /// Before a statement with CONCURRENTLY commits: waits for the present users of its tables. So
     /// a timeout behind a long transaction leaves no trace, and that never meets a new unique key.
-    pub(in crate::engine) async fn await_present_users(&self, context: &Context) -> SqlResult<()> {
+    /// The writers that remain see the warning for tokens.
+    async fn await_present_users(&self, context: &Context) -> SqlResult<()> {
         let mut locks = Vec::new();
         for old in changed_tables(&self.before, &self.catalog) {
             let new = self.catalog.table(old.oid);

@@ -57,7 +57,11 @@ impl TransactionState {
 
     /// Takes the locks for [`Self::write_published_versions`]. Its other locks come first, because
     /// their holders may need the commit gates.
-    pub(in crate::engine) async fn lock_published_tables(&self, context: &Context) -> SqlResult<()> {
+    pub(in crate::engine) async fn lock_published_tables(
+        &self,
+        engine: &Engine,
+        context: &Context,
+    ) -> SqlResult<()> {
         let tables = self.before.republished_tables(&self.catalog);
         if tables.is_empty() || self.locking_snapshot().is_none() {
             return Ok(());
@@ -84,6 +88,7 @@ impl TransactionState {
             return Ok(());
         }
         self.take_write_locks(context).await?;
+        engine.warn_tokens(self.scope.held.session()).await;
         self.lock_out_tokens(passed).await
     }
 

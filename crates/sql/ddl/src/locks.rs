@@ -76,8 +76,10 @@ impl Ddl<'_> {
                 }
             }
         }
-        if matches!(statement, ast::Ddl::Publication(_)) {
-            self.tables_with_stopped_writers()
+        if matches!(statement, ast::Ddl::Publication(_)) && !Feature::OnlineChanges.is_enabled(&*self.run.txn)
+        {
+            self.before
+                .republished_tables(&self.catalog)
                 .iter()
                 .for_each(|table| need((table.oid, for_version)));
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use meridian_sql_executor::SchemaLock;
 use meridian_sql_executor::slots::Listing;
 use meridian_sql_ir::LockMode;
-use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, Table, unknown_publication};
+use meridian_sql_ir::catalog::{Event, Object, PG_CATALOG, Publication, unknown_publication};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::{Privilege, Protected, refusal, require_member};
 use meridian_sql_parser::ast::{
@@ -335,15 +335,6 @@ impl Ddl<'_> {
                 schema.publications = all;
             }
         });
-    }
-
-    /// The tables whose open writers could not bring their events up to the statement.
-    pub(super) fn tables_with_stopped_writers(&self) -> Vec<&Table> {
-        let mut tables = self.before.republished_tables(&self.catalog);
-        if Feature::OnlineChanges.is_enabled(&*self.run.txn) {
-            tables.retain(|table| !self.before.added_commands(&self.catalog, table).is_empty());
-        }
-        tables
     }
 }
 

@@ -9,9 +9,12 @@
 //! read     the feed shows that key in commit order, and storage has the parts
 //! ```
 //!
-//! The value of that key has the format (1), the number under which the parts are staged, how many
-//! there are, and the last bytes of the records. A part may end within a record. Each record has
-//! its length, a letter and a body:
+//! The records of a command that no publication includes are *spare*: one may come to include it
+//! before the commit. The commit leaves them out, unless a [`Rewriter`] has replaced them.
+//!
+//! The value in the outbox has the format (1), the number under which the parts are staged, how
+//! many there are, and the last bytes of the records. A part may end within a record. Each record
+//! has its length, a letter and a body:
 //!
 //! | letter | body |
 //! |---|---|

@@ -88,8 +88,8 @@ impl Writer<'_> {
         if self.run.has_met_large() {
             kept = Box::pin(self.kept_values(changes, assigned)).await?.into_iter();
         }
-        let is_published = self.rules.publishes(Event::Update);
-        let unchanged = is_published.then(|| self.kept_positions(kept.as_slice()));
+        let is_recorded = self.rules.records(Event::Update);
+        let unchanged = is_recorded.then(|| self.kept_positions(kept.as_slice()));
         let (mut difference, mut is_referenced) = (Difference::default(), None);
         for (position, (old, new)) in changes.iter().enumerate() {
             pace(1).await;
@@ -374,7 +374,7 @@ impl Writer<'_> {
                 }
             }
             self.apply(difference, NewRows::Waiting(&rows), false).await?;
-            if self.rules.publishes(Event::Update) {
+            if self.rules.records(Event::Update) {
                 for row in &rows {
                     self.record(RowEvent::Reinsert(row)).await?;
                 }
@@ -415,7 +415,7 @@ impl Writer<'_> {
                     .row_moved(&mut self.mover, key.clone(), None);
             }
             self.lose_key(&key, is_referenced).await?;
-            if self.rules.publishes(Event::Delete) {
+            if self.rules.records(Event::Delete) {
                 Box::pin(self.record(RowEvent::Delete(row))).await?;
             }
             self.after_row(Event::Delete, Some(row), None).await?;

@@ -26,6 +26,8 @@ pub(super) struct Recorder {
     env: Env,
     /// The number that follows its last event.
     next: Option<u64>,
+    /// Whether its last description is in a spare piece, which the commit may leave out.
+    has_spare_description: bool,
     records: Vec<u8>,
 }
 
@@ -43,6 +45,7 @@ impl Recorder {
                 ..env.clone()
             },
             next: None,
+            has_spare_description: false,
             records: Vec::new(),
         })
     }
@@ -51,12 +54,16 @@ impl Recorder {
 impl ExecutionContext {
     /// Appends whole records to the events of the transaction. Returns the number after theirs.
     pub async fn append_events(&self, records: &[u8]) -> SqlResult<u64> {
+        self.append_pieces(records, keys::event).await
+    }
+
+    async fn append_pieces(&self, records: &[u8], key: fn(u64) -> Bytes) -> SqlResult<u64> {
         let count = records.len().div_ceil(PIECE_BYTES) as u64;
         // The numbers are taken atomically, because a WITH query may write while this one waits.
         let mut number = self.transaction.next_event.fetch_add(count, Relaxed);
         for piece in records.chunks(PIECE_BYTES) {
             let value = Bytes::copy_from_slice(piece);
-            self.txn.put(keys::event(number), value).await?;
+            self.txn.put(key(number), value).await?;
             number += 1;
         }
         Ok(number)
@@ -81,12 +88,17 @@ impl Writer<'_> {
             None => Box::new(Recorder::new(published, &self.env)?),
         };
         recorder.records.clear();
+        let is_spare = !published.includes(event.command());
         // Otherwise the last description is still that of its table.
-        if recorder.next != Some(self.run.transaction.next_event.load(Relaxed)) {
+        if recorder.next != Some(self.run.transaction.next_event.load(Relaxed))
+            || recorder.has_spare_description && !is_spare
+        {
+            recorder.has_spare_description = is_spare;
             recorder.records.extend_from_slice(&published.description);
         }
         published.encode(event, &recorder.env, &mut recorder.records)?;
-        recorder.next = Some(self.run.append_events(&recorder.records).await?);
+        let key = if is_spare { keys::spare_event } else { keys::event };
+        recorder.next = Some(self.run.append_pieces(&recorder.records, key).await?);
         self.recorder = Some(recorder);
         Ok(())
     }

@@ -154,7 +154,7 @@ impl Writer<'_> {
                         Box::pin(self.add_items(&row)).await?;
                     }
                     inserted += 1;
-                    if self.rules.publishes(Event::Insert) {
+                    if self.rules.records(Event::Insert) {
                         Box::pin(self.record(RowEvent::Insert(&row))).await?;
                     }
                     self.after_row(Event::Insert, None, Some(&row)).await?;

@@ -187,6 +187,8 @@ async fn a_writer_without_a_replay_sends_its_net_changes_to_a_new_publication() 
     let setup = "CREATE UNIQUE INDEX ON t (v); INSERT INTO t VALUES (1, 'a'), (2, 'b');
         CREATE TABLE counter (id int PRIMARY KEY, n int); INSERT INTO counter VALUES (1, 0);
         CREATE TABLE keyless AS SELECT 1 AS n; CREATE TABLE large (id int PRIMARY KEY);
+        CREATE TABLE booking (id int PRIMARY KEY, room int, EXCLUDE (room WITH =));
+        INSERT INTO booking VALUES (1, 1), (2, 2);
         CREATE TABLE known (id int PRIMARY KEY); CREATE PUBLICATION q FOR TABLE known";
     rows(&a, setup).await;
     let many = Vec::from_iter((1..=300).map(|id| format!("I large {id}"))).join(", ");
@@ -200,6 +202,11 @@ async fn a_writer_without_a_replay_sends_its_net_changes_to_a_new_publication() 
             "counter",
             "UPDATE counter SET n = n + 1 WHERE id = 1",
             "U counter 1|1",
+        ),
+        (
+            "booking",
+            "UPDATE booking SET room = 3 WHERE id = 2; UPDATE booking SET room = 2 WHERE id = 1",
+            "D booking 1|-, D booking 2|-, I booking 1|2, I booking 2|3",
         ),
         ("keyless", "UPDATE keyless SET n = 2", "U keyless 1>2"),
         (
@@ -218,11 +225,33 @@ async fn a_writer_without_a_replay_sends_its_net_changes_to_a_new_publication() 
         rows(&b, &format!("ALTER PUBLICATION p ADD TABLE {table}")).await;
         publisher.run(&a, &format!("COMMIT => {expected}")).await;
     }
+}
 
-    rows(&b, "ALTER PUBLICATION p SET (publish = 'insert')").await;
-    rows(&a, "BEGIN; SAVEPOINT s; ROLLBACK TO s; DELETE FROM t").await;
+#[tokio::test]
+async fn net_changes_count_as_the_commands_that_made_them() {
+    let (mut publisher, a) = Publisher::open("WITH (publish = 'insert, update')").await;
+    let b = publisher.server.connect().await;
+    rows(&a, "INSERT INTO t VALUES (1, 'a')").await;
+    rows(&a, "BEGIN; SAVEPOINT s; ROLLBACK TO s; UPDATE t SET id = 2").await;
+    rows(&b, "ALTER PUBLICATION p ADD TABLE t").await;
+    publisher.run(&a, "COMMIT => D t 1|-, I t 2|a").await;
+}
+
+#[tokio::test]
+async fn unpublished_commands_are_kept_until_the_commit() {
+    let (mut publisher, a) = Publisher::open("FOR TABLE t WITH (publish = 'insert')").await;
+    let b = publisher.server.connect().await;
+    let script = "
+        INSERT INTO t VALUES (1, 'a') => I t 1|a
+        INSERT INTO t VALUES (1, 'x'), (2, 'b') ON CONFLICT (id) DO UPDATE SET v = 'c' => I t 2|b
+        DELETE FROM t";
+    publisher.run(&a, script).await;
+    assert_eq!(publisher.outbox().await.len(), 2);
+
+    let writes = "INSERT INTO t VALUES (3); UPDATE t SET v = 'd'; DELETE FROM t; INSERT INTO t VALUES (3)";
+    rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {writes}")).await;
     rows(&b, "ALTER PUBLICATION p SET (publish = 'insert, delete')").await;
-    assert_eq!(code(&a, "COMMIT").await, SqlState::T_R_SERIALIZATION_FAILURE);
+    publisher.run(&a, "COMMIT => I t 3|-, D t 3|-, I t 3|-").await;
 }
 
 #[tokio::test]

@@ -430,6 +430,16 @@ pub fn event(number: u64) -> Bytes {
     [EVENTS, &number.to_be_bytes()].concat().into()
 }
 
+/// The same for a piece of [spare records](crate::events).
+pub fn spare_event(number: u64) -> Bytes {
+    [EVENTS, &number.to_be_bytes(), &[0]].concat().into()
+}
+
+/// Whether the key of a piece is that of a spare one.
+pub fn is_spare_event(key: &[u8]) -> bool {
+    key.len() > EVENTS.len() + size_of::<u64>()
+}
+
 /// Whether it is such a key.
 pub fn is_event(key: &[u8]) -> bool {
     key.starts_with(EVENTS)

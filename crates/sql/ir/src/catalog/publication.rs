@@ -129,22 +129,6 @@ impl Catalog {
         tables
     }
 
-    /// The commands whose rows the writers of a table record.
-    pub fn recorded_commands(&self, table: &Table) -> Vec<Event> {
-        let publications = self.publications_of(table);
-        let mut commands = vec![Event::Insert, Event::Update, Event::Delete];
-        commands.retain(|command| publications.iter().any(|found| found.events.contains(command)));
-        commands
-    }
-
-    /// The commands that a later catalog adds for a table that had some. Net changes cannot make up
-    /// for these: they would replace events that the earlier subscribers need.
-    pub fn added_commands(&self, later: &Self, table: &Table) -> Vec<Event> {
-        let (old, mut new) = (self.recorded_commands(table), later.recorded_commands(table));
-        new.retain(|command| !(old.is_empty() || old.contains(command)));
-        new
-    }
-
     /// Whether the writers of a table record the same events under both catalogs.
     pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
         let (ours, theirs) = (self.publications_of(table), other.publications_of(table));

@@ -59,6 +59,17 @@ pub enum RowEvent<'a> {
     Reinsert(&'a [Datum]),
 }
 
+impl RowEvent<'_> {
+    /// The command that a publication must include to send it.
+    pub fn command(self) -> Event {
+        match self {
+            Self::Insert(_) => Event::Insert,
+            Self::Update { .. } | Self::Vacate(_) | Self::Reinsert(_) => Event::Update,
+            Self::Delete(_) => Event::Delete,
+        }
+    }
+}
+
 fn put_name(name: &str, out: &mut Vec<u8>) {
     out.put_slice(name.as_bytes());
     out.put_u8(0);
@@ -166,6 +177,11 @@ impl Published {
     /// Whether a publication of the table includes this command.
     pub fn includes(&self, command: Event) -> bool {
         self.commands & flag(command) != 0
+    }
+
+    /// Whether a subscriber could apply the rows of this command.
+    pub fn can_send(&self, command: Event) -> bool {
+        self.has_identity || command == Event::Insert
     }
 
     /// Refuses a command whose rows a subscriber could not find.

@@ -9,22 +9,32 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::decode::{take, take_attribute, take_name};
 use super::flag;
-use crate::catalog::Publication;
+use crate::catalog::{Catalog, Publication};
 
-/// The changed publications of a table, each with the flags of the commands that it sends now.
-#[derive(Clone, Default)]
-pub struct Labels(BTreeMap<String, u8>);
+/// The publications of a table that others have changed, and whether each still includes it.
+#[derive(Default)]
+pub struct Labels(BTreeMap<String, bool>);
 
 impl Labels {
     /// Adds the differences between two lists of the table's publications.
     pub fn follow(&mut self, old: &[&Publication], new: &[&Publication]) {
         for gone in old.iter().filter(|found| !new.contains(found)) {
-            self.0.insert(gone.name.clone(), 0);
+            self.0.insert(gone.name.clone(), false);
         }
         for added in new.iter().filter(|found| !old.contains(found)) {
-            let flags = added.events.iter().fold(0, |all, event| all | flag(*event));
-            self.0.insert(added.name.clone(), flags);
+            self.0.insert(added.name.clone(), true);
         }
+    }
+
+    /// The flags of the commands that each sends.
+    fn flags(&self, catalog: &Catalog) -> BTreeMap<String, u8> {
+        let mut flags = BTreeMap::new();
+        for (name, has_table) in &self.0 {
+            let publication = catalog.publication(name).filter(|_| *has_table);
+            let events = publication.into_iter().flat_map(|found| &found.events);
+            flags.insert(name.clone(), events.fold(0, |all, event| all | flag(*event)));
+        }
+        flags
     }
 }
 
@@ -60,7 +70,7 @@ pub struct Redescription {
 #[derive(Default)]
 pub struct Rewriter {
     tables: BTreeMap<Oid, Redescription>,
-    labels: BTreeMap<Oid, Labels>,
+    labels: BTreeMap<Oid, BTreeMap<String, u8>>,
     omitted: BTreeSet<Oid>,
     /// Begins with a record.
     buffer: BytesMut,
@@ -70,9 +80,11 @@ pub struct Rewriter {
 
 impl Rewriter {
     /// Changes the publications of tables, and leaves out the rows of those that are `omitted`.
-    pub fn relabelling(labels: BTreeMap<Oid, Labels>, omitted: BTreeSet<Oid>) -> Self {
+    /// `catalog`: the transaction's own, in which it may have given a publication other commands.
+    pub fn relabelling(labels: &BTreeMap<Oid, Labels>, catalog: &Catalog, omitted: BTreeSet<Oid>) -> Self {
+        let labels = labels.iter().map(|(oid, labels)| (*oid, labels.flags(catalog)));
         Self {
-            labels,
+            labels: labels.collect(),
             omitted,
             ..Self::default()
         }
@@ -136,7 +148,7 @@ impl Rewriter {
     /// Appends an `R` record, given without its length, with the present publications.
     fn relabel(&self, record: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let (oid, _, mut old) = split_description(record)?;
-        let Some(Labels(mut labels)) = self.labels.get(&oid).cloned() else {
+        let Some(mut labels) = self.labels.get(&oid).cloned() else {
             return put_record(record, out);
         };
         let mut new = record[..record.len() - old.len()].to_vec();

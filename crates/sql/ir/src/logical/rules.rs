@@ -56,7 +56,13 @@ impl TableRules {
             .collect()
     }
 
-    /// Whether writers record the rows of this command.
+    /// Whether writers record the rows of this command, if only as spare records.
+    pub fn records(&self, command: Event) -> bool {
+        let published = self.published.as_ref();
+        published.is_some_and(|published| published.can_send(command))
+    }
+
+    /// Whether a publication sends them.
     pub fn publishes(&self, command: Event) -> bool {
         let published = self.published.as_ref();
         published.is_some_and(|published| published.includes(command))

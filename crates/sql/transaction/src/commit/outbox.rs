@@ -28,7 +28,10 @@ impl PartitionedWrites {
         let span = (Bytes::from_static(keys::EVENTS), keys::prefix_end(keys::EVENTS));
         let mut events = Writes::new(workspace.buffer.reading(&span, None), &[span], false);
         let (mut pending, mut stager, mut parts) = (BytesMut::new(), None::<Stager>, 0);
-        while let Some((_, piece)) = events.next().await? {
+        while let Some((key, piece)) = events.next().await? {
+            if keys::is_spare_event(&key) {
+                continue;
+            }
             pending.extend_from_slice(&piece.value.unwrap_or_default());
             while pending.len() > part_bytes {
                 let stager = match &mut stager {
@@ -41,7 +44,7 @@ impl PartitionedWrites {
             }
         }
         if pending.is_empty() {
-            // A rollback to a savepoint has undone them all.
+            // All are spare, or undone by a rollback to a savepoint.
             return Ok(());
         }
         let mut number = 0;

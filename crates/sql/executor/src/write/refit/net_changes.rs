@@ -1,13 +1,16 @@
 //! Records events for rows that were written before their table was published.
 
 use bytes::Bytes;
+use meridian_sql_ir::catalog::{Event, TableWrites};
 use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
 
 use super::Refit;
+use crate::foreign_keys::values;
 use crate::pace;
+use crate::referential_actions::is_identical;
 
 /// One pass over all written rows. A subscriber checks unique keys row by row, so there are two.
 #[derive(Clone, Copy)]
@@ -23,10 +26,14 @@ impl Refit<'_> {
     pub async fn record_changes(
         &mut self,
         pass: NetPass,
+        writes: TableWrites,
         written: Vec<(Bytes, Option<Bytes>)>,
         committed: &dyn Transaction,
     ) -> SqlResult<()> {
         let run = self.writer.run;
+        // A publication may send only some commands, so no event stands for an unused one.
+        let [inserts, updates, deletes] =
+            [Event::Insert, Event::Update, Event::Delete].map(|command| writes.has(command));
         let row_keys: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
         let stored = committed.get(row_keys, false).await?;
         for ((_, new), old) in written.into_iter().zip(stored) {
@@ -34,10 +41,14 @@ impl Refit<'_> {
             let old = self.decode(committed, old).await?;
             let new = self.decode(&*run.txn, new).await?;
             let event = match (pass, &old, &new) {
+                (NetPass::Free, Some(old), _) if deletes && !updates => RowEvent::Delete(old),
+                (NetPass::Free, Some(old), None) if updates && !deletes => RowEvent::Vacate(old),
                 (NetPass::Free, Some(old), None) => RowEvent::Delete(old),
                 (NetPass::Free, Some(old), Some(new)) if self.changes_keys(old, new)? => {
                     RowEvent::Vacate(old)
                 }
+                (NetPass::Take, _, Some(new)) if deletes && !updates => RowEvent::Insert(new),
+                (NetPass::Take, None, Some(new)) if updates && !inserts => RowEvent::Reinsert(new),
                 (NetPass::Take, None, Some(new)) => RowEvent::Insert(new),
                 (NetPass::Take, Some(old), Some(new)) if self.changes_keys(old, new)? => {
                     RowEvent::Reinsert(new)
@@ -62,9 +73,19 @@ impl Refit<'_> {
         self.writer.record(RowEvent::Insert(&row)).await
     }
 
+    /// Whether the new version of a row could collide with the old version of another.
     fn changes_keys(&self, old: &Row, new: &Row) -> SqlResult<bool> {
-        let indexes = self.writer.table.indexes.iter().enumerate();
-        let unique = Vec::from_iter(indexes.filter(|(_, index)| index.is_unique).map(|(at, _)| at));
+        let (table, mut unique) = (&self.writer.table, Vec::new());
+        for (position, index) in table.indexes.iter().enumerate() {
+            if index.is_unique {
+                unique.push(position);
+            } else if index.is_exclusion() || index.is_deferrable {
+                let columns = self.writer.rules.entry_columns(table, position);
+                if !is_identical(&values(old, &columns), &values(new, &columns)) {
+                    return Ok(true);
+                }
+            }
+        }
         Ok(self.writer.unique_keys(&unique, old)? != self.writer.unique_keys(&unique, new)?)
     }
 }

@@ -61,14 +61,15 @@ async fn an_insert_with_an_unawaited_lock_passes_a_publication() {
 }
 
 #[tokio::test]
-async fn a_further_command_of_a_published_table_waits_for_its_writers() {
+async fn a_further_command_of_a_published_table_passes_its_writers() {
     let script = format!(
         "
-        b: CREATE PUBLICATION p FOR TABLE t WITH (publish = 'insert')
-        a: {NO_REPLAY}; DELETE FROM t WHERE id = 1
-        b: ALTER PUBLICATION p SET (publish = 'insert, delete') => waits
+        b: {CREATE_SLOT} => s
+        b: CREATE PUBLICATION p FOR TABLE t WITH (publish = 'delete')
+        a: {NO_REPLAY}; INSERT INTO t VALUES (5)
+        b: ALTER PUBLICATION p SET (publish = 'insert, delete')
         a: COMMIT
-        b resumes"
+        b: {COUNT_INSERTS} => 1"
     );
     Sessions::read_committed().await.run(&script).await;
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{Effects, ExecutionContext, NetPass, Refit, SequenceState, table_lock};
-use meridian_sql_ir::catalog::{Catalog, Event, Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Event, Table, TableWrites, keys};
 use meridian_sql_ir::events::{Labels, Rewriter};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::features::Feature;
@@ -34,14 +34,12 @@ use crate::engine::transaction::TransactionState;
 pub(super) struct OutdatedEvents {
     /// Has an entry for each such table.
     labels: BTreeMap<Oid, Labels>,
-    /// Those that it has written while none of their rows were published.
+    /// Those that it has written while they had no publication.
     unrecorded: BTreeSet<Oid>,
     /// Those of them whose net changes precede `mark`.
     caught_up: BTreeSet<Oid>,
     /// A key among its events. It is gone if a rollback has undone these net changes.
     mark: Option<Bytes>,
-    /// It has used one of the [`Catalog::added_commands`], so only a replay can commit.
-    is_partial: bool,
 }
 
 impl OutdatedEvents {
@@ -72,7 +70,7 @@ impl TransactionState {
         let is_online = Feature::OnlineChanges.is_enabled(&*self.txn);
         let (mut locks, mut passed) = (BTreeSet::new(), BTreeSet::new());
         for table in tables {
-            let mode = if is_online && self.before.added_commands(&self.catalog, table).is_empty() {
+            let mode = if is_online {
                 passed.insert(table.storage);
                 LockMode::ShareUpdateExclusive
             } else {
@@ -122,12 +120,10 @@ impl TransactionState {
             }
             tables.retain(|table| !earlier.publishes_like(&latest, table));
             for table in tables {
-                let is_partial = self.has_used(table, &earlier.added_commands(&latest, table));
                 let events = &mut self.refined.events;
-                events.is_partial |= is_partial;
                 let labels = events.labels.entry(table.oid).or_default();
                 labels.follow(&earlier.publications_of(table), &latest.publications_of(table));
-                if earlier.recorded_commands(table).is_empty() {
+                if earlier.publications_of(table).is_empty() {
                     events.unrecorded.insert(table.oid);
                     events.caught_up.remove(&table.oid);
                 }
@@ -135,11 +131,12 @@ impl TransactionState {
         }
     }
 
-    /// Whether it has changed rows of a table by one of these commands.
-    fn has_used(&self, table: &Table, commands: &[Event]) -> bool {
-        self.scope.locks.uses().iter().any(|used| {
-            used.lock.storage == table.storage && commands.iter().any(|command| used.writes.has(*command))
-        })
+    /// What it has done to the rows of a table.
+    fn writes_to(&self, table: &Table) -> TableWrites {
+        let mut uses = self.scope.locks.uses().into_iter();
+        let used =
+            uses.find(|used| (used.lock.storage, used.lock.mode) == (table.storage, LockMode::RowExclusive));
+        used.map(|used| used.writes).unwrap_or_default()
     }
 
     /// The published tables whose written rows lack their events.
@@ -158,7 +155,7 @@ impl TransactionState {
                 .filter_map(|oid| self.catalog.table(*oid)),
         );
         tables.retain(|table| !(is_marked && events.caught_up.contains(&table.oid)));
-        tables.retain(|table| !self.catalog.recorded_commands(table).is_empty());
+        tables.retain(|table| !self.catalog.publications_of(table).is_empty());
         Ok(tables)
     }
 
@@ -170,9 +167,9 @@ impl TransactionState {
         if shared.storage != table.storage {
             return Err(changed_schema());
         }
-        let mut sent = table.clone();
+        let (mut sent, writes) = (table.clone(), self.writes_to(table));
         // It is too late to refuse these statements, so subscribers get the whole old rows.
-        if table.identity_index().is_none() && self.has_used(table, &[Event::Update, Event::Delete]) {
+        if table.identity_index().is_none() && (writes.has(Event::Update) || writes.has(Event::Delete)) {
             sent.replica_identity = Some('f');
         }
         let mut refit = Refit::new(run, &sent, &self.catalog, env)?;
@@ -180,7 +177,7 @@ impl TransactionState {
         for pass in [NetPass::Free, NetPass::Take] {
             let mut rest = rows_of(table);
             while let Some(written) = self.workspace.next_writes(&mut rest, CHUNK).await? {
-                refit.record_changes(pass, written, &committed).await?;
+                refit.record_changes(pass, writes, written, &committed).await?;
             }
         }
         Ok(())
@@ -218,14 +215,10 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<Bytes> {
-        let events = &open.refined.events;
-        if events.is_partial {
-            return Err(changed_schema());
-        }
         let env = Env::new(context.clone(), open.catalog.clone());
         let run = self.new_run(open, sequences, Effects::default());
         let omitted = BTreeSet::from_iter(unrecorded.iter().map(|table| table.oid));
-        let rewriter = Rewriter::relabelling(events.labels.clone(), omitted);
+        let rewriter = Rewriter::relabelling(&open.refined.events.labels, &open.catalog, omitted);
         open.rewrite_events(&run, rewriter).await?;
         if !is_broken(Rule::OutdatedEvents) {
             for table in unrecorded {

@@ -1,15 +1,20 @@
 //! How a session learns what blocks its locks and commits, for statistics.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use meridian_sql_types::SqlResult;
-use meridian_types::{Lock, LockOutcome, LockRequest};
+use meridian_types::{Lock, LockOutcome, LockRequest, LockWait};
 use parking_lot::Mutex;
 
-use super::{Hop, Locker};
+use super::{Hop, Locker, Store};
 use crate::catalog::keys;
+
+/// How long a request may outlast `lock_timeout` while no owner has reported a wait.
+const TRANSIT_MS: u64 = 1_000;
 
 /// Learns of the contention that one session meets. Keys may be [outer](keys::outer) ones.
 pub trait Observer: Send + Sync {
@@ -79,6 +84,8 @@ struct State {
     wait: Option<Wait>,
     /// When the request began, or the last part was reported.
     reported_at: i64,
+    /// An owner has reported a wait.
+    has_queued: bool,
     is_answered: bool,
 }
 
@@ -88,6 +95,7 @@ impl<'a> LockWatch<'a> {
         let state = Mutex::new(State {
             wait: None,
             reported_at: observer.map_or(0, |observer| observer.now()),
+            has_queued: false,
             is_answered: false,
         });
         Self { observer, state }
@@ -101,7 +109,7 @@ impl<'a> LockWatch<'a> {
         is_promised: bool,
         timeout_ms: u64,
     ) -> BoxFuture<'b, SqlResult<LockOutcome>> {
-        let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
+        let first_report = first_report(request.wait, timeout_ms);
         Box::pin(async move {
             let waited = |key: Bytes, waited: Duration| self.add(key, waited);
             self.prepare(locker);
@@ -120,7 +128,7 @@ impl<'a> LockWatch<'a> {
         request: LockRequest,
         timeout_ms: u64,
     ) -> BoxFuture<'b, SqlResult<LockOutcome>> {
-        let first_report = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms / 2));
+        let first_report = first_report(request.wait, timeout_ms);
         Box::pin(async move {
             let waited = |key: Bytes, waited: Duration| self.add(key, waited);
             self.prepare(locker);
@@ -130,6 +138,31 @@ impl<'a> LockWatch<'a> {
         })
     }
 
+    /// Awaits its request. `None`: `lock_timeout` has passed, and an owner has reported a wait.
+    /// Until then the lock may be free, and its owner merely far away.
+    pub async fn within_timeout<T>(
+        &self,
+        asked: BoxFuture<'_, T>,
+        store: &dyn Store,
+        timeout_ms: u64,
+    ) -> Option<T> {
+        if timeout_ms == 0 {
+            return Some(asked.await);
+        }
+        let mut asked = match select(asked, store.sleep(timeout_ms)).await {
+            Either::Left((outcome, _)) => return Some(outcome),
+            Either::Right(((), asked)) => asked,
+        };
+        let mut transit = store.sleep(TRANSIT_MS);
+        // Reports arrive while the request is polled, so they need no waker of their own.
+        poll_fn(|context| match asked.as_mut().poll(context) {
+            Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
+            Poll::Pending if self.state.lock().has_queued => Poll::Ready(None),
+            Poll::Pending => transit.as_mut().poll(context).map(|()| None),
+        })
+        .await
+    }
+
     fn prepare(&self, locker: &dyn Locker) {
         if let Some(timeout) = self.observer.and_then(|observer| observer.deadlock_timeout()) {
             locker.set_deadlock_timeout(timeout);
@@ -137,6 +170,7 @@ impl<'a> LockWatch<'a> {
     }
 
     fn add(&self, key: Bytes, waited: Duration) {
+        self.state.lock().has_queued = true;
         let Some(observer) = self.observer else { return };
         let micros = i64::try_from(waited.as_micros()).unwrap_or(i64::MAX);
         let state = &mut *self.state.lock();
@@ -163,6 +197,15 @@ impl<'a> LockWatch<'a> {
         let state = &mut *self.state.lock();
         state.wait.get_or_insert(Wait::since(state.reported_at, key));
     }
+}
+
+/// A patient request times out by its first report. Others need theirs before they give up.
+fn first_report(wait: LockWait, timeout_ms: u64) -> Option<Duration> {
+    let millis = match wait {
+        LockWait::Patiently => timeout_ms,
+        _ => timeout_ms / 2,
+    };
+    (timeout_ms > 0).then(|| Duration::from_millis(millis))
 }
 
 impl Wait {

@@ -68,6 +68,13 @@ impl Waits {
     }
 }
 
+fn lock_timeout() -> SqlError {
+    SqlError::new(
+        state::LOCK_NOT_AVAILABLE,
+        "canceling statement due to lock timeout",
+    )
+}
+
 impl Commit {
     /// Waits, but no longer than `lock_timeout`.
     async fn within_timeout<T>(&self, work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
@@ -80,10 +87,7 @@ impl Commit {
         };
         match select(pin!(work), pin!(timeout)).await {
             Either::Left((done, _)) => done,
-            Either::Right(_) => Err(SqlError::new(
-                state::LOCK_NOT_AVAILABLE,
-                "canceling statement due to lock timeout",
-            )),
+            Either::Right(_) => Err(lock_timeout()),
         }
     }
 
@@ -102,8 +106,13 @@ impl Commit {
         let wait = request.wait;
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
-        let asked = watch.lock(&*locker, request, is_promised, self.settings.lock_timeout_ms);
-        let outcome = self.within_timeout(async { Ok(asked.await) }).await?;
+        let (store, timeout_ms) = (self.workspace.shared.store(), self.settings.lock_timeout_ms);
+        let asked = watch.lock(&*locker, request, is_promised, timeout_ms);
+        self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
+        let outcome = watch
+            .within_timeout(asked, &**store, timeout_ms)
+            .await
+            .ok_or_else(lock_timeout)?;
         match logged(outcome, "take the locks of a commit") {
             Some(LockOutcome::Granted(grant)) => self.waits.newest = self.waits.newest.max(grant.newest.0),
             // A brief wait deadlocks only with firm locks on rows, which the commit must not pass.

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::pin::pin;
 
 use futures::future::{Either, select};
 use meridian_sql_ir::store::{LockWatch, likeliest_key};
@@ -217,25 +216,25 @@ impl HeldLocks {
             wait: waiting.wait,
             is_firm: waiting.tenure >= Tenure::Firm,
         };
-        let timeout = async {
-            match waiting.timeout_ms {
-                0 => std::future::pending().await,
-                millis => self.store.sleep(millis).await,
-            }
-        };
         let watch = LockWatch::new(self.observer.as_deref());
         let asked = match is_awaited {
             true => watch.lock(&*locker, request, is_promised, waiting.timeout_ms),
             false => watch.lock_unawaited(&*locker, request, waiting.timeout_ms),
         };
-        let outcome = match select(asked, pin!(timeout)).await {
-            Either::Left((outcome, _)) => outcome?,
-            Either::Right(_) => {
-                watch.blame(likeliest_key(locks));
-                return Err(lock_timeout());
-            }
+        // The engine's own limits bound how long it holds other locks, so they include the transit.
+        let is_own_limit = waiting.tenure == Tenure::Tentative || waiting.wait == LockWait::Together;
+        let outcome = match waiting.timeout_ms {
+            millis @ 1.. if is_own_limit => match select(asked, self.store.sleep(millis)).await {
+                Either::Left((outcome, _)) => Some(outcome),
+                Either::Right(_) => None,
+            },
+            millis => watch.within_timeout(asked, &*self.store, millis).await,
         };
-        match outcome {
+        let Some(outcome) = outcome else {
+            watch.blame(likeliest_key(locks));
+            return Err(lock_timeout());
+        };
+        match outcome? {
             LockOutcome::Granted(grant) => Ok(Some(grant)),
             LockOutcome::Deadlock { cycle } => Err(deadlock(&cycle)),
             // The transaction has seen a cluster version with locks.

@@ -205,3 +205,14 @@ async fn the_token_waits_for_the_locks_that_were_not_awaited() {
     sessions.run("a: SELECT count(*) FROM item => 4").await;
     sessions.verify().await;
 }
+
+#[tokio::test]
+async fn lock_timeout_does_not_count_the_round_trip() {
+    let script = "
+        a: BEGIN; UPDATE t SET n = 0 WHERE id = 2
+        b: BEGIN; SET LOCAL lock_timeout = 1; LOCK child; UPDATE t SET n = 0 WHERE id = 1
+        b: UPDATE t SET n = 0 WHERE id = 2 => error 55P03
+        b: ROLLBACK
+        a: ROLLBACK";
+    run(script).await;
+}

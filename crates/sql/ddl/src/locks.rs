@@ -12,7 +12,7 @@ use meridian_sql_executor::SchemaLock;
 use meridian_sql_ir::LockMode::{
     self, AccessExclusive, AccessShare, Exclusive, Share, ShareRowExclusive, ShareUpdateExclusive,
 };
-use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object};
+use meridian_sql_ir::catalog::{Catalog, Column, ForeignKey, Object, is_defined_alike};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ColumnAction, CommentTarget, ConstraintKind, ObjectKind, TableAction};
 use meridian_sql_types::{Oid, SqlResult};
@@ -44,7 +44,14 @@ impl Ddl<'_> {
             .filter(|old| old.lock_id().is_some())
         {
             let new = self.catalog.object(old.oid());
-            if new.is_none_or(|new| is_replaced(old, new)) {
+            if new.is_some_and(|new| self.only_follows_roles(statement, old, new)) {
+                // A change that commits later could not follow the role's new name.
+                if matches!(statement, ast::Ddl::Role(_)) {
+                    need((old.oid(), ShareUpdateExclusive));
+                }
+                continue;
+            }
+            if new.is_none_or(|new| is_replaced(old, new)) && !self.refreshes_concurrently(statement) {
                 need((old.oid(), AccessExclusive));
             }
             if let Some(mode) = mode_of_changed(statement, self.tag) {
@@ -141,6 +148,27 @@ impl Ddl<'_> {
         }
     }
 
+    /// Whether DROP OWNED or a role's rename has left a relation as its writers know it.
+    fn only_follows_roles(&self, statement: &ast::Ddl, old: &Object, new: &Object) -> bool {
+        let is_alike = match statement {
+            ast::Ddl::DropOwned { .. } => is_defined_alike(old, new),
+            // Under row-level security, a writer takes another name for a stricter policy.
+            ast::Ddl::Role(_) => {
+                is_defined_alike(old, new)
+                    || old.as_table().is_none_or(|table| !table.row_security.is_enabled)
+            }
+            _ => false,
+        };
+        is_alike && Feature::OnlineChanges.is_enabled(&*self.run.txn)
+    }
+
+    /// Whether the statement admits ACCESS SHARE although it replaces the storage. The holders on
+    /// an older node would be left without any lock.
+    fn refreshes_concurrently(&self, statement: &ast::Ddl) -> bool {
+        matches!(statement, ast::Ddl::Refresh(refresh) if refresh.concurrently)
+            && Feature::OnlineChanges.is_enabled(&*self.run.txn)
+    }
+
     /// Whether this is a table whose writers can ignore the statement, so that its version stays.
     /// Some statements store an unchanged descriptor in order to stop them, as ALTER DOMAIN does.
     pub(super) fn spares_writers(&self, statement: &ast::Ddl, oid: Oid) -> bool {
@@ -150,6 +178,10 @@ impl Ddl<'_> {
         let may_spare = match statement {
             _ if self.followers.contains(&oid) => return true,
             _ if !Feature::WeakLocks.is_enabled(&*self.run.txn) => false,
+            ast::Ddl::Role(_) | ast::Ddl::DropOwned { .. } => {
+                let versions = self.before.object(oid).zip(self.catalog.object(oid));
+                return versions.is_some_and(|(old, new)| self.only_follows_roles(statement, old, new));
+            }
             // A writer on an older node takes any other rewritten text for a new rule or type.
             ast::Ddl::Routine(ast::RoutineStatement::Relocate { .. }) => {
                 return old.is_written_like_but_for_defaults(new)

@@ -65,7 +65,9 @@ pub use load::{
     store, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
-pub use merge::{Mentioned, ObjectLocks, Survey, created_since, merge, merge_renamed, merge_roles};
+pub use merge::{
+    Mentioned, ObjectLocks, Survey, created_since, is_defined_alike, merge, merge_renamed, merge_roles,
+};
 pub use object::{EnumType, Extension, Object, Schema};
 pub use overlay::NewPrivileges;
 pub use policy::{Policy, PolicyCommand, RowSecurity};

@@ -36,7 +36,8 @@ use meridian_sql_types::Oid;
 use self::aligned::{Aligned, is_merely_dropped};
 pub use self::locks::ObjectLocks;
 use self::needs::{needs, passes_domain_change, still_serves};
-use self::objects::{combine, is_defined_alike, may_have_stale_default};
+pub use self::objects::is_defined_alike;
+use self::objects::{combine, may_have_stale_default};
 pub use self::records::merge_roles;
 use self::unaffected::is_unaffected;
 use super::owned::Owned;
@@ -338,6 +339,7 @@ pub fn merge_renamed(
                 if ours
                     .surveys
                     .iter()
+                    .filter(|survey| !matches!(survey, Survey::Owned(_)))
                     .any(|survey| survey.includes(&combined) && !survey.includes(altered))
                 {
                     return None;

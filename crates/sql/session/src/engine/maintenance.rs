@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_binder::Found;
+use meridian_sql_executor::Waiting;
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Object;
 use meridian_sql_ir::privileges::{Protected, owns, refusal, require_owner};
@@ -17,7 +18,7 @@ use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::lock_table::{busy_tables, wait_until_free};
+use super::lock_table::{busy_tables, lock_target, wait_until_free};
 use super::utility::Issuer;
 
 const MAX_WORKERS: i64 = 1024;
@@ -65,7 +66,18 @@ impl EngineSession {
             .catalog
             .object(table.oid)
             .map_or(Ok(()), |object| require_owner(&self.context, object))?;
-        wait_until_free(&frame, table.oid, LockMode::AccessExclusive).await?;
+        let mode = LockMode::AccessExclusive;
+        match self.open.as_ref().filter(|open| open.locks_writes()) {
+            Some(open) => {
+                let shared = Vec::from_iter(lock_target(&open.before, table.oid));
+                let waiting = Waiting::of(&self.context);
+                frame
+                    .run
+                    .lock_tables(&shared, mode, false, waiting, &frame.env)
+                    .await?;
+            }
+            None => wait_until_free(&frame, table.oid, mode).await?,
+        }
         match index {
             Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
             Some(index) => {

@@ -297,3 +297,35 @@ async fn a_migration_with_one_snapshot_repeats_its_first_queries() {
     });
     beside_optimistic(&cases.concat()).await;
 }
+
+#[tokio::test]
+async fn a_writer_passes_drop_owned_and_the_rename_of_a_role() {
+    let setup = "CREATE ROLE w1; CREATE ROLE w2; GRANT ALL ON t TO w1; ALTER TABLE t OWNER TO w2";
+    let cases = [
+        [
+            "INSERT INTO t VALUES (5)",
+            "ALTER ROLE w1 RENAME TO w3; ALTER ROLE w2 RENAME TO w4",
+            "has_table_privilege('w3', 't', 'INSERT') AND 5 IN (SELECT id FROM t)",
+        ],
+        [
+            "INSERT INTO t VALUES (6)",
+            "DROP OWNED BY w3",
+            "NOT has_table_privilege('w3', 't', 'INSERT') AND 6 IN (SELECT id FROM t)",
+        ],
+    ];
+    overtake(setup, &cases).await;
+}
+
+#[tokio::test]
+async fn a_new_view_admits_a_concurrent_refresh_but_no_drop_after_it() {
+    let script = format!(
+        "
+        a: CREATE MATERIALIZED VIEW m AS TABLE t; CREATE UNIQUE INDEX ON m (id)
+        a: {BEGIN}; CREATE VIEW v AS TABLE m
+        b: REFRESH MATERIALIZED VIEW CONCURRENTLY m
+        b: DROP MATERIALIZED VIEW m => waits
+        a: COMMIT
+        b resumes => error 2BP01"
+    );
+    read_committed(&script).await;
+}

@@ -592,3 +592,13 @@ async fn default_privileges_never_pass_to_a_new_role_of_the_same_name() {
         a: COMMIT => error 40001";
     Sessions::by_default().await.run(script).await;
 }
+
+#[tokio::test]
+async fn cluster_keeps_its_lock_in_a_block() {
+    let script = "
+        a: BEGIN; CLUSTER t USING t_pkey
+        b: BEGIN; LOCK t IN ACCESS SHARE MODE => waits
+        a: COMMIT
+        b resumes";
+    read_committed(script).await;
+}

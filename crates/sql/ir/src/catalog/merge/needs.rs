@@ -133,7 +133,7 @@ fn table_serves(dependent: &Object, old: &Table, new: &Table) -> bool {
         Object::Table(table) if table.foreign_keys.iter().all(|key| key.to != old.oid) => true,
         // TRUNCATE, SET UNLOGGED and DISABLE TRIGGER look at foreign keys and sequences.
         _ => {
-            old.storage == new.storage
+            (old.storage == new.storage || old.materialized.is_some())
                 && old.is_unlogged == new.is_unlogged
                 && old.disabled_keys == new.disabled_keys
         }

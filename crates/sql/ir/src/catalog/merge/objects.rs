@@ -11,7 +11,7 @@ use crate::catalog::{Domain, Object, Schema, TypeDefinition, UserType};
 
 /// Whether two versions of an object differ at most in privileges and comments, or those of a table
 /// in its labels.
-pub(super) fn is_defined_alike(old: &Object, new: &Object) -> bool {
+pub fn is_defined_alike(old: &Object, new: &Object) -> bool {
     match old.as_table().zip(new.as_table()) {
         Some((old, new)) => old.is_relabelled_as(new),
         None => unlabelled(old) == unlabelled(new),

@@ -38,6 +38,17 @@ impl TransactionState {
         let objects = ObjectLocks::of(change.earlier, &self.catalog, &mentioned, self.rewrite());
         let (mut last, mut tables): (Vec<Lock>, Vec<Lock>) = of_tables.into_iter().partition(follows_table);
         let mut schemas = Vec::new();
+        // ACCESS SHARE does not follow a concurrent refresh to the new storage, unlike this key.
+        for view in change.earlier.differing_tables(&self.catalog) {
+            if let Some(view) = self
+                .before
+                .table(view.oid)
+                .filter(|view| view.materialized.is_some())
+                && tables.contains(&table_lock(view.storage, LockMode::AccessExclusive))
+            {
+                last.push(lock_on(keys::dependency(view.oid), LockMode::AccessExclusive));
+            }
+        }
         for (oid, mode) in objects.modes.into_iter().take(room) {
             let Some(object) = self.before.object(oid) else {
                 continue;
@@ -50,6 +61,9 @@ impl TransactionState {
                 Some(lock) => tables.push(lock),
                 None if object.as_schema().is_some() => schemas.push(lock_on(keys::dependency(oid), mode)),
                 None => last.push(lock_on(keys::dependency(oid), mode)),
+            }
+            if object.is_materialized() {
+                last.push(lock_on(keys::dependency(oid), mode));
             }
             if mode == LockMode::AccessExclusive && object.as_sequence().is_some() {
                 last.push(sequence_turn(oid));

@@ -45,7 +45,7 @@ impl Ddl<'_> {
         {
             let new = self.catalog.object(old.oid());
             if new.is_some_and(|new| self.only_follows_roles(statement, old, new)) {
-                // A change that commits later could not follow the role's new name.
+                // Not every change that commits later can follow the role's new name.
                 if matches!(statement, ast::Ddl::Role(_)) {
                     need((old.oid(), ShareUpdateExclusive));
                 }

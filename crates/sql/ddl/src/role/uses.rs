@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use meridian_sql_ir::catalog::owned::Owned;
 use meridian_sql_ir::catalog::role_settings::RoleSettings;
 use meridian_sql_ir::catalog::subscriptions::Subscription;
-use meridian_sql_ir::catalog::{self, Database, Object, Survey, keys};
+use meridian_sql_ir::catalog::{self, Database, Object, PG_CATALOG, Survey, keys};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_ir::records::{encode, load_range};
 use meridian_sql_types::error::state;
@@ -129,6 +130,16 @@ impl Ddl<'_> {
     pub(super) async fn rename_uses(&mut self, old: &str, new: &str, roles: &Roles) -> SqlResult<()> {
         self.catalog.surveys.insert(Survey::Role(old.to_owned()));
         self.touch().await?;
+        if Feature::OnlineChanges.is_enabled(&*self.run.txn)
+            && !self.context.is_template
+            && !roles.was_removed(old, 0)
+        {
+            self.change(PG_CATALOG, |object| {
+                if let Object::Schema(schema) = object {
+                    schema.list_renamed_role(old, new);
+                }
+            });
+        }
         let here = self.catalog.objects_naming(old);
         for oid in here.map(|object| object.oid()).collect::<Vec<Oid>>() {
             self.change(oid, |object| object.rename_role(old, new));

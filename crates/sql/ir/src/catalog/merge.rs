@@ -23,6 +23,7 @@ mod locks;
 mod needs;
 mod objects;
 mod records;
+mod renamed_roles;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -280,11 +281,13 @@ pub fn merge_renamed(
     let stored = [base, ours].map(Catalog::without_overlay);
     let base = stored[0].as_deref().unwrap_or(base);
     let ours = stored[1].as_ref().unwrap_or(ours);
+    let written = ours.differences(base);
+    let with_roles = renamed_roles::align(base, ours, theirs, combines);
+    let (base, ours, theirs) = match &with_roles {
+        Some([base, ours, theirs]) => (&**base, ours, theirs),
+        None => (base, ours, theirs),
+    };
     let aligned = rewrite.and_then(|rewrite| Aligned::of(base, ours, theirs, rewrite));
-    let written = aligned
-        .as_ref()
-        .map(|_| ours.differences(base))
-        .unwrap_or_default();
     let (base, ours, theirs) = aligned.as_ref().map_or((base, ours, theirs), Aligned::catalogs);
     // What ours has changed and changed back is written all the same. Theirs may be reloaded.
     let own = Side::new(base, ours, Arc::ptr_eq);

@@ -63,6 +63,9 @@ pub struct Schema {
     /// The privileges for built-in objects, if it is `pg_catalog`.
     #[serde(default, skip_serializing_if = "BuiltInGrants::is_empty")]
     pub built_in_grants: BuiltInGrants,
+    /// The old and new names of the roles that were last renamed here, if it is `pg_catalog`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renamed_roles: Vec<(String, String)>,
     /// Whether this is the tombstone of a built-in schema, which exists unless it has one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_dropped: bool,

@@ -329,3 +329,20 @@ async fn a_new_view_admits_a_concurrent_refresh_but_no_drop_after_it() {
     );
     read_committed(&script).await;
 }
+
+#[tokio::test]
+async fn privileges_follow_the_concurrent_rename_of_their_role() {
+    let cases = [
+        [
+            "GRANT INSERT ON t TO g1",
+            "ALTER ROLE g1 RENAME TO g2",
+            "has_table_privilege('g2', 't', 'INSERT')",
+        ],
+        [
+            "ALTER ROLE g2 RENAME TO g3",
+            "GRANT INSERT ON child TO g2",
+            "has_table_privilege('g3', 't', 'INSERT') AND has_table_privilege('g3', 'child', 'INSERT')",
+        ],
+    ];
+    overtake("CREATE ROLE g1", &cases).await;
+}

@@ -589,6 +589,11 @@ async fn default_privileges_never_pass_to_a_new_role_of_the_same_name() {
         a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE TABLE x ()
         b: ALTER ROLE r RENAME TO former
         b: CREATE ROLE r; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO r
+        a: COMMIT
+        a: SELECT has_table_privilege('former', 'x', 'INSERT'), has_table_privilege('r', 'x', 'SELECT') => t|f
+        a: BEGIN; SAVEPOINT s; ROLLBACK TO s; CREATE TABLE y ()
+        b: DROP OWNED BY r; DROP ROLE r
+        b: CREATE ROLE r; ALTER ROLE r RENAME TO stranger
         a: COMMIT => error 40001";
     Sessions::by_default().await.run(script).await;
 }

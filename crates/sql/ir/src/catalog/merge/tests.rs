@@ -593,3 +593,24 @@ fn changes_of_different_publications_or_fields_are_combined() {
         Some(holding(vec![renamed]))
     );
 }
+
+#[test]
+fn a_new_table_follows_the_stored_renames_of_its_owner() {
+    let stored = r#"{"oid":11,"name":"pg_catalog","owner":"x","renamed_roles":[["bob","cy"],["cy","di"]]}"#;
+    let stored: Schema = serde_json::from_str(stored).expect("decodes");
+    let base = base();
+    let (mut created, mut renamed) = (base.clone(), base.clone());
+    created.insert(Object::Table(Table {
+        owner: "bob".to_owned(),
+        ..table(30_000, "a")
+    }));
+    alter_schema(&mut renamed, PG_CATALOG, |schema| {
+        schema.renamed_roles = stored.renamed_roles
+    });
+    let (created, renamed) = (Arc::new(created), Arc::new(renamed));
+    for (ours, theirs) in [(&created, &renamed), (&renamed, &created)] {
+        let merged = merge(&base, ours, theirs, &|_, _| Vec::new(), true).expect("commutes");
+        assert_eq!(merged.table(Oid(30_000)).expect("exists").owner, "di");
+        assert_eq!(merged.object(PG_CATALOG), renamed.object(PG_CATALOG));
+    }
+}

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::CheckRequest;
-use meridian_types::{Key, KeyRange, Timestamp, Write};
+use meridian_types::{Key, KeyRange, Timestamp, TxnId, Write};
 
 use crate::client::Client;
 use crate::error::Result;
@@ -65,6 +65,14 @@ impl Client {
     /// Begins a [`Resumable`] transaction.
     pub async fn begin_resumable(&self, options: TxnOptions) -> Result<Resumable> {
         let shared = Shared::begin(self.inner.clone(), options).await?;
+        Ok(Resumable { shared })
+    }
+
+    /// For SQL engines: begins an attached transaction under the id of one that has certainly ended
+    /// without a commit. The token of that one then tells the outcome of this one (R22a).
+    #[doc(hidden)]
+    pub async fn begin_again(&self, options: TxnOptions, id: TxnId) -> Result<Resumable> {
+        let shared = Shared::begin_again(self.inner.clone(), options, id).await?;
         Ok(Resumable { shared })
     }
 

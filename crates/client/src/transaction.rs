@@ -15,8 +15,8 @@ use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::outcome::{Outcome, resolve_commit};
 use crate::scan::unexpected;
-use crate::session::{Carried, Failure, Session};
-use crate::txn::{OpenTxn, TimeLimit, Txn};
+use crate::session::{Carried, Failure};
+use crate::txn::{OpenTxn, Origin, TimeLimit, Txn};
 
 /// A transaction that committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,17 +66,16 @@ impl Transaction {
         options: TxnOptions,
         limit: TimeLimit,
     ) -> impl Future<Output = Result<Self>> {
-        Self::begin_after(client, options, limit, None)
+        Self::begin_after(client, options, limit, Origin::New)
     }
 
-    /// `taken`: a local session, and a snapshot from its stateless reads, which becomes the start.
     pub(crate) async fn begin_after(
         client: Arc<Inner>,
         options: TxnOptions,
         limit: TimeLimit,
-        taken: Option<(Arc<Session>, Timestamp)>,
+        origin: Origin,
     ) -> Result<Self> {
-        let open = Arc::new(OpenTxn::begin(&client, options, limit, taken).await?);
+        let open = Arc::new(OpenTxn::begin(&client, options, limit, origin).await?);
         Ok(Self {
             txn: Txn { open },
             client,

@@ -27,7 +27,7 @@ pub(crate) use atomic::{atomic_request, atomics_unsupported};
 pub(crate) use changes::ChangeSearch;
 pub use locking::CommitOptions;
 pub use open::Snapshot;
-pub(crate) use open::{OpenTxn, TimeLimit};
+pub(crate) use open::{OpenTxn, Origin, TimeLimit};
 pub use reads::Versioned;
 
 /// A handle to an open transaction. It reads one snapshot, with its own writes on top of it.

@@ -8,8 +8,10 @@
 //! | `roles` | an acknowledged revoke holds |
 //! | `slots` | a consumer that restarts sees every committed change, in order |
 //! | `session_locks` | two holders of a session advisory lock never overlap, unless one was closed |
+//! | `receipts`, beside `session_locks` | a commit token tells the outcome of all attempts |
 
 mod databases;
+mod receipts;
 mod renames;
 mod roles;
 mod session_locks;
@@ -38,7 +40,7 @@ pub enum Feature {
     Roles,
     /// A replication slot.
     Slots,
-    /// Session advisory locks.
+    /// Session advisory locks, and commit tokens.
     SessionLocks,
 }
 
@@ -77,7 +79,10 @@ impl Feature {
             }
             Self::Roles => until(process, Phase::Finish, roles::run(process)).await,
             Self::Slots => slots::run(process).await,
-            Self::SessionLocks => until(process, Phase::Finish, session_locks::run(process)).await,
+            Self::SessionLocks => {
+                let both = try_join(session_locks::run(process), receipts::run(process).map(Ok));
+                until(process, Phase::Finish, both.map_ok(drop)).await
+            }
         };
         if let Err(what) = verdict {
             process.notes.report(self.rule(), what);

@@ -340,11 +340,13 @@ pub enum Rule {
     OutdatedEvents,
     /// SQL: a writer does not pass the loss of a column that it has given a value.
     LostColumn,
+    /// R22a: every attempt of a SQL transaction has the id of its token.
+    TokenId,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 150] = [
+    pub const ALL: [Self; 151] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -495,6 +497,7 @@ impl Rule {
         Self::EventColumns,
         Self::OutdatedEvents,
         Self::LostColumn,
+        Self::TokenId,
     ];
 
     /// Its name on the command line.
@@ -650,6 +653,7 @@ impl Rule {
             Self::EventColumns => "event-columns",
             Self::OutdatedEvents => "outdated-events",
             Self::LostColumn => "lost-column",
+            Self::TokenId => "token-id",
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_rpc::direct::ReadNow;
 use meridian_rpc::{KvError, v1};
-use meridian_types::{KeyRange, Timestamp, limits};
+use meridian_types::{KeyRange, Timestamp, TxnId, limits};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::locker::CallRetries;
 use crate::options::{Isolation, TxnOptions};
 use crate::session::{Failure, Session};
 use crate::transaction::Transaction;
-use crate::txn::{CommitOptions, TimeLimit, Txn};
+use crate::txn::{CommitOptions, Origin, TimeLimit, Txn};
 
 /// Transactions in query processors end after this time without use.
 const IDLE: Duration = Duration::from_secs(5);
@@ -237,9 +237,17 @@ impl Shared {
     pub async fn begin(client: Arc<Inner>, options: TxnOptions) -> Result<Arc<Self>> {
         let main = match options.at {
             Some(_) => None,
-            None => Some(open(&client, options, None).await?),
+            None => Some(open(&client, options, Origin::New).await?),
         };
         Ok(Self::new(client, options, main))
+    }
+
+    pub async fn begin_again(client: Arc<Inner>, options: TxnOptions, id: TxnId) -> Result<Arc<Self>> {
+        let main = open(&client, options, Origin::Id(id)).await?;
+        let shared = Self::new(client, options, Some(main));
+        // A successor of `main` would have another id.
+        shared.lock().is_attached = true;
+        Ok(shared)
     }
 
     /// `None` unless it can take snapshots in this process, and could be suspended.
@@ -320,14 +328,15 @@ impl Shared {
 
     /// Ends a deferred transaction, and begins the one that commits it. No read shares that, so it
     /// needs no [`Source`].
-    pub async fn end_deferred(&self, start: (Arc<Session>, Timestamp)) -> Result<Transaction> {
+    pub async fn end_deferred(&self, (session, start): (Arc<Session>, Timestamp)) -> Result<Transaction> {
         self.end();
         let limit = TimeLimit::Each(self.options.deadline.unwrap_or(self.client.deadline));
         let options = TxnOptions {
             isolation: Isolation::Snapshot,
             ..self.options
         };
-        let txn = Transaction::begin_after(self.client.clone(), options, limit, Some(start)).await?;
+        let origin = Origin::Snapshot(session, start);
+        let txn = Transaction::begin_after(self.client.clone(), options, limit, origin).await?;
         txn.open.check()?;
         Ok(txn)
     }
@@ -378,7 +387,7 @@ impl Shared {
             max_staleness: None,
             ..self.options
         };
-        let mut taken = None;
+        let mut origin = Origin::New;
         match missing {
             Missing::Present => {}
             // The snapshot may be from a query processor whose clock is ahead.
@@ -391,12 +400,12 @@ impl Shared {
                     .deferred
                     .as_ref()
                     .map(|deferred| deferred.session.clone());
-                taken = Some((session.ok_or_else(suspended)?, start));
+                origin = Origin::Snapshot(session.ok_or_else(suspended)?, start);
                 // A serializable transaction is deferred only if its reads need no check.
                 options.isolation = Isolation::Snapshot;
             }
         }
-        let source = open(&self.client, options, taken).await?;
+        let source = open(&self.client, options, origin).await?;
         if let Missing::Deferred {
             is_refreshed: true, ..
         } = missing
@@ -511,14 +520,10 @@ fn needs_main(options: &TxnOptions) -> bool {
     options.trace || (options.isolation == Isolation::Serializable && !options.read_only)
 }
 
-async fn open(
-    client: &Arc<Inner>,
-    options: TxnOptions,
-    taken: Option<(Arc<Session>, Timestamp)>,
-) -> Result<Arc<Source>> {
+async fn open(client: &Arc<Inner>, options: TxnOptions, origin: Origin) -> Result<Arc<Source>> {
     let limit = TimeLimit::Each(options.deadline.unwrap_or(client.deadline));
     Ok(Arc::new(Source {
-        txn: Transaction::begin_after(client.clone(), options, limit, taken).await?,
+        txn: Transaction::begin_after(client.clone(), options, limit, origin).await?,
         scans: Mutex::default(),
         began: Instant::now(),
     }))

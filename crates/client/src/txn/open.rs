@@ -7,7 +7,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_types::{CommitToken, Key, Timestamp};
+use meridian_types::{CommitToken, Key, Timestamp, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -89,19 +89,32 @@ pub(crate) struct TxnState {
     pub(crate) ended: bool,
 }
 
+/// What a transaction takes over when it begins.
+pub(crate) enum Origin {
+    New,
+    /// A local session, and a snapshot from its stateless reads, which becomes the start.
+    Snapshot(Arc<Session>, Timestamp),
+    /// The id of one that has ended without a commit.
+    Id(TxnId),
+}
+
 impl OpenTxn {
     pub(crate) async fn begin(
         client: &Arc<Inner>,
         options: TxnOptions,
         limit: TimeLimit,
-        taken: Option<(Arc<Session>, Timestamp)>,
+        origin: Origin,
     ) -> Result<Self> {
         let deadline = limit.deadline();
-        let (session, start) = match taken {
-            Some((session, start)) => (session, Some(start)),
-            None => (client.pool.session(deadline).await?, None),
+        let session = match &origin {
+            Origin::Snapshot(session, _) => session.clone(),
+            Origin::New | Origin::Id(_) => client.pool.session(deadline).await?,
         };
-        let txn = session.new_txn_id(&client.random);
+        let (txn, start) = match origin {
+            Origin::New => (session.new_txn_id(&client.random), None),
+            Origin::Snapshot(_, start) => (session.new_txn_id(&client.random), Some(start)),
+            Origin::Id(id) => (id, None),
+        };
         let number = session.new_txn_number();
         let mut request = options.to_begin(txn.to_bytes());
         request.changes_tables = client.changes_tables;

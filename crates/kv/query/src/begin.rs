@@ -39,6 +39,20 @@ pub(crate) fn stale_since(id: TxnId, now: Timestamp) -> Option<Timestamp> {
         .filter(|made_at| (MAX_ID_AGE..=MAX_DETECTED_AGE).contains(&now.since(*made_at)))
 }
 
+/// R22a: an SQL engine may use an id again for as long as its first transaction could have lived.
+pub(crate) fn may_run_again(id: TxnId, now: Timestamp) -> bool {
+    id.made_at()
+        .is_some_and(|made_at| now.since(made_at) <= limits::MAX_TXN_AGE)
+}
+
+/// The longest life of a transaction that begins now. A stale id shortens it, so that it does not
+/// outlive its bar.
+pub(crate) fn longest_life(id: TxnId, now: Timestamp) -> Duration {
+    stale_since(id, now).map_or(Duration::MAX, |made_at| {
+        (MAX_ID_AGE + limits::MAX_TXN_AGE).saturating_sub(now.since(made_at))
+    })
+}
+
 /// The snapshot that a transaction reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Snapshot {
@@ -153,6 +167,18 @@ mod tests {
         for ago in [Duration::ZERO, MAX_ID_AGE - Duration::from_secs(1)] {
             assert!(!is_stale_id(made(ago)), "{ago:?}");
         }
+    }
+
+    #[test]
+    fn a_late_run_ends_before_its_bar_is_forgotten() {
+        let age = limits::MAX_TXN_AGE;
+        let id = TxnId(made(age));
+        assert!(may_run_again(id, NOW));
+        assert!(!may_run_again(TxnId(made(age + Duration::from_secs(1))), NOW));
+        assert_eq!(
+            age + longest_life(id, NOW) + 2 * limits::MAX_DEADLINE,
+            limits::OUTCOME_RETENTION
+        );
     }
 
     #[test]

@@ -261,7 +261,9 @@ impl Processor {
             self.retry.with_rng(|rng| self.env.new_txn_id(rng))
         } else {
             let id = convert::txn_id(&request.txn_id)?;
-            check_id(id, purpose, now)?;
+            if !(options.changes_tables && begin::may_run_again(id, now)) {
+                check_id(id, purpose, now)?;
+            }
             id
         };
         Ok((id, options, now))
@@ -286,9 +288,11 @@ impl Processor {
     }
 
     /// Whether a transaction with this id is refused because the id is too old.
-    pub(crate) fn is_stale_id(&self, id: &[u8]) -> bool {
+    pub(crate) fn is_stale_id(&self, id: &[u8], changes_tables: bool) -> bool {
         let now = self.env.clock.now().latest;
-        convert::txn_id(id).is_ok_and(|id| begin::stale_since(id, now).is_some())
+        convert::txn_id(id).is_ok_and(|id| {
+            begin::stale_since(id, now).is_some() && !(changes_tables && begin::may_run_again(id, now))
+        })
     }
 
     /// The answer to `Begin`.

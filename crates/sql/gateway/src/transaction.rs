@@ -17,8 +17,8 @@ use meridian_rpc::disk::SpaceHint;
 use meridian_rpc::v1::CheckRequest;
 use meridian_sql::error::state;
 use meridian_sql::store::{
-    self, Begin, ChecksSince, Hop, Observer, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Transaction,
-    Validation,
+    self, Begin, ChecksSince, Hop, Observer, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Token,
+    Transaction, Validation,
 };
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, limits};
@@ -61,9 +61,12 @@ impl ClientTransaction {
             trace: begin.is_traced,
             ..TxnOptions::default()
         };
-        let txn = match client.begin_deferred(options) {
-            Some(txn) => txn,
-            None => Box::pin(client.begin_resumable(options)).await.map_err(error)?,
+        let txn = if let Some(id) = begin.id {
+            Box::pin(client.begin_again(options, id)).await.map_err(error)?
+        } else if let Some(txn) = client.begin_deferred(options) {
+            txn
+        } else {
+            Box::pin(client.begin_resumable(options)).await.map_err(error)?
         };
         let traced = begin.is_traced.then(|| txn.try_attach()).flatten();
         Ok(Self {
@@ -255,10 +258,14 @@ impl Transaction for ClientTransaction {
         .boxed()
     }
 
-    fn token(&self) -> Option<String> {
+    fn token(&self) -> Option<Token> {
         let txn = self.txn.try_attach()?;
         self.needs_commit.store(true, Relaxed);
-        Some(token_text(&txn.token()))
+        let token = txn.token();
+        Some(Token {
+            id: token.txn,
+            text: token_text(&token),
+        })
     }
 
     fn hops(&self) -> Vec<Hop> {

@@ -15,10 +15,21 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::interrupt;
 pub use meridian_sql_types::session::Hop;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::{Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId, Write};
+use meridian_types::{
+    Addition, ClusterVersion, Lock, LockEntry, LockOutcome, LockRequest, LockerId, TxnId, Write,
+};
 pub use tokio::task::yield_now;
 
 pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
+
+/// Names a transaction in questions about its outcome.
+#[derive(Clone, Debug)]
+pub struct Token {
+    /// For [`Begin::id`].
+    pub id: TxnId,
+    /// For [`Store::outcome`].
+    pub text: String,
+}
 
 /// How a transaction is isolated, and what it reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +47,9 @@ pub struct Begin {
     /// Read the snapshot with this timestamp, which another transaction has read. Needs
     /// `read_only`.
     pub at: Option<u64>,
+    /// Take the [`Token::id`] of a transaction that has certainly ended without a commit, so that
+    /// its token tells the outcome of this one (R22a).
+    pub id: Option<TxnId>,
 }
 
 impl Begin {
@@ -296,9 +310,8 @@ pub trait Transaction: Send + Sync {
     fn may_overflow(&self, _count: usize, _bytes: usize) -> bool {
         false
     }
-    /// A text with which [`Store::outcome`] tells what became of the transaction. `None`: not
-    /// possible.
-    fn token(&self) -> Option<String> {
+    /// `None`: the store cannot tell what became of the transaction.
+    fn token(&self) -> Option<Token> {
         None
     }
     /// The steps of a traced transaction, complete after its commit.

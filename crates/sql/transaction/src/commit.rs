@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::store::{Begin, ChecksSince, CommitOptions, Locker, Transaction, Validation};
+use meridian_sql_ir::store::{ChecksSince, CommitOptions, Locker, Transaction, Validation};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
@@ -68,7 +68,6 @@ struct Commit {
     workspace: Arc<Workspace>,
     settings: CommitSettings,
     options: CommitOptions,
-    has_token: bool,
     partitioned: PartitionedWrites,
     checks: Vec<(Checked, u64)>,
     footprint: Footprint,
@@ -178,7 +177,6 @@ impl Commit {
             workspace: workspace.clone(),
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
-            has_token: state.has_token,
             footprint: Footprint::of(&partitioned, &checks),
             partitioned,
             checks,
@@ -248,7 +246,9 @@ impl Commit {
 
     /// Returns whether a refusal is incidental, and notes what the next attempt must do about it.
     fn prepare_resubmission(&mut self, refusal: &Refusal, is_sent: bool) -> bool {
-        if self.has_token || !self.snapshot.has_layers {
+        // A question about the outcome bars the id of a token for good.
+        let may_be_barred = *refusal == Refusal::Aborted && self.workspace.has_token();
+        if may_be_barred || !self.snapshot.has_layers {
             return false;
         }
         let Some(key) = refusal.key() else {
@@ -309,20 +309,15 @@ impl Commit {
                 continue;
             }
             self.read_marks_and_fences().await?;
-            // With a token it has one attempt, which must not fail for a coarse check.
-            self.needs_storage |= self.is_old() || self.has_token && self.partitioned.staged.is_some();
+            self.needs_storage |= self.is_old();
             if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {
                 self.validate().await?;
-                if self.snapshot.is_suspended() && !self.has_token {
+                if self.snapshot.is_suspended() {
                     // The owners check the time that the validation has taken.
                     continue;
                 }
             }
             if !self.wait_for_row_locks().await? {
-                if self.has_token && self.partitioned.staged.is_none() {
-                    // Its only attempt must be able to wait for locks.
-                    self.waits.unlock_fences().await;
-                }
                 return Ok(());
             }
         }
@@ -335,21 +330,15 @@ impl Commit {
                 .next_start()
                 .max(self.snapshot.timestamp)
                 .max(Some(self.waits.newest));
-            (min_start, state.committer.clone().filter(|_| self.has_token))
+            let is_token_open = state.token_id.is_some() && self.refusals.total == 0;
+            (min_start, state.committer.clone().filter(|_| is_token_open))
         };
         let txn = match committer {
             Some(txn) => {
                 validation(&*txn)?.refresh(min_start.unwrap_or_default()).await?;
                 txn
             }
-            None => {
-                let begin = Begin {
-                    min_start,
-                    is_traced: self.workspace.begin.is_traced,
-                    ..Begin::default()
-                };
-                self.workspace.shared.store().begin(begin).await?.into()
-            }
+            None => self.workspace.begin_run(min_start).await?,
         };
         let snapshot = Snapshot::read(txn, Vec::new()).await?;
         match snapshot.timestamp.is_some() && snapshot.has_layers >= self.snapshot.has_layers {
@@ -387,10 +376,6 @@ impl Commit {
             .iter()
             .any(|layer| self.footprint.meets(layer));
         assert!(!meets_layer, "the owners cannot check the keys of a layer (R29)");
-        assert!(
-            !self.has_token || self.refusals.total == 0,
-            "a token names one attempt to commit"
-        );
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
         let writes = self.writes()?;

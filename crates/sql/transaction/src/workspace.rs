@@ -19,8 +19,8 @@ use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::Addition;
 use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Addition, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::reads::{Sight, View};
@@ -58,7 +58,8 @@ pub(crate) struct State {
     origin: Option<Arc<dyn Transaction>>,
     /// The store's transaction that commits, once the client has its token or it has begun to.
     pub(crate) committer: Option<Arc<dyn Transaction>>,
-    pub(crate) has_token: bool,
+    /// The id in the client's token. Every `committer` has it (R22a).
+    pub(crate) token_id: Option<TxnId>,
     /// Layers, each with the first snapshot that had it.
     pub(crate) seen: Vec<(Layer, u64)>,
     savepoints: Vec<(String, Mark)>,
@@ -162,7 +163,7 @@ impl Workspace {
             snapshot,
             origin: None,
             committer: None,
-            has_token: false,
+            token_id: None,
             seen: Vec::new(),
             savepoints: Vec::new(),
             committing: None,
@@ -269,18 +270,8 @@ impl Workspace {
     /// After a refused commit: undoes what that has added, and moves to a new transaction of the
     /// store. Returns `false` if it cannot commit from there.
     pub async fn rebase(&self, min_start: Option<u64>) -> SqlResult<bool> {
-        assert!(!self.state().has_token, "a token names one attempt to commit");
-        self.reread(min_start).await
-    }
-
-    /// Like [`Self::rebase`], but only reads and the rollback may follow, so a token is allowed.
-    pub async fn reread(&self, min_start: Option<u64>) -> SqlResult<bool> {
-        let begin = Begin {
-            min_start: min_start.max(self.state().next_start()),
-            is_traced: self.begin.is_traced,
-            ..Begin::default()
-        };
-        let snapshot = Snapshot::read(self.shared.store().begin(begin).await?.into(), Vec::new()).await?;
+        let min_start = min_start.max(self.state().next_start());
+        let snapshot = Snapshot::read(self.begin_run(min_start).await?, Vec::new()).await?;
         let is_incomplete = self
             .chunks
             .lock()
@@ -295,13 +286,41 @@ impl Workspace {
         self.end_attempt(state);
         let old = std::mem::replace(&mut state.snapshot, snapshot);
         state.origin.get_or_insert_with(|| old.txn.clone());
-        (state.committer, state.has_other_reads) = (None, true);
+        state.committer = state.token_id.map(|_| state.snapshot.txn.clone());
+        state.has_other_reads = true;
         state.note_layers();
         Ok(true)
     }
 
-    /// A text with which the store tells what became of the transaction. It then has only one
-    /// attempt to commit.
+    /// Begins another transaction of the store for the commit. No earlier one may be in doubt.
+    pub(crate) async fn begin_run(&self, min_start: Option<u64>) -> SqlResult<Arc<dyn Transaction>> {
+        let (id, earlier) = {
+            let state = self.state();
+            (state.token_id, state.token_id.and(state.committer.clone()))
+        };
+        if let Some(earlier) = earlier {
+            // Only one open transaction can have the id.
+            earlier.rollback().await;
+        }
+        let begin = Begin {
+            min_start,
+            is_traced: self.begin.is_traced,
+            id: id.filter(|_| !is_broken(Rule::TokenId)),
+            ..Begin::default()
+        };
+        let txn: Arc<dyn Transaction> = self.shared.store().begin(begin).await?.into();
+        if id.is_some() {
+            self.state().committer = Some(txn.clone());
+        }
+        Ok(txn)
+    }
+
+    /// Whether the client has got [`Self::commit_token`].
+    pub fn has_token(&self) -> bool {
+        self.state().token_id.is_some()
+    }
+
+    /// A text with which the store tells what became of the transaction, whichever attempt commits.
     pub async fn commit_token(&self) -> SqlResult<Option<String>> {
         let (snapshot, known) = (self.current(), self.state().committer.clone());
         let txn = match known {
@@ -317,8 +336,8 @@ impl Workspace {
             txn.check_ranges(Vec::new()).await?;
         }
         let (token, state) = (txn.token(), &mut *self.state());
-        (state.committer, state.has_token) = (Some(txn), true);
-        Ok(token)
+        (state.committer, state.token_id) = (Some(txn), token.as_ref().map(|token| token.id));
+        Ok(token.map(|token| token.text))
     }
 
     /// Refuses writes from now on, or allows them again.

@@ -12,7 +12,7 @@ HIT = "UPDATE tally SET hits = hits + 1 WHERE id = 1"
 
 
 def forbid_replays(db: Client) -> None:
-    """Meridian hides no conflict of a transaction whose commit token the client has asked for."""
+    """Meridian replays no transaction whose commit token the client has asked for."""
     if db.value("SELECT version() ILIKE '%meridian%'"):
         db.run("SHOW meridian.commit_token")
 

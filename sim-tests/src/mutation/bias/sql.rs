@@ -187,6 +187,14 @@ pub(super) fn swapping_names(plan: &mut Plan) {
     racing(plan, clients);
 }
 
+pub(super) fn asking_outcomes(plan: &mut Plan) {
+    let clients = SqlClients {
+        feature: Some(Feature::SessionLocks),
+        ..SqlClients::waiting(&[Work::Names])
+    };
+    racing(plan, clients);
+}
+
 /// Statements form groups only in the seeds with several regions.
 pub(super) fn transferring(plan: &mut Plan) {
     racing(plan, SqlClients::waiting(&[Work::Transfers]));

@@ -51,11 +51,11 @@ impl Session {
         match received.op.op {
             None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
             Some(Op::Begin(begin)) => {
-                self.end_if_stale(&begin.txn_id);
+                self.end_if_stale(&begin.txn_id, begin.changes_tables);
                 self.begin(id, txn, begin);
             }
             Some(Op::Execute(execute)) => {
-                self.end_if_stale(&execute.txn_id);
+                self.end_if_stale(&execute.txn_id, false);
                 let executing = self.execute(id, execute, deadline_in_ms(timeout_ms));
                 self.launch(id, executing);
             }
@@ -88,8 +88,8 @@ impl Session {
     /// Ends the session if the transaction id is too old. Clients derive ids from the time in the
     /// session's greeting. If this node's clock was wrong by minutes then, all further ids would be
     /// refused too, so the client needs a new session.
-    fn end_if_stale(&mut self, txn_id: &[u8]) {
-        if self.processor.is_stale_id(txn_id) {
+    fn end_if_stale(&mut self, txn_id: &[u8], changes_tables: bool) {
+        if self.processor.is_stale_id(txn_id, changes_tables) {
             tracing::warn!("a transaction id is minutes old: ending the session");
             self.input_ended = true;
         }

@@ -625,7 +625,7 @@ async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() 
 
 #[tokio::test]
 async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_version_11() {
-    for (version, change, fails) in [
+    for (version, change, is_refused) in [
         // An older node may have made this change, so only the catalog's version tells of it.
         (10, "CREATE TEMP TABLE x (a int)", true),
         (11, "CREATE TEMP TABLE x (a int)", false),
@@ -640,13 +640,21 @@ async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_ver
         // The change begins before the raise, and commits after it.
         run(&mut there, &format!("BEGIN; {change}")).await;
         cluster.set_cluster_version(version);
-        let block = "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE u; INSERT INTO t VALUES (1);
-            SHOW meridian.commit_token";
-        run(&mut here, block).await;
+        // A block would check the descriptors that it has used instead.
+        run(&mut here, "SET default_transaction_isolation = serializable").await;
+        for statement in here
+            .parse("INSERT INTO t TABLE u; INSERT INTO t VALUES (1)")
+            .unwrap()
+        {
+            let prepared = here.prepare(&statement, &[]).await.unwrap();
+            here.execute(prepared, Vec::new()).await.unwrap();
+        }
         cluster.set_cluster_version(11);
         run(&mut there, "COMMIT").await;
-        let code = try_run(&mut here, "COMMIT").await.err().map(|error| error.code);
-        assert_eq!(code, fails.then_some("40001"), "{version}: {change}");
+        let before = cluster.counters().commits;
+        here.sync().await.unwrap();
+        let attempts = cluster.counters().commits - before;
+        assert_eq!(attempts > 1, is_refused, "{version}: {change}");
     }
 }
 
@@ -678,12 +686,11 @@ async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
 }
 
 #[tokio::test]
-async fn a_temporary_table_conflicts_with_no_schema_change_that_has_a_token() {
+async fn a_temporary_table_fails_no_schema_change_that_has_a_token() {
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         for change in ["ALTER TABLE t ADD a int", "DROP TABLE old"] {
             let block = format!("BEGIN ISOLATION LEVEL {level}; {change}; SHOW meridian.commit_token");
-            let attempts = attempts_to_commit(&block, "CREATE TEMP TABLE x (a int)").await;
-            assert_eq!(attempts, 1, "{block}");
+            attempts_to_commit(&block, "CREATE TEMP TABLE x (a int)").await;
         }
     }
 }

@@ -23,6 +23,7 @@ mod rows;
 mod schema_locks;
 pub mod script;
 mod tables;
+mod tokens;
 mod triggers;
 mod unlocked;
 mod views;

@@ -27,7 +27,6 @@
 //! PREFIX 'n' 2 slot                       the descriptors that a recent commit has written
 //! PREFIX 'n' 3 oid                        never written: locked to depend on an object, or to drop it
 //! PREFIX 'n' 4 kind name 0 oids           never written: locked to give an object this name
-//! PREFIX 'n' 5                            the time of the last warning of an online change
 //! PREFIX 's' oid                          the last value of a sequence
 //! PREFIX 's' oid 'e'                      its epoch: a change makes reserved values void
 //! PREFIX 's' oid 'r'                      its last restart
@@ -269,11 +268,6 @@ pub fn next_ahead() -> Bytes {
 /// A slot of the catalog's change log. It lies outside the ranges that earlier releases scan.
 pub fn catalog_change(slot: u32) -> Bytes {
     key(b'n', &[2, slot]).into()
-}
-
-/// When an online change has last warned the commits with a token: microseconds, as JSON.
-pub fn change_warning() -> Bytes {
-    key(b'n', &[5]).into()
 }
 
 /// Deleted with each new version of the catalog, unless only temporary objects have changed.

@@ -10,7 +10,7 @@ use meridian_sql_ir::catalog::{Catalog, Object, keys};
 use meridian_sql_ir::store::CommitOptions;
 use meridian_sql_jobs::Kind;
 use meridian_sql_transaction::retry::{Next, Rerun};
-use meridian_sql_transaction::{CommitSettings, Submission, logged};
+use meridian_sql_transaction::{CommitSettings, Submission};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::Shown;
@@ -23,7 +23,6 @@ use super::client::EngineSession;
 use super::conflict_queue::Contender;
 use super::contention_stats::Phase;
 use super::notifications::{Lane, Listener};
-use super::replay::NoReplay;
 use super::transaction::{Redo, TransactionState, no_transaction};
 
 /// How a commit ends, unless it fails.
@@ -168,14 +167,7 @@ impl EngineSession {
             Box::pin(open.choose_catalog_version()).await?;
         }
         if open.changes_publications() {
-            Box::pin(open.lock_published_tables(&self.engine, &self.context)).await?;
-        }
-        if open.must_catch_up() {
-            Box::pin(self.engine.catch_up(open, &self.context, &self.sequences)).await?;
-            // The newer catalog may have further tables.
-            if open.changes_publications() {
-                Box::pin(open.lock_published_tables(&self.engine, &self.context)).await?;
-            }
+            Box::pin(open.lock_published_tables(&self.context)).await?;
         }
         let _shown = super::presence::show_commit(&open.workspace, &self.context);
         let is_cautious = open.needs_commit_locks()
@@ -250,16 +242,6 @@ impl EngineSession {
 }
 
 impl TransactionState {
-    /// Whether its only attempt needs what a redo would do, and it can take a newer snapshot.
-    fn must_catch_up(&self) -> bool {
-        !self.is_redoable()
-            && (self.catalog.version != self.before.version
-                || self.may_merge_own_records()
-                || !self.begin.serializable && !self.scope.locks.uses().is_empty())
-            && self.locking_snapshot().is_some()
-            && self.begin.at.is_none()
-    }
-
     /// The keys of the catalog that the commit of a serializable writer checks.
     fn read_definitions(&self, is_block: bool) -> Vec<Bytes> {
         if !is_block || !self.is_redoable() || self.workspace.snapshot().is_none() {
@@ -285,64 +267,6 @@ impl TransactionState {
 }
 
 impl Engine {
-    /// Moves a transaction with a token past the compatible commits of others. If it changes the
-    /// schema outside READ COMMITTED, they may only have changed temporary objects.
-    async fn catch_up(
-        &self,
-        open: &mut TransactionState,
-        context: &Arc<Context>,
-        sequences: &Arc<Mutex<SequenceState>>,
-    ) -> SqlResult<()> {
-        let before = open.before.clone();
-        let changes_schema = open.catalog.version != before.version;
-        let expects_builders = open.expects_builders();
-        if expects_builders {
-            open.lock_out_builders(context).await?;
-        }
-        if !changes_schema
-            && !open.may_merge_own_records()
-            && open.scope.held.count() == 0
-            && self.latest_catalog(&before).await?.0.version <= before.version
-        {
-            return Ok(());
-        }
-        self.check_deferred(open, None, context, sequences).await?;
-        if changes_schema {
-            open.lock_catalog(context).await?;
-        }
-        let needs_same_objects = changes_schema && !open.is_read_committed();
-        // The lock on the catalog keeps online changes out, too.
-        let has_followed = match expects_builders || changes_schema {
-            true => self.refresh(open).await?,
-            false => Box::pin(self.refresh_past_builders(open, context)).await?,
-        };
-        if !has_followed
-            || needs_same_objects && !open.before.has_permanent_objects_of(&before)
-            || open.may_merge_own_records() && !Box::pin(self.merge_changed_records(open, context)).await?
-        {
-            let what = "could not serialize access due to concurrent update (OC001)";
-            return Err(Refusal::Outdated
-                .with_message(what)
-                .detail("Another transaction has changed the schema.")
-                .hint(NoReplay::Used("meridian.commit_token").hint()));
-        }
-        open.check_versions();
-        // The commit reports what these cannot pass.
-        open.pass_versions();
-        self.renew_key_shares(open).await;
-        let passed = Box::pin(self.pass_all_backfills(open)).await;
-        logged(passed, "compare the entries of a unique index");
-        if open.needs_refit() {
-            // The checks may use indexes that lack its rows until then.
-            return Ok(());
-        }
-        match self.check_deferred(open, None, context, sequences).await {
-            // The constraint held in the snapshot of the writes.
-            Err(error) if error.code.starts_with("23") => Err(Refusal::Outdated.error()),
-            checked => checked,
-        }
-    }
-
     /// The last checks and writes of a transaction. Returns the lane of its notifications.
     async fn prepare_commit(
         &self,
@@ -380,10 +304,6 @@ impl Engine {
                 open.txn.check_at_commit(key).await?;
             }
         }
-        if open.needs_write_locks(context) {
-            Box::pin(open.take_write_locks(context)).await?;
-        }
-        // After the write locks, which would stop the writers of these tables.
         if open.changes_publications() {
             Box::pin(open.write_published_versions()).await?;
         }
@@ -391,10 +311,14 @@ impl Engine {
         if let Some(validation) = open.txn.validation() {
             let mut additions = open.scope.additions.lock().clone();
             additions.retain(|added| !open.scope.locks.has_row(&added.key.0) && !open.changes_schema());
+            let addition_reads = open.workspace.independent(&mut additions);
+            let waits_in_store = !additions.is_empty()
+                && open.workspace.has_token()
+                && open.takes_locks()
+                && Box::pin(open.protect_additions(context)).await?;
             validation.set_commit_options(CommitOptions {
-                // The client knows the token, so only the store can retry.
-                fails_if_locked: open.is_redoable() || !open.takes_locks(),
-                addition_reads: open.workspace.independent(&mut additions),
+                fails_if_locked: !waits_in_store,
+                addition_reads,
                 additions,
                 ..open.scope.held.commit_options()
             });

@@ -2,7 +2,7 @@
 //!
 //! Most take none, and queue only after an owner has refused their commit. But an owner lets a
 //! commit pass the other holders of a key that its own session holds (R24), so such a lock has to
-//! be upgraded first. Schema changes ask for their locks too, and so do some commits with a token.
+//! be upgraded first. Schema changes ask for their locks too.
 //! A schema change that writes all keys that it would lock first tries a *cautious* commit, which
 //! passes only if nobody holds them. That saves a round trip.
 
@@ -13,7 +13,6 @@ mod turn;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use meridian_sql_executor::{
     PendingSequences, SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event,
 };
@@ -70,18 +69,14 @@ impl TransactionState {
                 locks.insert(lock_on(row.key, LockMode::ForUpdate));
             }
         }
-        self.queue_for(locks, context).await.map(drop)
+        self.queue_for(locks, context).await
     }
 
     /// Whether a cautious commit can stand in for them.
     pub(super) async fn may_commit_cautiously(&self) -> SqlResult<bool> {
         // After a refusal it would wait with a staged layer, or with a lane of notifications.
         let would_block_others = self.workspace.is_large() || !self.scope.signals.lock().all().is_empty();
-        if would_block_others
-            || self.scope.held.count() > 0
-            || !self.is_redoable()
-            || !self.workspace.has_weak_locks()
-        {
+        if would_block_others || self.scope.held.count() > 0 || !self.workspace.has_weak_locks() {
             return Ok(false);
         }
         let parents = new_parents(&self.before, &self.catalog);
@@ -272,57 +267,24 @@ impl TransactionState {
             .map(|mode| self.mode_for_cluster(mode))
     }
 
-    /// Whether it has a token, and must not wait in its commit: that has one attempt, which stands
-    /// in no queue. It finds no deadlock, ignores `lock_timeout`, and fails at once if it is large.
-    pub(super) fn needs_write_locks(&self, context: &Context) -> bool {
-        !self.is_redoable()
-            && self.locking_snapshot().is_some()
-            && (self.scope.held.count() > 0
-                || !self.locks.all().is_empty()
-                || self.workspace.is_large()
-                || Waiting::of(context).timeout_ms > 0)
-    }
-
-    /// Waits for every lock that could hold up its writes and checks (R24). Returns the newest
-    /// write of their keys.
-    pub(super) async fn take_write_locks(&self, context: &Context) -> SqlResult<u64> {
+    /// Only a first attempt has additions (R26), and a token forbids the replay that would make up
+    /// for them. So no row lock may refuse it. Returns `true` if the store can wait for these.
+    pub(super) async fn protect_additions(&self, context: &Context) -> SqlResult<bool> {
+        // The store's wait finds no deadlock, and ignores `lock_timeout`.
+        if self.scope.held.count() == 0 && !self.has_requested_locks() && Waiting::of(context).timeout_ms == 0
+        {
+            return Ok(true);
+        }
         let mut locks = BTreeSet::new();
         for key in self.workspace.written_keys(MAX_TXN_KEYS).await? {
-            if self.holds(&key, LockMode::permits_writes) {
-                continue;
-            }
-            if is_version_or_guard(&key) {
-                locks.insert(lock_on(key, LockMode::Exclusive));
-            } else if self.is_unique_key(&key) || self.is_backfilled_key(&key) {
-                let mode = self.scope.locks.write_mode(&key);
+            let mode = self.scope.locks.write_mode(&key);
+            let is_held =
+                |mode: LockMode| mode.permits_writes() && self.scope.held.has(&lock_on(key.clone(), mode));
+            if self.is_unique_key(&key) && !LockMode::ALL.into_iter().any(is_held) {
                 locks.insert(lock_on(key, mode));
             }
         }
-        for storage in self.scope.written_tables.lock().iter() {
-            locks.insert(table_lock(*storage, LockMode::RowExclusive));
-        }
-        for key in self.workspace.checked_keys() {
-            if is_version_or_guard(&key) && !self.holds(&key, LockMode::excludes_writes) {
-                locks.insert(lock_on(key, LockMode::RowShare));
-            }
-        }
-        locks.retain(|wanted| {
-            keys::storage(&wanted.key.0).is_some_and(|storage| self.is_open_to_others(storage))
-        });
-        self.queue_for(locks, context).await
-    }
-
-    /// Holds up the schema changes of others until it ends. Its other locks come first, because
-    /// their holders may need the catalog to commit.
-    pub(super) async fn lock_catalog(&self, context: &Context) -> SqlResult<()> {
-        if self.needs_commit_locks() {
-            self.take_commit_locks(context).await?;
-        }
-        self.take_write_locks(context).await?;
-        let version = lock_on(keys::catalog_version(), LockMode::ForNoKeyUpdate);
-        let newest = self.queue_for([version].into(), context).await?;
-        self.scope.held.note_outdated(newest);
-        Ok(())
+        self.queue_for(locks, context).await.map(|()| false)
     }
 
     /// Whether the transaction or its session holds a lock that the client has asked for.
@@ -330,23 +292,16 @@ impl TransactionState {
         self.scope.held.has_promised() || !self.locks.all().is_empty()
     }
 
-    /// Whether it holds a key in such a mode.
-    fn holds(&self, key: &Bytes, is_wanted: fn(LockMode) -> bool) -> bool {
-        let mut modes = LockMode::ALL.into_iter().filter(|mode| is_wanted(*mode));
-        modes.any(|mode| self.scope.held.has(&lock_on(key.clone(), mode)))
-    }
-
-    /// Returns the newest write of the locked keys.
-    pub(super) async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<u64> {
+    pub(super) async fn queue_for(&self, locks: BTreeSet<Lock>, context: &Context) -> SqlResult<()> {
         if locks.is_empty() {
-            return Ok(0);
+            return Ok(());
         }
         let (last, mut locks): (Vec<Lock>, Vec<Lock>) = locks.into_iter().partition(follows_table);
         let _shown = context.backend.show_wait(wait_event(&locks));
         locks.extend(last);
         let waiting = Waiting::for_commit(context, Tenure::Firm);
         match self.scope.held.take(locks, Vec::new(), waiting).await {
-            Ok(grant) => Ok(grant.map_or(0, |grant| grant.newest.0)),
+            Ok(_) => Ok(()),
             Err(error) if self.has_requested_locks() => Err(error),
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }
@@ -363,9 +318,4 @@ fn sequence_turn(oid: Oid) -> Lock {
 /// they must not be held while the table is waited for.
 fn follows_table(lock: &Lock) -> bool {
     is_turn(lock) || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
-}
-
-/// Whether a key is locked in the modes of tables, which can hold up its checks too.
-fn is_version_or_guard(key: &Bytes) -> bool {
-    keys::is_guard(key) || keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage))
 }

@@ -7,7 +7,6 @@ mod backfill;
 mod publications;
 mod refit;
 mod republish;
-mod tokens;
 mod unlocked;
 
 use std::cell::LazyCell;
@@ -194,9 +193,8 @@ impl TransactionState {
         }
         floors.retain(|storage, _| {
             // The refusal of such a table will show from when its markers count.
-            let is_undecided = self.is_redoable()
-                && self.has_skipped_grant(&keys::table_version(*storage))
-                && !late_grants.contains_key(storage);
+            let is_undecided =
+                self.has_skipped_grant(&keys::table_version(*storage)) && !late_grants.contains_key(storage);
             self.is_open_to_others(*storage) && !is_undecided
         });
         for (storage, floor) in &floors {
@@ -270,7 +268,7 @@ impl Engine {
     }
 
     /// Has the rows under FOR KEY SHARE checked from the present snapshot, if they have their keys.
-    pub(super) async fn renew_key_shares(&self, open: &TransactionState) -> bool {
+    async fn renew_key_shares(&self, open: &TransactionState) -> bool {
         let mut rows = open.scope.locks.rows();
         rows.retain(|row| row.mode == LockMode::ForKeyShare && !row.is_written);
         let mut by_snapshot = BTreeMap::<u64, Vec<Bytes>>::new();

@@ -51,8 +51,7 @@ impl EngineSession {
     /// Whether the transaction can no longer choose its snapshot.
     pub(super) fn has_used_snapshot(&self) -> bool {
         let is_used = self.open.as_ref().is_some_and(|open| {
-            let has_token = !open.is_redoable() && !self.has_limits();
-            has_token
+            open.workspace.has_token()
                 || !open.savepoints.is_empty()
                 || !open.log.steps.iter().all(|step| lock_of(step).is_some())
         });

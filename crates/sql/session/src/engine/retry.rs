@@ -173,20 +173,6 @@ impl EngineSession {
                     {
                         contender.note(refusal, usage);
                     }
-                    // A token allows no second attempt, but the refusal may stand for a violation.
-                    if let Some(check @ (CoarseCheck::Entry | CoarseCheck::Row | CoarseCheck::Guard)) =
-                        refined
-                        && is_read_committed
-                        && !open.is_redoable()
-                        && matches!(open.workspace.reread(refusal.written_at()).await, Ok(true))
-                        && let Err(violation) = self
-                            .engine
-                            .refine(open, check, refusal, &self.context, &self.sequences)
-                            .await
-                        && violation.code.starts_with("23")
-                    {
-                        return Err(violation);
-                    }
                     let is_block = self.block.is_explicit();
                     return Err(failure(error, no_replay, is_block, is_read_committed));
                 }

@@ -14,7 +14,6 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
-use super::locks::changed_tables;
 use super::replay::{NoReplay, Step, checksum_of};
 use super::transaction::TransactionState;
 use super::utility::Issuer;
@@ -136,8 +135,7 @@ impl EngineSession {
             let is_read_committed = open.is_read_committed();
             if is_beside_writers {
                 let is_first = !std::mem::replace(&mut has_waited, true);
-                let locking = open.lock_beside_writers(&engine, &frame.env, is_first);
-                Box::pin(engine.warn_tokens_during(Box::pin(locking))).await?;
+                Box::pin(open.lock_beside_writers(&engine, &frame.env, is_first)).await?;
             } else if is_read_committed {
                 open.lock_changed_tables(&engine, &frame.env, is_concurrent(&prepared.statement))
                     .await?;
@@ -146,13 +144,6 @@ impl EngineSession {
                 self.lock_writes(&frame).await?;
             }
             if !self.restarts(start).await? {
-                if is_beside_writers {
-                    let open = self.transaction().await?;
-                    let tables = changed_tables(&open.before, &open.catalog)
-                        .map(|table| table.storage)
-                        .collect();
-                    Box::pin(open.lock_out_tokens(tables)).await?;
-                }
                 return Ok((frame, done?));
             }
             self.context.take_requests();

@@ -12,7 +12,6 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 use super::client::EngineSession;
 use super::modes::{mode_of_setting, setting_of_mode};
 use super::replay::NoReplay;
-use super::transaction::Redo;
 use super::utility::Issuer;
 
 /// The reason, if a session accepts this value of a setting and will not do what it asks for.
@@ -135,7 +134,6 @@ impl EngineSession {
         // A replay would be another transaction, and the client would be told that this one is not
         // committed.
         open.log.forbid_replay(NoReplay::Used("meridian.commit_token"));
-        open.redo = Redo::Forbidden;
         open.workspace
             .commit_token()
             .await?

@@ -73,11 +73,6 @@ impl TransactionState {
             && is_shared_record(key, context)
     }
 
-    /// Whether it has run a statement about roles or databases, at the level that merges them.
-    pub(super) fn may_merge_own_records(&self) -> bool {
-        self.is_read_committed() && !self.changes.is_empty() && !self.scope.consulted.lock().is_empty()
-    }
-
     /// Whether these two differ in a role that a statement has looked up, or in a membership
     /// between two such roles.
     fn has_consulted_outdated(&self, base: &Roles, hidden: &Roles) -> bool {
@@ -135,25 +130,6 @@ impl TransactionState {
 }
 
 impl Engine {
-    /// Before the only attempt of a commit with a token: [`Self::merge_records`], if the present
-    /// snapshot shows a conflict.
-    pub(super) async fn merge_changed_records(
-        &self,
-        open: &mut TransactionState,
-        context: &Context,
-    ) -> SqlResult<bool> {
-        let committed = open.workspace.committed();
-        for key in open.workspace.checked_keys() {
-            if open.may_merge_record(&key, context)
-                && let Some(since) = open.workspace.usage(&key).await?.since
-                && self.value_at(&key, since).await? != value(&committed, &key).await?
-            {
-                return self.merge_records(open, &key, context).await;
-            }
-        }
-        Ok(true)
-    }
-
     /// In a redo: returns whether the refused key has been merged. If not, the commit must fail.
     pub(super) async fn merge_records(
         &self,

@@ -45,7 +45,7 @@ pub(super) enum Redo {
     Allowed,
     /// The store's transaction already is another one.
     Done,
-    /// The client knows the token, or expects the conflicts of DSQL.
+    /// The client expects the conflicts of DSQL.
     Forbidden,
 }
 

@@ -33,10 +33,7 @@ use super::transaction::TransactionState;
 impl TransactionState {
     /// Whether the commit has all means to make up for a refused lock.
     pub(super) fn may_skip_grants(&self) -> bool {
-        self.workspace.has_weak_locks()
-            && self.is_redoable()
-            && self.log.obstacle().is_none()
-            && !self.changes_schema()
+        self.workspace.has_weak_locks() && self.log.obstacle().is_none() && !self.changes_schema()
     }
 
     /// Whether a statement has gone on without the grant for this key.
@@ -150,9 +147,9 @@ impl TransactionState {
 }
 
 impl EngineSession {
-    /// Does now what a refused commit would do, because one with a token has no second attempt.
+    /// Does now what a refused commit would do, because one with a token is not replayed.
     pub(super) async fn confirm_skipped_grants(&mut self) -> SqlResult<()> {
-        let Some(open) = self.open.as_mut().filter(|open| open.is_redoable()) else {
+        let Some(open) = self.open.as_mut().filter(|open| !open.workspace.has_token()) else {
             return Ok(());
         };
         let skipped = Vec::from_iter(open.scope.premises.lock().keys.iter().cloned());

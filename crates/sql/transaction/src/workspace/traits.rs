@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use meridian_sql_ir::store::{
-    ChecksSince, CommitOptions, Hop, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Transaction,
+    ChecksSince, CommitOptions, Hop, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Token, Transaction,
     Validation,
 };
 use meridian_sql_types::{SqlError, SqlResult};
@@ -92,7 +92,7 @@ impl Transaction for Workspace {
     }
 
     /// See [`Workspace::commit_token`], which may have to wait.
-    fn token(&self) -> Option<String> {
+    fn token(&self) -> Option<Token> {
         None
     }
 

@@ -13,8 +13,8 @@ fn each_refusal_has_its_next_step() {
     const RESTART: Next = Next::Rerun(Rerun::Restart);
 
     let count = |total, keyless| Refusals { total, keyless };
-    let token = Facts { needs_key_since: Some(10), ..Facts::default() };
-    let no_replay = Facts { can_redo: true, ..token };
+    let fixed = Facts { needs_key_since: Some(10), ..Facts::default() };
+    let no_replay = Facts { can_redo: true, ..fixed };
     let block = Facts { rerun: Some(Rerun::Replay), ..no_replay };
     let autocommit = Facts { rerun: Some(Rerun::Restart), ..no_replay };
     let load = Facts { is_load: true, ..block };
@@ -24,10 +24,10 @@ fn each_refusal_has_its_next_step() {
 
     let table = [
         // The key was written after its use, was written before, is locked, or there is none.
-        (token,                                     [Fail,    Fail,    Fail,    Fail]),
+        (fixed,                                     [Fail,    Fail,    Fail,    Fail]),
         (no_replay,                                 [Fail,    Wait,    Wait,    Fail]),
         (after(11, no_replay),                      [Fail,    Redo,    Redo,    Fail]),
-        (after(11, token),                          [Fail,    Fail,    Fail,    Fail]),
+        (after(11, fixed),                          [Fail,    Fail,    Fail,    Fail]),
         (block,                                     [Wait,    Wait,    Wait,    Wait]),
         (after(10, block),                          [REPLAY,  Redo,    Redo,    REPLAY]),
         (after(11, block),                          [REPLAY,  Redo,    REPLAY,  REPLAY]),

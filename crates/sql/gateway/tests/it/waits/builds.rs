@@ -1,11 +1,7 @@
 //! Online index builds with concurrent READ COMMITTED writers. PostgreSQL's differ.
 
-use meridian_client::{Key, Lock, LockMode, LockRequest, LockWait, LockerId};
-use meridian_sql::catalog::keys;
-
 use super::script::Sessions;
 use crate::nodes::answer;
-use crate::server::AnyCluster;
 
 /// `a` starts a build, and `c` begins to write after its first step.
 async fn builder_and_writer(build: &str) -> Sessions {
@@ -156,43 +152,6 @@ async fn concurrent_commands_end_although_the_table_is_never_free() {
     sessions
         .run("a: SELECT n FROM t WHERE u > 0 ORDER BY u => 16 20 30 40 5 6 7")
         .await;
-}
-
-/// The test holds the commit gate, as a slow COMMIT with a token would.
-#[tokio::test]
-async fn a_commit_with_a_token_passes_a_step_that_commits_during_it() {
-    let mut sessions = Sessions::over_fake().await;
-    let storage = answer(sessions.client("a"), "SELECT 't'::regclass::oid").await;
-    let gate = Lock {
-        key: Key(keys::lock_marker(storage.parse().unwrap(), u64::MAX - 1)),
-        mode: LockMode::AccessShare,
-    };
-    let request = LockRequest {
-        locks: vec![gate],
-        watched: Vec::new(),
-        wait: LockWait::Patiently,
-        is_firm: true,
-    };
-    let client = sessions.fake().sql_client();
-    let slow = client.locker(LockerId { session: 1, scope: 0 });
-    slow.lock(request).await.unwrap();
-    let script = "
-        b: CREATE INDEX CONCURRENTLY ON t (n) => waits
-        a: SET meridian.read_committed = on
-        a: BEGIN; UPDATE t SET n = 0";
-    sessions.run(script).await;
-    sessions
-        .client("a")
-        .batch_execute("SHOW meridian.commit_token")
-        .await
-        .unwrap();
-    sessions.run("a: COMMIT => waits").await;
-    assert!(keys::change_warning().ends_with(b"n\0\0\0\x05"));
-    let warning = client.get(Key(keys::change_warning())).await.unwrap().unwrap();
-    assert!(warning.iter().all(u8::is_ascii_digit), "its stored form");
-    slow.unlock_all().await;
-    sessions.run("a resumes\nb resumes").await;
-    sessions.verify().await;
 }
 
 #[tokio::test]

@@ -388,7 +388,6 @@ async fn a_refit_reads_large_values_unless_another_writer_has_replaced_them() {
         a: {BEGIN}; UPDATE x SET n = 2"
     );
     sessions.run(&script).await;
-    // With a token, the refit precedes the check of the row.
     sessions
         .client("a")
         .batch_execute("SHOW meridian.commit_token")

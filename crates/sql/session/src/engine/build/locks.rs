@@ -125,7 +125,6 @@ impl TransactionState {
 
     /// Before a statement with CONCURRENTLY commits: waits for the present users of its tables. So
     /// a timeout behind a long transaction leaves no trace, and that never meets a new unique key.
-    /// The writers that remain see the warning for tokens.
     async fn await_present_users(&self, context: &Context) -> SqlResult<()> {
         let mut locks = Vec::new();
         for old in changed_tables(&self.before, &self.catalog) {
@@ -188,9 +187,6 @@ pub(super) async fn lock_table(
         if let Some(grant) = held.take(online.to_vec(), Vec::new(), waiting).await? {
             held.note_outdated(grant.newest.0);
         }
-    }
-    if !spares_writers {
-        open.lock_out_tokens([table.storage].into()).await?;
     }
     Ok(())
 }

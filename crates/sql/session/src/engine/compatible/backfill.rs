@@ -35,17 +35,6 @@ impl Engine {
         Ok(!found.is_empty() && self.pass_entries(open, table, index, found).await?)
     }
 
-    /// The same before the only attempt of a transaction with a token, which has no refused key.
-    pub(in crate::engine) async fn pass_all_backfills(&self, open: &TransactionState) -> SqlResult<()> {
-        for (table, index) in open.written_unique_indexes() {
-            // The change may have been the end of the build.
-            if index.is_building || open.refined.changed_tables.contains_key(&table.storage) {
-                self.pass_entries(open, table, index, Vec::new()).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Passes the keys in `found`, and others like them. Returns `false` if it passes none.
     async fn pass_entries(
         &self,
@@ -60,9 +49,6 @@ impl Engine {
                 break;
             };
             found.extend(self.replacing_keys(open, table, index, written).await?);
-        }
-        if found.is_empty() {
-            return Ok(false);
         }
         // In a complete index, a statement replaces a row's entry without asking who holds it. That
         // may have been a duplicate, which this transaction wrote during the build.
@@ -153,24 +139,6 @@ impl Engine {
                 .iter()
                 .all(|(needed, value)| needed != key || own.as_ref() == Some(value))
         }))
-    }
-}
-
-impl TransactionState {
-    /// The secondary unique indexes of its written tables, if it may pass a backfill at all.
-    fn written_unique_indexes(&self) -> Vec<(&Table, &Index)> {
-        let mut found = Vec::new();
-        if self.workspace.has_weak_locks() {
-            let written = self.scope.written_tables.lock();
-            for table in written
-                .iter()
-                .filter_map(|storage| self.catalog.table_stored_at(*storage))
-            {
-                let unique = table.indexes.iter().skip(1).filter(|index| index.is_unique);
-                found.extend(unique.map(|index| (table, index)));
-            }
-        }
-        found
     }
 }
 

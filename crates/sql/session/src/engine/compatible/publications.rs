@@ -54,12 +54,8 @@ impl TransactionState {
     }
 
     /// Takes the locks for [`Self::write_published_versions`]. Its other locks come first, because
-    /// their holders may need the commit gates.
-    pub(in crate::engine) async fn lock_published_tables(
-        &self,
-        engine: &Engine,
-        context: &Context,
-    ) -> SqlResult<()> {
+    /// they may be stronger ones on the same tables.
+    pub(in crate::engine) async fn lock_published_tables(&self, context: &Context) -> SqlResult<()> {
         let tables = self.before.republished_tables(&self.catalog);
         if tables.is_empty() || self.locking_snapshot().is_none() {
             return Ok(());
@@ -67,27 +63,12 @@ impl TransactionState {
         if self.needs_commit_locks() {
             self.take_commit_locks(context).await?;
         }
-        let is_online = Feature::OnlineChanges.is_enabled(&*self.txn);
-        let (mut locks, mut passed) = (BTreeSet::new(), BTreeSet::new());
-        for table in tables {
-            let mode = if is_online {
-                passed.insert(table.storage);
-                LockMode::ShareUpdateExclusive
-            } else {
-                self.mode_for_cluster(LockMode::ShareRowExclusive)
-            };
-            locks.insert(table_lock(table.storage, mode));
-        }
-        let newest = self.queue_for(locks, context).await?;
-        if !self.is_redoable() {
-            self.scope.held.note_outdated(newest);
-        }
-        if passed.is_empty() {
-            return Ok(());
-        }
-        self.take_write_locks(context).await?;
-        engine.warn_tokens(self.scope.held.session()).await;
-        self.lock_out_tokens(passed).await
+        let mode = match Feature::OnlineChanges.is_enabled(&*self.txn) {
+            true => LockMode::ShareUpdateExclusive,
+            false => self.mode_for_cluster(LockMode::ShareRowExclusive),
+        };
+        let locks = BTreeSet::from_iter(tables.into_iter().map(|table| table_lock(table.storage, mode)));
+        self.queue_for(locks, context).await
     }
 
     /// Belongs to one attempt to commit, because a merge may bring further tables.

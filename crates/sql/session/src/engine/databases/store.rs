@@ -12,7 +12,7 @@ use meridian_sql_ir::catalog::databases::unknown;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::store::{
     Begin, ChecksSince, CommitOptions, Committed, Found, Hop, KeyValue, Locker, LogHold, OnCommit, Outcome,
-    Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Store, Transaction, Validation,
+    Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Store, Token, Transaction, Validation,
 };
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -236,7 +236,7 @@ impl Transaction for DatabaseTransaction {
         None
     }
 
-    fn token(&self) -> Option<String> {
+    fn token(&self) -> Option<Token> {
         self.inner.token()
     }
 

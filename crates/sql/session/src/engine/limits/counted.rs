@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Transaction, Validation};
+use meridian_sql_ir::store::{Hop, Pages, ProgramPages, ProgramScan, Scan, Token, Transaction, Validation};
 use meridian_sql_types::{SqlError, SqlResult};
 
 const ROWS: u64 = 3_000;
@@ -129,7 +129,7 @@ impl Transaction for Counted {
         self.inner.frozen()
     }
 
-    fn token(&self) -> Option<String> {
+    fn token(&self) -> Option<Token> {
         self.inner.token()
     }
 

@@ -346,3 +346,22 @@ async fn privileges_follow_the_concurrent_rename_of_their_role() {
     ];
     overtake("CREATE ROLE g1", &cases).await;
 }
+
+/// PostgreSQL 18.6 waits in all these cases, and 15 only in the last.
+#[tokio::test]
+async fn a_drop_waits_for_a_new_user_that_locks_no_relation() {
+    let mut script = "a: CREATE EXTENSION citext; CREATE SCHEMA s".to_owned();
+    for (open, dropped, answer) in [
+        (
+            "CREATE TABLE x (a regclass DEFAULT 'child'::regclass)",
+            "TABLE child",
+            "error 2BP01",
+        ),
+        ("CREATE TABLE y (a citext)", "EXTENSION citext", "error 2BP01"),
+        ("CREATE PUBLICATION p FOR TABLES IN SCHEMA s", "SCHEMA s", ""),
+    ] {
+        script +=
+            &format!("\na: {BEGIN}; {open}\nb: DROP {dropped} => waits\na: COMMIT\nb resumes => {answer}");
+    }
+    read_committed(&script).await;
+}

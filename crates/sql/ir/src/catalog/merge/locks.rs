@@ -10,6 +10,7 @@ use meridian_types::LockMode;
 
 use super::needs::{is_type_or_routine, needs};
 use super::{Claim, Mentioned, Side};
+use crate::catalog::terms::{Term, entries};
 use crate::catalog::{Catalog, Object, PG_CATALOG, Renames, Rewrite, keys};
 
 /// What a statement locks besides the tables and views that it changes.
@@ -18,6 +19,10 @@ pub struct ObjectLocks {
     /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, and ACCESS EXCLUSIVE on what
     /// it drops. EXCLUSIVE on a schema or sequence that it renames, unless merges follow renames.
     pub modes: BTreeMap<Oid, LockMode>,
+    /// The same against drops alone, for relations that a definition needs without opening them.
+    pub relations: BTreeMap<Oid, LockMode>,
+    /// And for extensions, by name.
+    pub extensions: BTreeMap<String, LockMode>,
     /// The keys of the names that it takes.
     pub names: BTreeSet<Bytes>,
 }
@@ -57,8 +62,17 @@ impl ObjectLocks {
                     || oid != PG_CATALOG && !known.contains(&oid) && (!is_relation || opens(new, oid))
                 {
                     locks.modes.insert(oid, LockMode::RowShare);
+                } else if is_relation && !known.contains(&oid) {
+                    locks.relations.insert(oid, LockMode::RowShare);
                 }
             }
+            locks.add_used_extensions(before, new);
+        }
+        if side.changed.contains(&PG_CATALOG) {
+            locks.add_published_schemas(before, after);
+        }
+        for old in side.changed.iter().filter_map(|oid| before.object(*oid)) {
+            locks.add_dropped(old, after);
         }
         let changed = side.changed.iter().filter_map(|oid| before.object(*oid));
         for old in changed.filter(|old| old.lock_id().is_none()) {
@@ -68,6 +82,50 @@ impl ObjectLocks {
             }
         }
         locks
+    }
+
+    fn add_used_extensions(&mut self, before: &Catalog, new: &Object) {
+        let known = before
+            .object(new.oid())
+            .map(|old| entries(old))
+            .unwrap_or_default();
+        for (term, _) in entries(new).difference(&known) {
+            if let Term::UsesExtension(name) = term {
+                self.extensions.insert(name.clone(), LockMode::RowShare);
+            }
+        }
+    }
+
+    /// The schemas that join or leave a publication.
+    fn add_published_schemas(&mut self, before: &Catalog, after: &Catalog) {
+        for new in after.publications() {
+            let old = before.publications().iter().find(|old| old.oid == new.oid);
+            for (member, _) in new
+                .members
+                .iter()
+                .chain(old.into_iter().flat_map(|old| &old.members))
+            {
+                if new.has(*member) != old.is_some_and(|old| old.has(*member))
+                    && after
+                        .object(*member)
+                        .is_some_and(|found| found.as_schema().is_some())
+                {
+                    self.modes.entry(*member).or_insert(LockMode::AccessShare);
+                }
+            }
+        }
+    }
+
+    fn add_dropped(&mut self, old: &Object, after: &Catalog) {
+        if old.lock_id().is_some() && after.object(old.oid()).is_none() {
+            self.relations.insert(old.oid(), LockMode::AccessExclusive);
+        }
+        for extension in old.as_schema().into_iter().flat_map(|schema| &schema.extensions) {
+            if after.extension(&extension.name).is_none() {
+                self.extensions
+                    .insert(extension.name.clone(), LockMode::AccessExclusive);
+            }
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use super::roles::RoleLocks;
 use super::{follows_table, sequence_turn};
 use crate::engine::Engine;
 use crate::engine::catalog_merge::{mentioned, merge};
+use crate::engine::lock_table::lock_target;
 use crate::engine::transaction::TransactionState;
 
 /// A transaction with so many locks takes none on objects. A restore would otherwise pay a round
@@ -68,6 +69,16 @@ impl TransactionState {
             if mode == LockMode::AccessExclusive && object.as_sequence().is_some() {
                 last.push(sequence_turn(oid));
             }
+        }
+        for (oid, mode) in objects.relations.into_iter().take(room) {
+            let lock = lock_on(keys::dependency(oid), mode);
+            if lock_target(&self.before, oid).is_some() && !last.contains(&lock) {
+                last.push(lock);
+            }
+        }
+        for (name, mode) in objects.extensions {
+            let committed = self.before.extension(&name);
+            last.extend(committed.map(|(_, found)| lock_on(keys::dependency(found.oid), mode)));
         }
         for name in objects.names.into_iter().take(room) {
             last.push(lock_on(name, LockMode::ForUpdate));

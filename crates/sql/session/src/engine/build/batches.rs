@@ -18,6 +18,8 @@ use super::step::fail_if_locked;
 
 /// The batches of one step. Older nodes take over a job that does not move for seconds.
 const BATCHES: usize = 8;
+/// The rows of a batch that is written ahead. One locked entry refuses all of them.
+pub(super) const AHEAD_ROWS: u64 = 16;
 
 /// The entries for some rows.
 struct Batch {
@@ -63,6 +65,30 @@ impl Engine {
             job.position = last;
             job.rows_done += rows;
             batch = read?;
+        }
+        Ok(())
+    }
+
+    /// Commits the batches after the job's position that meet no writer, and leaves the job alone.
+    /// Unique entries that exist need no lock later. Without them, the builder could never overtake
+    /// writers that go through the table in its own order.
+    pub(super) async fn write_ahead(&self, table: &Table, job: &Job) -> SqlResult<()> {
+        let mut position = job.position.clone();
+        for _ in 0..BATCHES {
+            let open = self.open(Begin::default()).await?;
+            let batch = self
+                .read_batch(&open, table, job.index, &position, AHEAD_ROWS)
+                .await?;
+            let Some(Batch { entries, last, .. }) = batch else {
+                break;
+            };
+            if !entries.is_empty()
+                && let Err(error) = self.commit_entries(&open, entries).await
+                && !error.is_refusal()
+            {
+                return Err(error);
+            }
+            position = last;
         }
         Ok(())
     }

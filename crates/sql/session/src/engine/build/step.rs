@@ -10,6 +10,7 @@ use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -17,6 +18,7 @@ use super::super::Engine;
 use super::super::locks::UNTIMED;
 use super::super::transaction::TransactionState;
 use super::Pace;
+use super::batches::AHEAD_ROWS;
 use super::entries::{absent, next_rows, put_all};
 use super::locks::{Stage, excludes_writers, lock_next_row, lock_table, try_share};
 
@@ -224,6 +226,11 @@ impl Engine {
                     self.add_next(open, table, &mut job, Pace { rows, ..pace })
                         .await?
                 };
+                let is_stuck = matches!(obstacle, Some(Obstacle::Other)) && rows <= AHEAD_ROWS;
+                if is_stuck && last.is_none() && !is_locked {
+                    let ahead = Box::pin(self.write_ahead(table, &job)).await;
+                    logged(ahead, "backfill an index beyond a locked row");
+                }
                 match last {
                     Some(step) => written = Some(Written::Descriptor(step, table.storage)),
                     None => is_scanned = next_rows(txn, table, &job.position, 1).await?.is_empty(),

@@ -268,7 +268,7 @@ impl TransactionState {
     }
 
     /// Only a first attempt has additions (R26), and a token forbids the replay that would make up
-    /// for them. So no row lock may refuse it. Returns `true` if the store can wait for these.
+    /// for them. So no lock on a row or table may refuse it. `true`: the store waits for these.
     pub(super) async fn protect_additions(&self, context: &Context) -> SqlResult<bool> {
         // The store's wait finds no deadlock, and ignores `lock_timeout`.
         if self.scope.held.count() == 0 && !self.has_requested_locks() && Waiting::of(context).timeout_ms == 0
@@ -284,6 +284,12 @@ impl TransactionState {
                 locks.insert(lock_on(key, mode));
             }
         }
+        for storage in self.scope.written_tables.lock().iter() {
+            locks.insert(table_lock(*storage, LockMode::RowExclusive));
+        }
+        locks.retain(|wanted| {
+            keys::storage(&wanted.key.0).is_some_and(|storage| self.is_open_to_others(storage))
+        });
         self.queue_for(locks, context).await.map(|()| false)
     }
 

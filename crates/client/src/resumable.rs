@@ -36,13 +36,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::CheckRequest;
-use meridian_types::{Key, KeyRange, Timestamp, TxnId, Write};
+use meridian_types::{ClusterVersion, Key, KeyRange, Timestamp, TxnId, Write};
 
 use crate::client::Client;
 use crate::error::Result;
 use crate::options::TxnOptions;
 use crate::transaction::Committed;
-use crate::txn::{ChangeSearch, CommitOptions, Txn, check_key};
+use crate::txn::{ChangeSearch, CommitOptions, Origin, Txn, check_key};
 use state::{Shared, Source, suspended};
 
 pub(crate) use keeper::Keeper;
@@ -69,10 +69,16 @@ impl Client {
     }
 
     /// For SQL engines: begins an attached transaction under the id of one that has certainly ended
-    /// without a commit. The token of that one then tells the outcome of this one (R22a).
+    /// without a commit. The token of that one then tells the outcome of this one (R22a). The
+    /// cluster has at least `version`.
     #[doc(hidden)]
-    pub async fn begin_again(&self, options: TxnOptions, id: TxnId) -> Result<Resumable> {
-        let shared = Shared::begin_again(self.inner.clone(), options, id).await?;
+    pub async fn begin_again(
+        &self,
+        options: TxnOptions,
+        id: TxnId,
+        version: ClusterVersion,
+    ) -> Result<Resumable> {
+        let shared = Shared::begin_again(self.inner.clone(), options, Origin::Id(id, version)).await?;
         Ok(Resumable { shared })
     }
 

@@ -248,10 +248,14 @@ impl Session {
         Timestamp(self.hello.now.max(self.shared.state.lock().newest_start))
     }
 
-    /// A new transaction id (UUID version 7). Its time is the server's at the greeting plus what
-    /// the local monotonic clock has measured since.
+    /// The server's time at the greeting plus what the local monotonic clock has measured since.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp(self.hello.now).saturating_add(self.opened.elapsed())
+    }
+
+    /// A new transaction id (UUID version 7).
     pub(crate) fn new_txn_id(&self, random: &Random) -> TxnId {
-        let now = Duration::from_nanos(self.hello.now).saturating_add(self.opened.elapsed());
+        let now = Duration::from_nanos(self.now().0);
         let mut noise = [0; 10];
         random.with(|rng| rand::RngCore::fill_bytes(rng, &mut noise));
         TxnId(uuid::Builder::from_unix_timestamp_millis(millis(now), &noise).into_uuid())

@@ -33,6 +33,13 @@ pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
 pub const DEFAULT_RETENTION: Duration = Duration::from_secs(6 * 60);
 /// How long an outcome can be asked for at least: twice the longest life of a transaction.
 pub const OUTCOME_RETENTION: Duration = Duration::from_secs(10 * 60);
+/// Transactions whose id is older than this are refused. With the longest age and two deadlines,
+/// this stays within the time for which a barred transaction is remembered. So a delayed request
+/// cannot commit a transaction that its client was told is aborted.
+pub const MAX_ID_AGE: Duration = OUTCOME_RETENTION
+    .saturating_sub(MAX_TXN_AGE)
+    .saturating_sub(MAX_DEADLINE)
+    .saturating_sub(MAX_DEADLINE);
 /// Largest gRPC message that a node accepts: a full transaction and its frame.
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// About how many bytes one message of a scan carries (at least one row, whatever its size).

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_rpc::direct::ReadNow;
 use meridian_rpc::{KvError, v1};
-use meridian_types::{KeyRange, Timestamp, TxnId, limits};
+use meridian_types::{KeyRange, Timestamp, limits};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -242,8 +242,8 @@ impl Shared {
         Ok(Self::new(client, options, main))
     }
 
-    pub async fn begin_again(client: Arc<Inner>, options: TxnOptions, id: TxnId) -> Result<Arc<Self>> {
-        let main = open(&client, options, Origin::Id(id)).await?;
+    pub async fn begin_again(client: Arc<Inner>, options: TxnOptions, origin: Origin) -> Result<Arc<Self>> {
+        let main = open(&client, options, origin).await?;
         let shared = Self::new(client, options, Some(main));
         // A successor of `main` would have another id.
         shared.lock().is_attached = true;

@@ -7,7 +7,7 @@ use meridian_rpc::KvError;
 use meridian_rpc::v1;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
-use meridian_types::{CommitToken, Key, Timestamp, TxnId};
+use meridian_types::{ClusterVersion, CommitToken, Key, Timestamp, TxnId, limits};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -94,8 +94,26 @@ pub(crate) enum Origin {
     New,
     /// A local session, and a snapshot from its stateless reads, which becomes the start.
     Snapshot(Arc<Session>, Timestamp),
-    /// The id of one that has ended without a commit.
-    Id(TxnId),
+    /// The id of one that has ended without a commit, and the cluster version that it knew.
+    Id(TxnId, ClusterVersion),
+}
+
+/// Refuses an id that may arrive too old (R22a): the query processor would end the session, with
+/// all its other transactions.
+fn check_age(id: TxnId, version: ClusterVersion, session: &Session) -> Result<()> {
+    let limit = match session.is_local() || version >= ClusterVersion::ONLINE_CHANGES {
+        true => limits::MAX_TXN_AGE,
+        false => limits::MAX_ID_AGE,
+    };
+    let arrival = session.now().saturating_add(limits::DEFAULT_DEADLINE);
+    if id
+        .made_at()
+        .is_some_and(|made_at| arrival.since(made_at) >= limit)
+    {
+        let why = "its commit token has expired; begin again".to_owned();
+        return Err(KvError::Aborted { why }.into());
+    }
+    Ok(())
 }
 
 impl OpenTxn {
@@ -108,12 +126,15 @@ impl OpenTxn {
         let deadline = limit.deadline();
         let session = match &origin {
             Origin::Snapshot(session, _) => session.clone(),
-            Origin::New | Origin::Id(_) => client.pool.session(deadline).await?,
+            Origin::New | Origin::Id(..) => client.pool.session(deadline).await?,
         };
         let (txn, start) = match origin {
             Origin::New => (session.new_txn_id(&client.random), None),
             Origin::Snapshot(_, start) => (session.new_txn_id(&client.random), Some(start)),
-            Origin::Id(id) => (id, None),
+            Origin::Id(id, version) => {
+                check_age(id, version, &session)?;
+                (id, None)
+            }
         };
         let number = session.new_txn_number();
         let mut request = options.to_begin(txn.to_bytes());

@@ -8,6 +8,7 @@ use meridian_client::{
     Builder, Client, Error, Key, KeyRange, KvError, RangesRequest, Resumable, ResumableScan, ScanOptions,
     Timestamp, TxnOptions,
 };
+use meridian_types::ClusterVersion;
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -204,4 +205,19 @@ async fn a_search_for_changes_takes_any_number_of_keys_and_overlapping_ranges() 
         txn.first_change(since, Vec::new(), ranges).await.unwrap(),
         deleted
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_that_would_end_the_session_is_not_sent_again() {
+    let client = FakeCluster::new().client_with(Builder::default().sessions(1).changes_tables());
+    let first = client.begin_resumable(TxnOptions::default()).await.unwrap();
+    let id = first.attach().await.unwrap().token().txn;
+    first.rollback().await.unwrap();
+    for expected in [[false, false], [true, false], [true, true]] {
+        sleep(100 * SECOND).await;
+        let again = |version| client.begin_again(TxnOptions::default(), id, version);
+        let beside_older = is_aborted(again(ClusterVersion::WEAK_LOCKS).await);
+        let upgraded = is_aborted(again(ClusterVersion::ONLINE_CHANGES).await);
+        assert_eq!([beside_older, upgraded], expected);
+    }
 }

@@ -6,17 +6,10 @@ use std::time::Duration;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::{BeginRequest, Isolation};
-use meridian_types::{Timestamp, TxnId, limits};
+use meridian_types::limits::{self, MAX_ID_AGE};
+use meridian_types::{Timestamp, TxnId};
 
 use crate::config::Config;
-
-/// Transactions whose id is older than this are refused. With the longest age and two deadlines,
-/// this stays within the time for which a barred transaction is remembered. So a delayed request
-/// cannot commit a transaction that its client was told is aborted.
-const MAX_ID_AGE: Duration = limits::OUTCOME_RETENTION
-    .saturating_sub(limits::MAX_TXN_AGE)
-    .saturating_sub(limits::MAX_DEADLINE)
-    .saturating_sub(limits::MAX_DEADLINE);
 
 /// An id that appears older than this is taken for random bytes and not checked. One of 64 random
 /// ids looks like a UUID of version 7, with a time between 1970 and beyond the year 10000; one in
@@ -43,14 +36,6 @@ pub(crate) fn stale_since(id: TxnId, now: Timestamp) -> Option<Timestamp> {
 pub(crate) fn may_run_again(id: TxnId, now: Timestamp) -> bool {
     id.made_at()
         .is_some_and(|made_at| now.since(made_at) <= limits::MAX_TXN_AGE)
-}
-
-/// The longest life of a transaction that begins now. A stale id shortens it, so that it does not
-/// outlive its bar.
-pub(crate) fn longest_life(id: TxnId, now: Timestamp) -> Duration {
-    stale_since(id, now).map_or(Duration::MAX, |made_at| {
-        (MAX_ID_AGE + limits::MAX_TXN_AGE).saturating_sub(now.since(made_at))
-    })
 }
 
 /// The snapshot that a transaction reads.
@@ -80,6 +65,8 @@ pub(crate) struct Options {
     pub(crate) changes_tables: bool,
     /// Its client has chosen the id, so other query processors may run copies of it (R22).
     pub(crate) may_have_copies: bool,
+    /// If an SQL engine may have used its id before: the earliest start of such a run (R22a).
+    pub(crate) first_run: Option<Timestamp>,
 }
 
 impl Options {
@@ -119,6 +106,7 @@ impl Options {
             trace: request.trace,
             changes_tables: request.changes_tables,
             may_have_copies: !request.txn_id.is_empty(),
+            first_run: None,
         })
     }
 }
@@ -170,15 +158,12 @@ mod tests {
     }
 
     #[test]
-    fn a_late_run_ends_before_its_bar_is_forgotten() {
+    fn a_late_run_counts_as_begun_with_its_id() {
         let age = limits::MAX_TXN_AGE;
         let id = TxnId(made(age));
         assert!(may_run_again(id, NOW));
         assert!(!may_run_again(TxnId(made(age + Duration::from_secs(1))), NOW));
-        assert_eq!(
-            age + longest_life(id, NOW) + 2 * limits::MAX_DEADLINE,
-            limits::OUTCOME_RETENTION
-        );
+        assert_eq!(first_start(id, NOW), NOW.saturating_sub(age));
     }
 
     #[test]

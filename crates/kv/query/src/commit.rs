@@ -121,7 +121,9 @@ impl Prepared {
     fn next_attempt(&self, home_epoch: Epoch, node: &NodeName) -> Attempt {
         let txn = &self.guard.txn;
         // Votes are matched by name, and those for a copy were checked from another start.
-        let first = match txn.options.may_have_copies && !self.plan.is_single_range(self.home) {
+        let may_meet_votes = txn.options.may_have_copies && !self.plan.is_single_range(self.home);
+        // The home may have barred the numbers of an earlier run (R22a).
+        let first = match may_meet_votes || txn.options.first_run.is_some() {
             true => first_number(node, self.start),
             false => 0,
         };

@@ -207,7 +207,10 @@ impl Processor {
         client: &Client,
     ) -> KvResult<Arc<Txn>> {
         self.check_accepts_transactions()?;
-        let (id, options, now) = self.check_begin(request, purpose, client)?;
+        let (id, mut options, now) = self.check_begin(request, purpose, client)?;
+        if options.changes_tables && options.may_have_copies {
+            options.first_run = Some(begin::first_start(id, now));
+        }
         let held = self.budget.reserve(client.usage.clone());
         self.count_begin(self.registry.begin(id, purpose, client.usage.clone(), |slot| {
             Txn::new(id, options, client.rights.clone(), now, held, slot)

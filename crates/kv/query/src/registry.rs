@@ -140,12 +140,7 @@ impl Registry {
         let slot = self.take_slot(&mut known, id, purpose, client)?;
         let generation = slot.generation;
         let txn = Arc::new(make(slot));
-        if let Some((_, Finished::Begun(earlier))) = known.finished.remove(&id)
-            && txn.options.changes_tables
-        {
-            // The home may have barred these numbers, and each would cost a round trip (R22a).
-            txn.skip_attempts(earlier.attempts());
-        }
+        known.finished.remove(&id);
         known.unfinished.insert(id, (generation, txn.clone()));
         Ok(txn)
     }

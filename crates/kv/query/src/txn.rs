@@ -30,7 +30,7 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 
 use crate::atomic::Repeatable;
-use crate::begin::{Options, longest_life};
+use crate::begin::Options;
 use crate::budget::Reservation;
 use crate::buffer::{Buffered, ENTRY_OVERHEAD, WriteBuffer, check_size, compact, size};
 use crate::earlier::EarlierChecks;
@@ -497,7 +497,6 @@ impl Txn {
 
     /// Rolls the transaction back if it is too old or was unused for too long.
     pub(crate) fn reap(&self, max_age: Duration) {
-        let max_age = max_age.min(longest_life(self.id, self.begun_at));
         let now = Instant::now();
         let why = {
             let state = self.state.lock();

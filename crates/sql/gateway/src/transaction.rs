@@ -18,7 +18,7 @@ use meridian_rpc::v1::CheckRequest;
 use meridian_sql::error::state;
 use meridian_sql::store::{
     self, Begin, ChecksSince, Hop, Observer, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Token,
-    Transaction, Validation,
+    TokenId, Transaction, Validation,
 };
 use meridian_sql::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, limits};
@@ -62,7 +62,9 @@ impl ClientTransaction {
             ..TxnOptions::default()
         };
         let txn = if let Some(id) = begin.id {
-            Box::pin(client.begin_again(options, id)).await.map_err(error)?
+            Box::pin(client.begin_again(options, id.txn, id.version))
+                .await
+                .map_err(error)?
         } else if let Some(txn) = client.begin_deferred(options) {
             txn
         } else {
@@ -263,7 +265,10 @@ impl Transaction for ClientTransaction {
         self.needs_commit.store(true, Relaxed);
         let token = txn.token();
         Some(Token {
-            id: token.txn,
+            id: TokenId {
+                txn: token.txn,
+                version: Validation::cluster_version(self),
+            },
             text: token_text(&token),
         })
     }

@@ -26,9 +26,18 @@ pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
 #[derive(Clone, Debug)]
 pub struct Token {
     /// For [`Begin::id`].
-    pub id: TxnId,
+    pub id: TokenId,
     /// For [`Store::outcome`].
     pub text: String,
+}
+
+/// What further transactions under a token begin with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenId {
+    /// The id of the first one.
+    pub txn: TxnId,
+    /// The cluster version that it knew, which decides how long its id lasts.
+    pub version: ClusterVersion,
 }
 
 /// How a transaction is isolated, and what it reads.
@@ -49,7 +58,7 @@ pub struct Begin {
     pub at: Option<u64>,
     /// Take the [`Token::id`] of a transaction that has certainly ended without a commit, so that
     /// its token tells the outcome of this one (R22a).
-    pub id: Option<TxnId>,
+    pub id: Option<TokenId>,
 }
 
 impl Begin {

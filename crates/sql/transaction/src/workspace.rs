@@ -15,12 +15,12 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_ir::store::{Begin, CommitOptions, TokenId, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{SqlError, SqlResult};
+use meridian_types::Addition;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Addition, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::reads::{Sight, View};
@@ -59,7 +59,7 @@ pub(crate) struct State {
     /// The store's transaction that commits, once the client has its token or it has begun to.
     pub(crate) committer: Option<Arc<dyn Transaction>>,
     /// The id in the client's token. Every `committer` has it (R22a).
-    pub(crate) token_id: Option<TxnId>,
+    pub(crate) token_id: Option<TokenId>,
     /// Layers, each with the first snapshot that had it.
     pub(crate) seen: Vec<(Layer, u64)>,
     savepoints: Vec<(String, Mark)>,

@@ -306,7 +306,10 @@ fn decide_request(
     let (additions, addition_reads) = only_part
         .map(|part| options.additions(&part.checked_keys()))
         .unwrap_or_default();
-    let is_refreshed = prepared.first_start < prepared.start;
+    // The home refuses the commit if it may have forgotten a bar since then (R22a, R25).
+    let first_run = prepared.guard.txn.options.first_run.unwrap_or(Timestamp::MAX);
+    let first_start = prepared.first_start.min(first_run);
+    let is_refreshed = first_start < prepared.start;
     DecideRequest {
         id: 0,
         attempt: Some(attempt.into()),
@@ -324,7 +327,7 @@ fn decide_request(
         earlier: part
             .map(|part| options.earlier(&part.checked_keys(), prepared.start))
             .unwrap_or_default(),
-        first_start: if is_refreshed { prepared.first_start.0 } else { 0 },
+        first_start: if is_refreshed { first_start.0 } else { 0 },
         additions,
         addition_reads,
     }

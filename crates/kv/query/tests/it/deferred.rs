@@ -19,11 +19,15 @@ async fn connect(cluster: Cluster) -> (Cluster, Client) {
 /// A stream to storage keeps the shortcut that it was opened with.
 async fn connect_as_is(cluster: Cluster) -> (Cluster, Client) {
     let cluster = cluster.with_version(ClusterVersion::LARGE_TRANSACTIONS);
+    let client = client_of(&cluster).await;
+    (cluster, client)
+}
+
+async fn client_of(cluster: &Cluster) -> Client {
     let mut routes = Routes::builder();
     cluster.started.service.register(&mut routes);
     let builder = Client::builder().sessions(1).changes_tables();
-    let client = builder.transport("qp", routes.routes()).connect().await.unwrap();
-    (cluster, client)
+    builder.transport("qp", routes.routes()).connect().await.unwrap()
 }
 
 /// A deferred transaction that has found no key `a`, which another one has written since.
@@ -177,4 +181,29 @@ async fn a_deferred_transaction_that_can_no_longer_begin_is_aborted() {
     clock.set(Timestamp(1_000_000_000));
     let refused = txn.commit_with(deletion(), Vec::new()).await.unwrap_err();
     assert!(matches!(refused.kv(), Some(KvError::Aborted { .. })), "{refused}");
+}
+
+#[tokio::test]
+async fn a_further_run_has_other_attempts_and_counts_as_begun_with_its_id() {
+    let (cluster, txn) = overtaken().await;
+    let id = txn.attach().await.unwrap().token().txn;
+    txn.commit_with(deletion(), Vec::new()).await.unwrap_err();
+    let refused = cluster.world.core().requests.0.pop().unwrap();
+    let made_at = id.made_at().unwrap();
+    cluster
+        .world
+        .until(|_| cluster.clock.now().latest > made_at)
+        .await;
+
+    let client = client_of(&cluster).await;
+    let again = client.begin_again(TxnOptions::default(), id, ClusterVersion::FIRST);
+    again
+        .await
+        .unwrap()
+        .commit_with(deletion(), Vec::new())
+        .await
+        .unwrap();
+    let committed = cluster.world.core().requests.0.pop().unwrap();
+    assert_ne!(committed.attempt, refused.attempt);
+    assert_eq!(committed.first_start, made_at.0);
 }

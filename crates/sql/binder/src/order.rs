@@ -4,7 +4,7 @@ use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{Plan, SortKey};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Oid, SqlError, SqlResult, Type};
+use meridian_sql_types::{SqlError, SqlResult, Type};
 
 use crate::query::Ordered;
 use crate::select_list::Item;
@@ -203,17 +203,8 @@ impl Binder<'_> {
         self.require_comparable(ty, "an equality")
     }
 
-    /// Whether neither a type nor any of its parts lacks comparisons.
-    pub fn has_order(&self, ty: Oid) -> bool {
-        let nested = self.catalog.nested_types([ty]).into_iter();
-        let attributes = nested.filter_map(|ty| self.catalog.attributes(ty)).flatten();
-        let mut types = attributes.map(|column| column.ty.oid).chain([ty]);
-        let lacks = |ty: Oid| matches!(ty, Oid::JSON | Oid::JSONPATH | Oid::VOID) || ty.is_geometric();
-        !types.any(|ty| lacks(ty.element().unwrap_or(ty)))
-    }
-
     fn require_comparable(&self, ty: Type, operator: &str) -> SqlResult<()> {
-        if !self.has_order(ty.oid) && !self.is_lenient() {
+        if !self.catalog.has_order(ty.oid) && !self.is_lenient() {
             let what = format!(
                 "could not identify {operator} operator for type {}",
                 self.type_name(ty.oid)

@@ -83,12 +83,13 @@ impl Ddl<'_> {
                 }
             }
         }
-        if matches!(statement, ast::Ddl::Publication(_)) && !Feature::OnlineChanges.is_enabled(&*self.run.txn)
-        {
-            self.before
-                .republished_tables(&self.catalog)
-                .iter()
-                .for_each(|table| need((table.oid, for_version)));
+        if matches!(statement, ast::Ddl::Publication(_)) {
+            let is_online = Feature::OnlineChanges.is_enabled(&*self.run.txn);
+            for table in self.before.republished_tables(&self.catalog) {
+                if !(is_online && self.before.unsendable_commands(&self.catalog, table).is_empty()) {
+                    need((table.oid, for_version));
+                }
+            }
         }
         self.add_locks(&order, &modes);
         self.add_descriptor_locks(statement, &modes);

@@ -291,7 +291,7 @@ impl Ddl<'_> {
                 .require_feature(Feature::GeometryAndRanges, &format!("a range of the type {name}"))?;
         }
         let class = OperatorClass::default_for(&self.catalog, "btree", subtype);
-        class.filter(|_| self.binder().has_order(subtype)).ok_or_else(|| {
+        class.filter(|_| self.catalog.has_order(subtype)).ok_or_else(|| {
             let what = format!("data type {name} has no default operator class for access method \"btree\"");
             SqlError::new(state::UNDEFINED_OBJECT, what)
         })

@@ -211,7 +211,7 @@ impl Ddl<'_> {
     ) -> SqlResult<Option<String>> {
         let shown = || self.binder().type_name(ty);
         let default = OperatorClass::default_for(&self.catalog, method, ty)
-            .filter(|_| is_indexable(ty) && (ty.is_geometric() || self.binder().has_order(ty)));
+            .filter(|_| is_indexable(ty) && (ty.is_geometric() || self.catalog.has_order(ty)));
         let Some(name) = name else {
             return default.map(|_| None).ok_or_else(|| {
                 let what = format!(

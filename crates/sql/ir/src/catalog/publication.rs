@@ -129,6 +129,24 @@ impl Catalog {
         tables
     }
 
+    /// The commands that a later catalog begins to publish, and whose earlier rows a writer cannot
+    /// send. Without a replica identity it has no records of them. Net changes would replace the
+    /// records that other subscribers need, and a subscriber must compare all their columns.
+    pub fn unsendable_commands(&self, later: &Self, table: &Table) -> Vec<Event> {
+        let (old, new) = (self.publications_of(table), later.publications_of(table));
+        let has_identity = table.replica_identity == Some('f') || table.identity_index().is_some();
+        if has_identity || old.is_empty() && table.columns.iter().all(|column| later.has_order(column.ty.oid))
+        {
+            return Vec::new();
+        }
+        let mut commands = vec![Event::Update, Event::Delete];
+        commands.retain(|command| {
+            let includes = |found: &&Publication| found.events.contains(command);
+            new.iter().any(includes) && !old.iter().any(includes)
+        });
+        commands
+    }
+
     /// Whether the writers of a table record the same events under both catalogs.
     pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
         let (ours, theirs) = (self.publications_of(table), other.publications_of(table));

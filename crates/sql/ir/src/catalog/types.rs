@@ -264,6 +264,15 @@ impl Catalog {
         found
     }
 
+    /// Whether neither a type nor any of its parts lacks comparisons.
+    pub fn has_order(&self, ty: Oid) -> bool {
+        let nested = self.nested_types([ty]).into_iter();
+        let attributes = nested.filter_map(|ty| self.attributes(ty)).flatten();
+        let mut types = attributes.map(|column| column.ty.oid).chain([ty]);
+        let lacks = |ty: Oid| matches!(ty, Oid::JSON | Oid::JSONPATH | Oid::VOID) || ty.is_geometric();
+        !types.any(|ty| lacks(ty.element().unwrap_or(ty)))
+    }
+
     /// The wanted attributes at any depth of a composite type, or of an array of one.
     pub fn nested_fields(
         &self,

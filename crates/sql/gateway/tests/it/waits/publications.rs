@@ -75,6 +75,26 @@ async fn a_further_command_of_a_published_table_passes_its_writers() {
 }
 
 #[tokio::test]
+async fn no_update_that_a_subscriber_cannot_get_commits_after_its_publication() {
+    for setup in [
+        "CREATE TABLE x AS SELECT 1 AS n, '1'::json AS v",
+        "CREATE TABLE x AS SELECT 1 AS n; CREATE PUBLICATION q FOR TABLE x WITH (publish = 'insert')",
+    ] {
+        let start = format!(
+            "
+            b: {setup}
+            a: {NO_REPLAY}; UPDATE x SET n = 2
+            c: {NO_REPLAY}; INSERT INTO x VALUES (3)
+            b: CREATE PUBLICATION p FOR TABLE x"
+        );
+        let locking = format!("{start} => waits\na: COMMIT\nc: COMMIT\nb resumes");
+        Sessions::read_committed().await.run(&locking).await;
+        let optimistic = format!("{start}\na: COMMIT => error 40001\nc: COMMIT");
+        Sessions::by_default().await.run(&optimistic).await;
+    }
+}
+
+#[tokio::test]
 async fn the_members_and_the_options_of_a_publication_have_their_own_locks() {
     let script = format!(
         "

@@ -40,6 +40,8 @@ pub(super) struct OutdatedEvents {
     caught_up: BTreeSet<Oid>,
     /// A key among its events. It is gone if a rollback has undone these net changes.
     mark: Option<Bytes>,
+    /// It has used one of the [`Catalog::unsendable_commands`], so it must not commit.
+    is_unsendable: bool,
 }
 
 impl OutdatedEvents {
@@ -63,11 +65,14 @@ impl TransactionState {
         if self.needs_commit_locks() {
             self.take_commit_locks(context).await?;
         }
-        let mode = match Feature::OnlineChanges.is_enabled(&*self.txn) {
-            true => LockMode::ShareUpdateExclusive,
-            false => self.mode_for_cluster(LockMode::ShareRowExclusive),
-        };
-        let locks = BTreeSet::from_iter(tables.into_iter().map(|table| table_lock(table.storage, mode)));
+        let is_online = Feature::OnlineChanges.is_enabled(&*self.txn);
+        let locks = BTreeSet::from_iter(tables.into_iter().map(|table| {
+            let mode = match is_online && self.before.unsendable_commands(&self.catalog, table).is_empty() {
+                true => LockMode::ShareUpdateExclusive,
+                false => self.mode_for_cluster(LockMode::ShareRowExclusive),
+            };
+            table_lock(table.storage, mode)
+        }));
         self.queue_for(locks, context).await
     }
 
@@ -101,10 +106,18 @@ impl TransactionState {
             }
             tables.retain(|table| !earlier.publishes_like(&latest, table));
             for table in tables {
+                let was_published = !earlier.publications_of(table).is_empty();
+                // The net changes of a table that it has created are all inserts.
+                let has_old_rows = was_published || latest.table(table.oid).is_some();
+                let unsendable = earlier.unsendable_commands(&latest, table);
+                let is_unsendable = unsendable
+                    .iter()
+                    .any(|command| self.writes_to(table).has(*command));
                 let events = &mut self.refined.events;
+                events.is_unsendable |= has_old_rows && is_unsendable;
                 let labels = events.labels.entry(table.oid).or_default();
                 labels.follow(&earlier.publications_of(table), &latest.publications_of(table));
-                if earlier.publications_of(table).is_empty() {
+                if !was_published {
                     events.unrecorded.insert(table.oid);
                     events.caught_up.remove(&table.oid);
                 }
@@ -196,6 +209,9 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<Bytes> {
+        if open.refined.events.is_unsendable {
+            return Err(changed_schema());
+        }
         let env = Env::new(context.clone(), open.catalog.clone());
         let run = self.new_run(open, sequences, Effects::default());
         let omitted = BTreeSet::from_iter(unrecorded.iter().map(|table| table.oid));

@@ -264,6 +264,7 @@ async fn no_row_commits_after_a_policy_that_may_forbid_it() {
     let mut sessions = Sessions::by_default().await;
     let setup = "
         b: CREATE ROLE ann; CREATE ROLE bob; CREATE TABLE x (n int); GRANT ALL ON x TO PUBLIC
+        b: CREATE ROLE service BYPASSRLS; CREATE ROLE deputy IN ROLE bob
         b: ALTER TABLE x OWNER TO bob; CREATE POLICY p ON x USING (n > 0)";
     sessions.run(setup).await;
     let refused = "error 40001";
@@ -278,6 +279,8 @@ async fn no_row_commits_after_a_policy_that_may_forbid_it() {
             "CREATE POLICY q ON x AS RESTRICTIVE USING (n > 1)",
             refused,
         ),
+        ("service", "ALTER POLICY p ON x USING (n > 2)", ""),
+        ("deputy", "ALTER POLICY p ON x USING (n > 3)", ""),
         ("bob", "ALTER POLICY p ON x USING (false)", ""),
         ("bob", "ALTER TABLE x OWNER TO ann", refused),
         ("ann", "ALTER TABLE x FORCE ROW LEVEL SECURITY", refused),

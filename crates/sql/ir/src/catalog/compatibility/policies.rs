@@ -10,10 +10,10 @@ use crate::catalog::{Policy, RowSecurity, Table};
 /// Who has written a table, from the least to the most exposed to policies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WrittenBy {
-    /// Only superusers, or nobody.
+    /// Only superusers and roles with BYPASSRLS, or nobody.
     #[default]
-    Superuser,
-    /// Its owner.
+    Exempt,
+    /// Its owner, or a direct member that inherits from it.
     Owner,
     /// Any other role.
     Other,
@@ -22,9 +22,12 @@ pub enum WrittenBy {
 impl WrittenBy {
     /// What a write by this user counts as.
     pub fn user(user: &str, table: &Table, roles: &Roles) -> Self {
-        if roles.is_superuser(user) {
-            Self::Superuser
-        } else if table.owner == user {
+        let role = roles.get(user);
+        // Every write asks, and `Roles::has` would allocate to find the indirect members.
+        let inherits = role.is_some_and(|role| !role.is_noinherit);
+        if roles.is_superuser(user) || role.is_some_and(|role| role.bypasses_row_security) {
+            Self::Exempt
+        } else if table.owner == user || inherits && roles.direct(user).any(|group| group == table.owner) {
             Self::Owner
         } else {
             Self::Other
@@ -35,7 +38,7 @@ impl WrittenBy {
 /// Whether `new` certainly allows the writes that `old` has allowed.
 pub(super) fn fit(old: &Table, new: &Table, by: WrittenBy) -> bool {
     let security = &new.row_security;
-    if !security.is_enabled || by == WrittenBy::Superuser {
+    if !security.is_enabled || by == WrittenBy::Exempt {
         return true;
     }
     let is_exempt = by == WrittenBy::Owner && !security.is_forced;

@@ -1,6 +1,6 @@
 //! Online index builds with concurrent READ COMMITTED writers. PostgreSQL's differ.
 
-use super::script::Sessions;
+use super::script::{Sessions, eventually};
 use crate::nodes::answer;
 
 /// `a` starts a build, and `c` begins to write after its first step.
@@ -152,6 +152,30 @@ async fn concurrent_commands_end_although_the_table_is_never_free() {
     sessions
         .run("a: SELECT n FROM t WHERE u > 0 ORDER BY u => 16 20 30 40 5 6 7")
         .await;
+}
+
+#[tokio::test]
+async fn a_unique_build_overtakes_writers_that_sweep_its_table() {
+    let mut sessions = Sessions::read_committed().await;
+    let builder = answer(sessions.client("b"), "SELECT pg_backend_pid()").await;
+    let fill = "a: INSERT INTO t SELECT n, 10 * n, n FROM generate_series(5, 100) n";
+    sessions.run(fill).await;
+    let command = "CREATE UNIQUE INDEX CONCURRENTLY i ON t (n)";
+    after_first_step(&mut sessions, command, "UPDATE t SET n = -n WHERE id = 1").await;
+    let is_built = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass";
+    let (mut open, mut idle, mut id) = ("c", "a", 1);
+    while answer(sessions.client(idle), is_built).await != "t" {
+        id += 1;
+        assert!(id < 50, "the builder only follows the writers");
+        let writer = answer(sessions.client(idle), "SELECT pg_backend_pid()").await;
+        let turn = format!("{idle}: {WRITER}; UPDATE t SET n = -n WHERE id = {id}\n{open}: COMMIT");
+        sessions.run(&turn).await;
+        std::mem::swap(&mut open, &mut idle);
+        let has_stopped = format!("SELECT ({is_built}) OR {writer} = ANY (pg_blocking_pids({builder}))");
+        eventually(sessions.client(idle), &has_stopped, "t").await;
+    }
+    sessions.run(&format!("b resumes\n{open}: COMMIT")).await;
+    sessions.verify().await;
 }
 
 #[tokio::test]

@@ -72,6 +72,12 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
+    /// Whether its statement waits for a locked entry, visibly and within `lock_timeout`. A
+    /// starving step waits in its commit instead, because the entry may never be free for long.
+    fn waits_in_statement(self) -> bool {
+        self.timeout_ms.is_some() && !self.pace.is_starving()
+    }
+
     /// How it waits for the table. With CONCURRENTLY, its statement waits first.
     fn queueing(self) -> Option<Waiting> {
         match self.timeout_ms {
@@ -142,6 +148,7 @@ impl Engine {
             } else {
                 match work.obstacle {
                     None if !is_locked => fail_if_locked(&open),
+                    Some(Obstacle::Other) if !is_locked && work.waits_in_statement() => fail_if_locked(&open),
                     Some(Obstacle::Table(storage)) if !is_locked => try_share(&open, storage).await?,
                     _ => {}
                 }

@@ -343,8 +343,29 @@ async fn privileges_follow_the_concurrent_rename_of_their_role() {
             "GRANT INSERT ON child TO g2",
             "has_table_privilege('g3', 't', 'INSERT') AND has_table_privilege('g3', 'child', 'INSERT')",
         ],
+        // Both write the descriptor of `pg_catalog`.
+        [
+            "ALTER ROLE g3 RENAME TO g4",
+            "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC",
+            "has_table_privilege('g4', 't', 'INSERT') AND EXISTS (SELECT 1 FROM pg_default_acl)",
+        ],
+        [
+            "ALTER ROLE g4 RENAME TO g5",
+            "ALTER ROLE h1 RENAME TO h2",
+            "has_table_privilege('g5', 't', 'INSERT') AND NOT has_table_privilege('h2', 't', 'INSERT')",
+        ],
     ];
-    overtake("CREATE ROLE g1", &cases).await;
+    overtake("CREATE ROLE g1; CREATE ROLE h1", &cases).await;
+}
+
+#[tokio::test]
+async fn a_refresh_passes_a_new_constant_that_names_its_view() {
+    let case = [
+        "CREATE TABLE x (a regclass DEFAULT 'm'::regclass)",
+        "REFRESH MATERIALIZED VIEW m",
+        "to_regclass('x') IS NOT NULL",
+    ];
+    overtake("CREATE MATERIALIZED VIEW m AS TABLE t", &[case]).await;
 }
 
 /// PostgreSQL 18.6 waits in all these cases, and 15 only in the last.

@@ -19,9 +19,10 @@ pub struct ObjectLocks {
     /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, and ACCESS EXCLUSIVE on what
     /// it drops. EXCLUSIVE on a schema or sequence that it renames, unless merges follow renames.
     pub modes: BTreeMap<Oid, LockMode>,
-    /// The same against drops alone, for relations that a definition needs without opening them.
+    /// ACCESS SHARE on a relation that it needs without opening it, and ACCESS EXCLUSIVE on one
+    /// that it drops.
     pub relations: BTreeMap<Oid, LockMode>,
-    /// And for extensions, by name.
+    /// The extensions that it newly uses or drops, by name.
     pub extensions: BTreeMap<String, LockMode>,
     /// The keys of the names that it takes.
     pub names: BTreeSet<Bytes>,
@@ -63,7 +64,7 @@ impl ObjectLocks {
                 {
                     locks.modes.insert(oid, LockMode::RowShare);
                 } else if is_relation && !known.contains(&oid) {
-                    locks.relations.insert(oid, LockMode::RowShare);
+                    locks.relations.insert(oid, LockMode::AccessShare);
                 }
             }
             locks.add_used_extensions(before, new);

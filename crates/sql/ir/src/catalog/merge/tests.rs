@@ -614,3 +614,14 @@ fn a_new_table_follows_the_stored_renames_of_its_owner() {
         assert_eq!(merged.object(PG_CATALOG), renamed.object(PG_CATALOG));
     }
 }
+
+#[test]
+fn only_the_latest_renames_of_roles_are_listed() {
+    alter_schema(&mut base(), PG_CATALOG, |schema| {
+        for number in 0..65 {
+            schema.list_renamed_role(&format!("old{number}"), &format!("new{number}"));
+        }
+        assert_eq!(schema.renamed_roles.len(), 64);
+        assert_eq!(schema.renamed_roles[0].0, "old1");
+    });
+}

@@ -45,9 +45,10 @@ impl TransactionState {
                 .before
                 .table(view.oid)
                 .filter(|view| view.materialized.is_some())
+                && objects.relations.get(&view.oid) != Some(&LockMode::AccessExclusive)
                 && tables.contains(&table_lock(view.storage, LockMode::AccessExclusive))
             {
-                last.push(lock_on(keys::dependency(view.oid), LockMode::AccessExclusive));
+                last.push(lock_on(keys::dependency(view.oid), LockMode::Exclusive));
             }
         }
         for (oid, mode) in objects.modes.into_iter().take(room) {
@@ -71,9 +72,8 @@ impl TransactionState {
             }
         }
         for (oid, mode) in objects.relations.into_iter().take(room) {
-            let lock = lock_on(keys::dependency(oid), mode);
-            if lock_target(&self.before, oid).is_some() && !last.contains(&lock) {
-                last.push(lock);
+            if lock_target(&self.before, oid).is_some() {
+                last.push(lock_on(keys::dependency(oid), mode));
             }
         }
         for (name, mode) in objects.extensions {

@@ -14,9 +14,11 @@
 mod outbox;
 mod partition;
 mod progress;
+mod publications;
 mod validate;
 mod waits;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -56,6 +58,8 @@ pub struct CommitSettings {
     /// It has not asked for the locks on some keys that it writes, so any lock there refuses it
     /// (R24). After a refusal, [`Submission::end_caution`] must precede the next attempt.
     pub is_cautious: bool,
+    /// It changes publications: the fences among its writes keep their stored values.
+    pub touches_fences: bool,
     /// It waits for row locks that are not firm until they end.
     pub is_patient: bool,
     /// A wait for another transaction fails with 55P03 after this time; 0: never.
@@ -71,6 +75,8 @@ struct Commit {
     partitioned: PartitionedWrites,
     checks: Vec<(Checked, u64)>,
     footprint: Footprint,
+    /// The tables whose fences it touches.
+    touched: BTreeSet<u32>,
     horizon: Horizon,
     /// That of the next attempt.
     snapshot: Arc<Snapshot>,
@@ -178,6 +184,10 @@ impl Commit {
             settings: state.settings.clone(),
             options: std::mem::take(&mut state.options),
             footprint: Footprint::of(&partitioned, &checks),
+            touched: match state.settings.touches_fences {
+                true => partitioned.take_fences(),
+                false => BTreeSet::new(),
+            },
             partitioned,
             checks,
             horizon,
@@ -198,6 +208,13 @@ impl Commit {
         let mut committed = Ok(());
         if self.refusals.total > 0 || self.must_advance() {
             committed = Box::pin(self.advance_snapshot()).await;
+        }
+        if committed.is_ok()
+            && let Some(known) = &self.settings.catalog
+            && !self.checks.is_empty()
+            && !self.snapshot.has_catalog(known)
+        {
+            committed = Box::pin(self.compare_publications(known)).await;
         }
         // Staging and waiting can outlast the engine's last look at the locks (R23a).
         if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
@@ -269,7 +286,7 @@ impl Commit {
         let written_at = refusal.written_at();
         // An earlier write lies in a range that it has read.
         let is_recent = written_at.is_none_or(|at| Some(at) > self.snapshot.timestamp);
-        if is_recent && storage.is_some_and(|storage| *key == keys::fence(storage)) {
+        if is_recent && keys::is_fence(key) {
             self.waits.needs_fences = true;
             return true;
         }
@@ -378,7 +395,10 @@ impl Commit {
         assert!(!meets_layer, "the owners cannot check the keys of a layer (R29)");
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
-        let writes = self.writes()?;
+        let mut writes = self.writes()?;
+        if !self.touched.is_empty() {
+            Box::pin(self.touch_fences(&mut writes)).await?;
+        }
         let checks = match self.snapshot.timestamp {
             Some(now) => self.checks_since(now),
             None => {

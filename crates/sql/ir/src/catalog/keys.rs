@@ -530,6 +530,11 @@ pub fn fence(storage: u32) -> Bytes {
     key.into()
 }
 
+/// Whether it is such a key.
+pub fn is_fence(key: &[u8]) -> bool {
+    storage(key).is_some_and(|storage| *key == fence(storage))
+}
+
 /// The length of the prefix that [`index`] returns.
 pub const INDEX_BYTES: usize = PREFIX.len() + 9;
 
@@ -577,6 +582,11 @@ pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
 /// The range of all such keys.
 pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
+}
+
+/// A key that is only locked: to publish more of a table, or for a change that rules this out.
+pub fn publication_gate(storage: u32) -> Bytes {
+    lock_marker(storage, u64::MAX - 2)
 }
 
 /// A key that is only locked: by a transaction that changes the table's descriptor under SHARE.

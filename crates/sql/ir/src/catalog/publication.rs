@@ -134,8 +134,8 @@ impl Catalog {
     /// records that other subscribers need, and a subscriber must compare all their columns.
     pub fn unsendable_commands(&self, later: &Self, table: &Table) -> Vec<Event> {
         let (old, new) = (self.publications_of(table), later.publications_of(table));
-        let has_identity = table.replica_identity == Some('f') || table.identity_index().is_some();
-        if has_identity || old.is_empty() && table.columns.iter().all(|column| later.has_order(column.ty.oid))
+        if table.has_replica_identity()
+            || old.is_empty() && table.columns.iter().all(|column| later.has_order(column.ty.oid))
         {
             return Vec::new();
         }
@@ -147,6 +147,13 @@ impl Catalog {
         commands
     }
 
+    /// Whether a later catalog has a table in a further publication.
+    pub fn gains_publication(&self, later: &Self, table: &Table) -> bool {
+        let known = self.publications_of(table);
+        let mut all = later.publications_of(table).into_iter();
+        all.any(|new| known.iter().all(|old| old.oid != new.oid))
+    }
+
     /// Whether the writers of a table record the same events under both catalogs.
     pub fn publishes_like(&self, other: &Self, table: &Table) -> bool {
         let (ours, theirs) = (self.publications_of(table), other.publications_of(table));
@@ -156,6 +163,11 @@ impl Catalog {
 }
 
 impl Table {
+    /// Whether a subscriber can find its rows.
+    pub fn has_replica_identity(&self) -> bool {
+        self.replica_identity == Some('f') || self.identity_index().is_some()
+    }
+
     /// The index by which a subscriber finds its rows.
     pub fn identity_index(&self) -> Option<&Index> {
         let found = match self.replica_identity {

@@ -178,6 +178,7 @@ impl EngineSession {
             catalog: Some(open.before.clone()),
             session: open.scope.held.session(),
             is_cautious,
+            touches_fences: open.changes_publications(),
             is_patient: waiting.wait == LockWait::Patiently,
             lock_timeout_ms: waiting.timeout_ms,
             is_committing: Some(self.is_committing.clone()),
@@ -305,7 +306,7 @@ impl Engine {
             }
         }
         if open.changes_publications() {
-            Box::pin(open.write_published_versions()).await?;
+            Box::pin(open.fence_published_tables()).await?;
         }
         open.locks.check(&*open.txn, &open.locked).await?;
         if let Some(validation) = open.txn.validation() {

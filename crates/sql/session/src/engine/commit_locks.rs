@@ -81,8 +81,12 @@ impl TransactionState {
         }
         let parents = new_parents(&self.before, &self.catalog);
         let locks = self.schema_locks(self.scope.locks.schema_locks());
-        // The holder of a turn also holds the descriptor, which the commit writes.
-        let needed: Vec<&Lock> = locks.iter().filter(|lock| !is_turn(lock)).collect();
+        // The holder of a turn also holds the descriptor, which the commit writes. That of a
+        // publication gate holds the table, or is committing a catalog.
+        let needed: Vec<&Lock> = locks
+            .iter()
+            .filter(|lock| !is_turn(lock) && !is_publication_gate(lock))
+            .collect();
         for Lock { key: Key(key), .. } in needed {
             // A gate is always free, and the commit writes the versions of new parents.
             let is_settled = keys::storage(key).is_some_and(|storage| {
@@ -139,6 +143,7 @@ impl TransactionState {
             if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
                 locks.push(lock_on(share_gate(storage), LockMode::Share));
             }
+            locks.extend(self.publication_gate(oid));
         }
         let mut first_positions = BTreeMap::new();
         for (position, lock) in locks.iter().enumerate() {
@@ -320,8 +325,14 @@ fn sequence_turn(oid: Oid) -> Lock {
     lock_on(key.into(), LockMode::ShareUpdateExclusive)
 }
 
+fn is_publication_gate(lock: &Lock) -> bool {
+    keys::storage(&lock.key.0).is_some_and(|storage| lock.key.0 == keys::publication_gate(storage))
+}
+
 /// Whether a lock is on a gate, a turn or the catalog. The holder of a table may need these, so
 /// they must not be held while the table is waited for.
 fn follows_table(lock: &Lock) -> bool {
-    is_turn(lock) || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
+    is_turn(lock)
+        || is_publication_gate(lock)
+        || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
 }

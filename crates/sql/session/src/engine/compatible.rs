@@ -36,6 +36,8 @@ use super::transaction::TransactionState;
 pub(super) enum CoarseCheck {
     /// The version of a table, which every strong lock and most schema changes write.
     Version,
+    /// The fence of a table whose publications have changed.
+    Publications,
     /// A row under FOR KEY SHARE, of which only the keys must stay.
     KeyShare,
     /// The markers of all rows of a table, of which it has changed many.
@@ -60,8 +62,11 @@ impl TransactionState {
             let is_gate = *key == share_gate(storage) && !self.has_written(storage);
             return is_gate.then_some(CoarseCheck::Gate);
         }
+        if keys::is_fence(key) {
+            return Some(CoarseCheck::Publications);
+        }
         if *key == keys::table_version(storage) {
-            // A change of publications only writes the version, which any redo repeats.
+            // Below cluster version 13, a change of publications writes it, which any redo repeats.
             if self.changes_publications() && locks.uses().iter().all(|used| used.lock.storage != storage) {
                 return None;
             }
@@ -232,6 +237,8 @@ impl Engine {
                 let floor = keys::storage(key).and_then(|storage| floors.get(&storage));
                 floor.is_some_and(|floor| written_at <= *floor)
             }
+            // The redo has followed the catalog.
+            CoarseCheck::Publications => true,
             CoarseCheck::Entry if open.is_derived_key(key) => true,
             CoarseCheck::Entry => {
                 let passed = Box::pin(self.pass_backfill(open, key)).await;

@@ -47,7 +47,7 @@ pub(super) fn explained(mut error: SqlError, open: &TransactionState, context: &
     let env = Env::new(context.clone(), catalog.clone());
     let name = &table.name;
     let (start, end) = keys::lock_markers(table.storage);
-    let is_version = key == keys::table_version(table.storage);
+    let is_version = is_schema(&key);
     let has_locked = open
         .scope
         .locks
@@ -91,7 +91,7 @@ fn changed_row(table: &Table, key: &[u8], did: &str, env: &Env) -> String {
 /// from those about rows by the code in the message.
 fn is_schema(key: &[u8]) -> bool {
     match keys::storage(key) {
-        Some(storage) => key == keys::table_version(storage),
+        Some(storage) => key == keys::table_version(storage) || keys::is_fence(key),
         None => !keys::is_advisory(key),
     }
 }

@@ -80,7 +80,11 @@ impl Contender {
         let written_at = refusal.written_at().unwrap_or_default();
         // Locks on keys that only the commit reads would add waits that PostgreSQL does not have.
         let is_only_rechecked = open.is_read_committed() && !usage.is_written && usage.since.is_none();
-        if matches!(refusal, Refusal::Conflict(..)) && self.refusals.total < RECHECKS && is_only_rechecked {
+        // The commit itself queues for fences.
+        if let Refusal::Conflict(key, _) = refusal
+            && (keys::is_fence(key) && usage.since.is_none()
+                || self.refusals.total < RECHECKS && is_only_rechecked)
+        {
             self.refusals.add(refusal);
             return Ok(written_at);
         }

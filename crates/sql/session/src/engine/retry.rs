@@ -65,6 +65,12 @@ impl EngineSession {
             ..Facts::default()
         };
         let (coarse, is_read_committed) = (open.coarse_check(refusal), open.is_read_committed());
+        // A fence may also lie in a range that it has read.
+        let coarse = coarse.filter(|check| *check != CoarseCheck::Publications || usage.since.is_none());
+        if coarse == Some(CoarseCheck::Publications) {
+            // A plain redo would keep the outdated events.
+            facts.needs_key_since = Some(0);
+        }
         if rerun == Rerun::Replay
             && contender.refusals.total == 0
             && let Some(key) = refusal.key().filter(|_| usage.is_written)
@@ -79,7 +85,7 @@ impl EngineSession {
                 CoarseCheck::Gate => true,
                 _ if rerun == Rerun::Restart => false,
                 // A replay is better for a writer without locks: its rows get the new defaults.
-                CoarseCheck::Version => is_read_committed || no_replay.is_some(),
+                CoarseCheck::Version | CoarseCheck::Publications => is_read_committed || no_replay.is_some(),
                 CoarseCheck::Entry | CoarseCheck::Row => {
                     no_replay.is_some() && usage.is_written && has_changed
                 }
@@ -323,7 +329,12 @@ impl Engine {
             || open.needs_refit()
             || matches!(
                 refined,
-                Some(CoarseCheck::Version | CoarseCheck::Entry | CoarseCheck::Guard)
+                Some(
+                    CoarseCheck::Version
+                        | CoarseCheck::Publications
+                        | CoarseCheck::Entry
+                        | CoarseCheck::Guard
+                )
             );
         let fits = !must_follow || open.follow_catalog(&latest);
         open.check_versions();

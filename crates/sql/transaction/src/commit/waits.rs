@@ -137,11 +137,12 @@ impl Commit {
         }
         let tables: BTreeSet<u32> = (self.footprint.tables().iter())
             .chain(own.iter().flat_map(|layer| &layer.tables))
+            .chain(&self.touched)
             .copied()
             .collect();
         let fence = |storage| Lock {
             key: Key(keys::fence(storage)),
-            mode: match own.is_some_and(|layer| layer.covers(storage)) {
+            mode: match own.is_some_and(|layer| layer.covers(storage)) || self.touched.contains(&storage) {
                 true => LockMode::Exclusive,
                 false => LockMode::RowShare,
             },

@@ -95,6 +95,54 @@ async fn no_update_that_a_subscriber_cannot_get_commits_after_its_publication() 
 }
 
 #[tokio::test]
+async fn a_publication_passes_an_open_schema_change_and_gets_its_rows() {
+    let mut sessions = Sessions::read_committed().await;
+    let setup = format!("b: {CREATE_SLOT} => s\nb: CREATE SCHEMA other; CREATE PUBLICATION q FOR TABLE t");
+    sessions.run(&setup).await;
+    for (count, change) in (1..).zip([
+        "ALTER PUBLICATION q DROP TABLE t",
+        "LOCK TABLE t",
+        "CREATE INDEX ON t (n)",
+        "ALTER TABLE t ADD x int DEFAULT 1",
+        "ALTER TABLE t REPLICA IDENTITY FULL",
+        "ALTER TABLE child SET SCHEMA other",
+        "DROP TABLE other.child",
+        "ALTER PUBLICATION q ADD TABLE t",
+    ]) {
+        let script = format!(
+            "
+            a: {NO_REPLAY}; {change}; INSERT INTO t VALUES (10 + {count})
+            b: CREATE PUBLICATION p FOR ALL TABLES
+            a: COMMIT
+            b: {COUNT_INSERTS} => {count}
+            b: DROP PUBLICATION p"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_publication_waits_only_for_changes_whose_rows_it_could_not_send() {
+    let script = format!(
+        "
+        b: {CREATE_SLOT} => s
+        a: {NO_REPLAY}; TRUNCATE child
+        b: CREATE PUBLICATION p FOR ALL TABLES WITH (publish = 'delete') => waits
+        a: COMMIT
+        b resumes
+        a: {NO_REPLAY}; TRUNCATE child; INSERT INTO child VALUES (1)
+        b: ALTER PUBLICATION p SET (publish = 'insert, update')
+        a: COMMIT
+        b: {COUNT_INSERTS} => 1
+        a: {NO_REPLAY}; ALTER TABLE child REPLICA IDENTITY NOTHING; DELETE FROM child
+        b: ALTER PUBLICATION p SET (publish = 'delete') => waits
+        a: COMMIT
+        b resumes"
+    );
+    Sessions::read_committed().await.run(&script).await;
+}
+
+#[tokio::test]
 async fn the_members_and_the_options_of_a_publication_have_their_own_locks() {
     let script = format!(
         "

@@ -1,7 +1,7 @@
 //! Lets a change of publications pass the open writers, and gives these the events that they lack.
 //!
 //! ```text
-//! change   its commit writes the versions of the tables, so their writers must follow its catalog
+//! change   its commit touches the fences of the tables, so their writers must follow its catalog
 //! writer   labels its records with the new publications; without records, it sends its net changes
 //! ```
 //!
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, ExecutionContext, NetPass, Refit, SequenceState, table_lock};
+use meridian_sql_executor::{Effects, ExecutionContext, NetPass, Refit, SequenceState, lock_on, table_lock};
 use meridian_sql_ir::catalog::{Catalog, Event, Table, TableWrites, keys};
 use meridian_sql_ir::events::{Labels, Rewriter};
 use meridian_sql_ir::expr::Env;
@@ -19,8 +19,8 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Scan;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
-use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
+use meridian_types::{Lock, LockMode};
 use parking_lot::Mutex;
 
 use super::refit::{CHUNK, as_conflict, changed_schema};
@@ -50,13 +50,44 @@ impl OutdatedEvents {
     }
 }
 
+/// Whether a transaction may have written a table while that had no publication. It has moved from
+/// the committed catalog `earlier` to `latest`, and `own` is that with its changes.
+fn lacks_records(table: &Table, earlier: &Catalog, latest: &Catalog, own: &Catalog) -> bool {
+    let known = earlier.publications_of(table);
+    let has = |catalog: &Catalog, oid: Oid| catalog.publications_of(table).iter().any(|it| it.oid == oid);
+    let has_left_all = known.iter().all(|it| has(latest, it.oid) && !has(own, it.oid));
+    let shared = earlier.table_stored_at(table.storage);
+    let has_moved_in = shared.is_some_and(|shared| earlier.publications_of(shared).is_empty());
+    known.is_empty() || (has_left_all || has_moved_in) && earlier.gains_publication(latest, table)
+}
+
 impl TransactionState {
     pub(in crate::engine) fn changes_publications(&self) -> bool {
         self.changes_schema() && self.catalog.publications() != self.before.publications()
     }
 
-    /// Takes the locks for [`Self::write_published_versions`]. Its other locks come first, because
-    /// they may be stronger ones on the same tables.
+    /// The lock for a change of a table after which its rows could not be sent. New storage leaves
+    /// no net changes for a further publication. A lost identity also keeps out further commands.
+    pub(in crate::engine) fn publication_gate(&self, oid: Oid) -> Option<Lock> {
+        let (old, new) = self.before.table(oid).zip(self.catalog.table(oid))?;
+        let is_comparable = |table: &Table| table.columns.iter().all(|it| self.catalog.has_order(it.ty.oid));
+        let loses_identity = !new.has_replica_identity()
+            && (old.has_replica_identity() || is_comparable(old) && !is_comparable(new));
+        let mode = if loses_identity {
+            LockMode::ForUpdate
+        } else if old.storage != new.storage {
+            LockMode::ForNoKeyUpdate
+        } else {
+            return None;
+        };
+        self.before
+            .is_publishable(old)
+            .then(|| lock_on(keys::publication_gate(old.storage), mode))
+    }
+
+    /// Waits for the transactions that could not follow: the writers on older nodes or without a
+    /// replica identity, and the holders of a [`Self::publication_gate`]. Its other locks come
+    /// first, because they may be stronger ones on the same keys.
     pub(in crate::engine) async fn lock_published_tables(&self, context: &Context) -> SqlResult<()> {
         let tables = self.before.republished_tables(&self.catalog);
         if tables.is_empty() || self.locking_snapshot().is_none() {
@@ -65,21 +96,35 @@ impl TransactionState {
         if self.needs_commit_locks() {
             self.take_commit_locks(context).await?;
         }
-        let is_online = Feature::OnlineChanges.is_enabled(&*self.txn);
-        let locks = BTreeSet::from_iter(tables.into_iter().map(|table| {
-            let mode = match is_online && self.before.unsendable_commands(&self.catalog, table).is_empty() {
-                true => LockMode::ShareUpdateExclusive,
-                false => self.mode_for_cluster(LockMode::ShareRowExclusive),
-            };
-            table_lock(table.storage, mode)
-        }));
+        let is_unsendable = |table: &Table| !self.before.unsendable_commands(&self.catalog, table).is_empty();
+        let mut locks = BTreeSet::new();
+        for table in tables {
+            let mut without_identity = table.clone();
+            without_identity.replica_identity = Some('n');
+            if !Feature::OnlineChanges.is_enabled(&*self.txn) || is_unsendable(table) {
+                locks.insert(table_lock(
+                    table.storage,
+                    self.mode_for_cluster(LockMode::ShareRowExclusive),
+                ));
+            } else if self.before.gains_publication(&self.catalog, table) {
+                locks.insert(lock_on(keys::publication_gate(table.storage), LockMode::ForShare));
+            } else if is_unsendable(&without_identity) {
+                locks.insert(lock_on(
+                    keys::publication_gate(table.storage),
+                    LockMode::ForKeyShare,
+                ));
+            }
+        }
         self.queue_for(locks, context).await
     }
 
     /// Belongs to one attempt to commit, because a merge may bring further tables.
-    pub(in crate::engine) async fn write_published_versions(&self) -> SqlResult<()> {
+    pub(in crate::engine) async fn fence_published_tables(&self) -> SqlResult<()> {
         for table in self.before.republished_tables(&self.catalog) {
-            if !self.workspace.has_written_version(table.storage) {
+            if Feature::OnlineChanges.is_enabled(&*self.txn) {
+                self.txn.put(keys::fence(table.storage), Bytes::new()).await?;
+            } else if !self.workspace.has_written_version(table.storage) {
+                // The writers on older nodes pass a fence that has no layer.
                 self.txn
                     .put(keys::table_version(table.storage), Bytes::new())
                     .await?;
@@ -117,7 +162,7 @@ impl TransactionState {
                 events.is_unsendable |= has_old_rows && is_unsendable;
                 let labels = events.labels.entry(table.oid).or_default();
                 labels.follow(&earlier.publications_of(table), &latest.publications_of(table));
-                if !was_published {
+                if lacks_records(table, earlier, &latest, own) {
                     events.unrecorded.insert(table.oid);
                     events.caught_up.remove(&table.oid);
                 }

@@ -40,6 +40,10 @@ pub const MAX_ID_AGE: Duration = OUTCOME_RETENTION
     .saturating_sub(MAX_TXN_AGE)
     .saturating_sub(MAX_DEADLINE)
     .saturating_sub(MAX_DEADLINE);
+/// The `idle_timeout_ms` by which an SQL engine says that it has used the id before (R22a).
+/// `BeginRequest` is exported and cannot gain a field. All servers cut it to the longest age.
+#[doc(hidden)]
+pub const FURTHER_RUN_IDLE_MS: u64 = 0xffff_ffff;
 /// Largest gRPC message that a node accepts: a full transaction and its frame.
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// About how many bytes one message of a scan carries (at least one row, whatever its size).

@@ -128,6 +128,7 @@ impl OpenTxn {
             Origin::Snapshot(session, _) => session.clone(),
             Origin::New | Origin::Id(..) => client.pool.session(deadline).await?,
         };
+        let is_further_run = matches!(origin, Origin::Id(..));
         let (txn, start) = match origin {
             Origin::New => (session.new_txn_id(&client.random), None),
             Origin::Snapshot(_, start) => (session.new_txn_id(&client.random), Some(start)),
@@ -139,6 +140,9 @@ impl OpenTxn {
         let number = session.new_txn_number();
         let mut request = options.to_begin(txn.to_bytes());
         request.changes_tables = client.changes_tables;
+        if is_further_run {
+            request.idle_timeout_ms = limits::FURTHER_RUN_IDLE_MS;
+        }
         if let Some(start) = start {
             // With `read_only`, `at` would name the past, which cannot be refreshed.
             (request.at, request.read_only) = (start.0, false);

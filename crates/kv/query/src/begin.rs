@@ -32,6 +32,11 @@ pub(crate) fn stale_since(id: TxnId, now: Timestamp) -> Option<Timestamp> {
         .filter(|made_at| (MAX_ID_AGE..=MAX_DETECTED_AGE).contains(&now.since(*made_at)))
 }
 
+/// Whether an SQL engine has used the request's id before (R22a).
+pub(crate) fn is_further_run(request: &BeginRequest) -> bool {
+    request.changes_tables && request.idle_timeout_ms == limits::FURTHER_RUN_IDLE_MS
+}
+
 /// R22a: an SQL engine may use an id again for as long as its first transaction could have lived.
 pub(crate) fn may_run_again(id: TxnId, now: Timestamp) -> bool {
     id.made_at()
@@ -65,7 +70,7 @@ pub(crate) struct Options {
     pub(crate) changes_tables: bool,
     /// Its client has chosen the id, so other query processors may run copies of it (R22).
     pub(crate) may_have_copies: bool,
-    /// If an SQL engine may have used its id before: the earliest start of such a run (R22a).
+    /// If an SQL engine has used its id before: the earliest start of such a run (R22a).
     pub(crate) first_run: Option<Timestamp>,
 }
 

@@ -208,7 +208,7 @@ impl Processor {
     ) -> KvResult<Arc<Txn>> {
         self.check_accepts_transactions()?;
         let (id, mut options, now) = self.check_begin(request, purpose, client)?;
-        if options.changes_tables && options.may_have_copies {
+        if begin::is_further_run(request) {
             options.first_run = Some(begin::first_start(id, now));
         }
         let held = self.budget.reserve(client.usage.clone());
@@ -264,7 +264,7 @@ impl Processor {
             self.retry.with_rng(|rng| self.env.new_txn_id(rng))
         } else {
             let id = convert::txn_id(&request.txn_id)?;
-            if !(options.changes_tables && begin::may_run_again(id, now)) {
+            if !(begin::is_further_run(request) && begin::may_run_again(id, now)) {
                 check_id(id, purpose, now)?;
             }
             id
@@ -291,10 +291,10 @@ impl Processor {
     }
 
     /// Whether a transaction with this id is refused because the id is too old.
-    pub(crate) fn is_stale_id(&self, id: &[u8], changes_tables: bool) -> bool {
+    pub(crate) fn is_stale_id(&self, id: &[u8], is_further_run: bool) -> bool {
         let now = self.env.clock.now().latest;
         convert::txn_id(id).is_ok_and(|id| {
-            begin::stale_since(id, now).is_some() && !(changes_tables && begin::may_run_again(id, now))
+            begin::stale_since(id, now).is_some() && !(is_further_run && begin::may_run_again(id, now))
         })
     }
 

@@ -21,6 +21,7 @@ use super::started::Started;
 use super::table::{CompletedOp, Place, ScanSlot};
 use super::{Carried, Received, Session};
 use crate::atomic::Atomic;
+use crate::begin::is_further_run;
 use crate::commit::{CommitOptions, CommitStep};
 use crate::earlier::compacted;
 use crate::execute::is_plain_read;
@@ -51,7 +52,7 @@ impl Session {
         match received.op.op {
             None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
             Some(Op::Begin(begin)) => {
-                self.end_if_stale(&begin.txn_id, begin.changes_tables);
+                self.end_if_stale(&begin.txn_id, is_further_run(&begin));
                 self.begin(id, txn, begin);
             }
             Some(Op::Execute(execute)) => {
@@ -88,8 +89,8 @@ impl Session {
     /// Ends the session if the transaction id is too old. Clients derive ids from the time in the
     /// session's greeting. If this node's clock was wrong by minutes then, all further ids would be
     /// refused too, so the client needs a new session.
-    fn end_if_stale(&mut self, txn_id: &[u8], changes_tables: bool) {
-        if self.processor.is_stale_id(txn_id, changes_tables) {
+    fn end_if_stale(&mut self, txn_id: &[u8], is_further_run: bool) {
+        if self.processor.is_stale_id(txn_id, is_further_run) {
             tracing::warn!("a transaction id is minutes old: ending the session");
             self.input_ended = true;
         }

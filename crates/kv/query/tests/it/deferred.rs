@@ -207,3 +207,12 @@ async fn a_further_run_has_other_attempts_and_counts_as_begun_with_its_id() {
     assert_ne!(committed.attempt, refused.attempt);
     assert_eq!(committed.first_start, made_at.0);
 }
+
+#[tokio::test]
+async fn a_first_run_does_not_count_as_begun_with_its_id() {
+    let (cluster, client) = connect(Cluster::with_storage(&[KeyRange::all()]).await).await;
+    let txn = client.begin_resumable(TxnOptions::default()).await.unwrap();
+    txn.commit_with(deletion(), Vec::new()).await.unwrap();
+    let committed = cluster.world.core().requests.0.pop().unwrap();
+    assert_eq!((committed.first_start, committed.attempt.unwrap().number), (0, 1));
+}

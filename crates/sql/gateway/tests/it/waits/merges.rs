@@ -299,21 +299,27 @@ async fn a_migration_with_one_snapshot_repeats_its_first_queries() {
 }
 
 #[tokio::test]
-async fn a_writer_passes_drop_owned_and_the_rename_of_a_role() {
-    let setup = "CREATE ROLE w1; CREATE ROLE w2; GRANT ALL ON t TO w1; ALTER TABLE t OWNER TO w2";
-    let cases = [
-        [
-            "INSERT INTO t VALUES (5)",
-            "ALTER ROLE w1 RENAME TO w3; ALTER ROLE w2 RENAME TO w4",
-            "has_table_privilege('w3', 't', 'INSERT') AND 5 IN (SELECT id FROM t)",
-        ],
-        [
-            "INSERT INTO t VALUES (6)",
-            "DROP OWNED BY w3",
-            "NOT has_table_privilege('w3', 't', 'INSERT') AND 6 IN (SELECT id FROM t)",
-        ],
+async fn a_writer_passes_drop_owned() {
+    let case = [
+        "INSERT INTO t VALUES (6)",
+        "DROP OWNED BY w",
+        "NOT has_table_privilege('w', 't', 'INSERT') AND 6 IN (SELECT id FROM t)",
     ];
-    overtake(setup, &cases).await;
+    overtake("CREATE ROLE w; GRANT ALL ON t TO w", &[case]).await;
+}
+
+/// PostgreSQL's does not wait: its sessions know their role by its OID.
+#[tokio::test]
+async fn a_rename_waits_for_a_writer_that_acts_as_the_role() {
+    let script = format!(
+        "
+        a: CREATE ROLE w1; GRANT ALL ON t TO w1
+        a: {BEGIN}; SET LOCAL ROLE w1; INSERT INTO t VALUES (5)
+        b: ALTER ROLE w1 RENAME TO w2 => waits
+        a: INSERT INTO t VALUES (6); COMMIT
+        b resumes"
+    );
+    Sessions::read_committed().await.run(&script).await;
 }
 
 #[tokio::test]

@@ -137,7 +137,7 @@ pub use signals::{Signal, Signals};
 pub use spill::{KeySet, SharedRows, Spool};
 pub use spill::{TempFile, TempFiles, TempSpace};
 pub use triggers::TriggerCall;
-pub use write::{IndexGaps, NetPass, Refit, RefitPass, Writer};
+pub use write::{IndexGaps, NetPass, RecordedTables, Records, Refit, RefitPass, Writer};
 
 pub use meridian_sql_ir::store::{pace, pause};
 pub use run::{Definitions, Effects, ExecutionContext, SessionScope, TransactionScope};

@@ -272,7 +272,12 @@ impl ExecutionContext {
         waiting: Waiting,
         env: &Env,
     ) -> SqlResult<()> {
-        let (locks, watched) = table_locks(tables, mode);
+        let (mut locks, watched) = table_locks(tables, mode);
+        // A later TRUNCATE or rewrite in this snapshot would not know of a new publication.
+        if !self.locking.is_read_committed && mode >= LockMode::ShareUpdateExclusive {
+            let gates = tables.iter().map(|&(storage, _)| keys::publication_gate(storage));
+            locks.extend(gates.map(|gate| lock_on(gate, LockMode::Share)));
+        }
         if !is_nowait {
             return self.wait_as(locks, watched, waiting, env).await;
         }

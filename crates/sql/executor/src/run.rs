@@ -79,6 +79,8 @@ pub struct TransactionScope {
     pub bypassed_keys: Mutex<BTreeSet<Oid>>,
     /// The tables that it has written.
     pub written_tables: Mutex<BTreeSet<u32>>,
+    /// Those of them that were published at its first write.
+    pub recorded_tables: crate::RecordedTables,
     /// How many rows it has written.
     pub changes: RowChanges,
     /// The locks that its commit enforces.
@@ -120,6 +122,7 @@ impl TransactionScope {
             constraints: Mutex::default(),
             bypassed_keys: Mutex::default(),
             written_tables: Mutex::default(),
+            recorded_tables: crate::RecordedTables::default(),
             changes: RowChanges::default(),
             locks: Locks::default(),
             held,

@@ -16,6 +16,7 @@ use meridian_types::LockMode;
 use meridian_types::mutation::{Rule, is_broken};
 
 use self::events::Recorder;
+pub use self::events::{RecordedTables, Records};
 pub use self::index_gaps::IndexGaps;
 pub use self::refit::{NetPass, Refit, RefitPass};
 pub(crate) use self::results::Results;
@@ -85,7 +86,9 @@ impl<'r> Writer<'r> {
         table: Arc<Table>,
         rules: Arc<TableRules>,
     ) -> SqlResult<Self> {
-        run.transaction.written_tables.lock().insert(table.storage);
+        let is_first = run.transaction.written_tables.lock().insert(table.storage);
+        let recorded = &run.transaction.recorded_tables;
+        recorded.note(table.storage, is_first, rules.published.is_some());
         run.note_writer(table.storage);
         run.targets.lock().add(table.oid);
         if run.locking.locks_writes {

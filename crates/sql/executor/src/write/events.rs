@@ -3,7 +3,7 @@
 //! They are writes of the transaction under ascending numbers. So they spill, and savepoints,
 //! restarts and replays treat them like the rows that they describe.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,12 +13,43 @@ use meridian_sql_ir::events::{Published, Redescription, RowEvent};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::large::Reference;
+use parking_lot::Mutex;
 
 use super::Writer;
 use crate::{ExecutionContext, rows};
 
 /// A longer record takes several keys.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// Which of a transaction's writes of a table were recorded. A rollback does not change this.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Records {
+    /// All of them.
+    Whole,
+    /// The first ones. Then the table has left its last publication.
+    Interrupted,
+    /// Not the first ones.
+    Missing,
+}
+
+/// The [`Records`] of a transaction's written tables, by their storage ids.
+#[derive(Default)]
+pub struct RecordedTables(Mutex<BTreeMap<u32, Records>>);
+
+impl RecordedTables {
+    pub(super) fn note(&self, storage: u32, is_first: bool, is_published: bool) {
+        if is_first && is_published {
+            self.0.lock().insert(storage, Records::Whole);
+        } else if !is_published && let Some(records) = self.0.lock().get_mut(&storage) {
+            *records = Records::Interrupted;
+        }
+    }
+
+    /// Those of one table.
+    pub fn of(&self, storage: u32) -> Records {
+        self.0.lock().get(&storage).copied().unwrap_or(Records::Missing)
+    }
+}
 
 /// What a writer keeps from its first event on.
 pub(super) struct Recorder {

@@ -143,6 +143,46 @@ async fn a_publication_waits_only_for_changes_whose_rows_it_could_not_send() {
 }
 
 #[tokio::test]
+async fn a_publication_waits_for_a_table_lock_whose_holder_keeps_its_snapshot() {
+    let script = format!(
+        "
+        a: {NO_REPLAY}; LOCK TABLE child
+        b: CREATE PUBLICATION p FOR ALL TABLES => waits
+        a: TRUNCATE child; INSERT INTO child VALUES (1)
+        a: COMMIT
+        b resumes"
+    );
+    Sessions::by_default().await.run(&script).await;
+}
+
+#[tokio::test]
+async fn a_publication_keeps_the_rows_that_precede_the_removal_of_their_table() {
+    let script = format!(
+        "
+        b: {CREATE_SLOT} => s
+        b: CREATE SCHEMA other; CREATE PUBLICATION p FOR TABLES IN SCHEMA public
+        a: {NO_REPLAY}; INSERT INTO t VALUES (5); ALTER PUBLICATION p SET TABLES IN SCHEMA other
+        b: CREATE PUBLICATION q FOR ALL TABLES
+        a: COMMIT
+        b: {COUNT_INSERTS} => 1
+        b: DROP PUBLICATION q; ALTER PUBLICATION p SET TABLE t
+        a: {NO_REPLAY}; INSERT INTO t VALUES (6); ALTER PUBLICATION p DROP TABLE t
+        a: INSERT INTO t VALUES (7)
+        b: CREATE PUBLICATION q FOR ALL TABLES => waits
+        a: COMMIT
+        b resumes
+        b: DROP PUBLICATION q; ALTER PUBLICATION p ADD TABLE t
+        a: {NO_REPLAY}; ALTER PUBLICATION p DROP TABLE t; INSERT INTO t VALUES (8)
+        a: ALTER PUBLICATION p ADD TABLE t
+        b: CREATE PUBLICATION q FOR ALL TABLES => waits
+        a: COMMIT
+        b resumes
+        b: {COUNT_INSERTS} => 2"
+    );
+    Sessions::read_committed().await.run(&script).await;
+}
+
+#[tokio::test]
 async fn the_members_and_the_options_of_a_publication_have_their_own_locks() {
     let script = format!(
         "

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Effects, ExecutionContext, NetPass, Refit, SequenceState, lock_on, table_lock};
+use meridian_sql_executor::{
+    Effects, ExecutionContext, NetPass, Records, Refit, SequenceState, lock_on, table_lock,
+};
 use meridian_sql_ir::catalog::{Catalog, Event, Table, TableWrites, keys};
 use meridian_sql_ir::events::{Labels, Rewriter};
 use meridian_sql_ir::expr::Env;
@@ -40,7 +42,8 @@ pub(super) struct OutdatedEvents {
     caught_up: BTreeSet<Oid>,
     /// A key among its events. It is gone if a rollback has undone these net changes.
     mark: Option<Bytes>,
-    /// It has used one of the [`Catalog::unsendable_commands`], so it must not commit.
+    /// It has used one of the [`Catalog::unsendable_commands`], or has
+    /// [hidden rows](TransactionState::has_hidden_rows), so it must not commit.
     is_unsendable: bool,
 }
 
@@ -68,21 +71,44 @@ impl TransactionState {
 
     /// The lock for a change of a table after which its rows could not be sent. New storage leaves
     /// no net changes for a further publication. A lost identity also keeps out further commands.
+    /// A written table that is no longer published may get [hidden rows](Self::has_hidden_rows).
     pub(in crate::engine) fn publication_gate(&self, oid: Oid) -> Option<Lock> {
         let (old, new) = self.before.table(oid).zip(self.catalog.table(oid))?;
         let is_comparable = |table: &Table| table.columns.iter().all(|it| self.catalog.has_order(it.ty.oid));
         let loses_identity = !new.has_replica_identity()
             && (old.has_replica_identity() || is_comparable(old) && !is_comparable(new));
+        let may_hide_rows = self.has_written(old.storage)
+            && !self.before.publications_of(old).is_empty()
+            && (self.catalog.publications_of(new).is_empty() || self.has_hidden_rows(&self.before, old));
         let mode = if loses_identity {
             LockMode::ForUpdate
-        } else if old.storage != new.storage {
+        } else if old.storage != new.storage || may_hide_rows {
             LockMode::ForNoKeyUpdate
         } else {
             return None;
         };
-        self.before
-            .is_publishable(old)
-            .then(|| lock_on(keys::publication_gate(old.storage), mode))
+        let gate = keys::publication_gate(old.storage);
+        // The mode of LOCK TABLE keeps out all changes of publications.
+        let is_held = self.scope.held.has(&lock_on(gate.clone(), LockMode::Share));
+        (self.before.is_publishable(old) && !is_held).then(|| lock_on(gate, mode))
+    }
+
+    /// Whether it has written a table of the committed catalog `earlier` outside its publications,
+    /// which must get its other rows. Net changes cannot tell the two kinds apart.
+    fn has_hidden_rows(&self, earlier: &Catalog, shared: &Table) -> bool {
+        if !self.changes_schema() || self.refined.events.unrecorded.contains(&shared.oid) {
+            return false;
+        }
+        let receivers = match (
+            self.scope.recorded_tables.of(shared.storage),
+            self.catalog.table(shared.oid),
+        ) {
+            (Records::Interrupted, _) => Vec::from_iter(self.catalog.publications()),
+            (Records::Missing, Some(own)) => self.catalog.publications_of(own),
+            _ => return false,
+        };
+        let mut known = earlier.publications_of(shared).into_iter();
+        known.any(|old| receivers.iter().any(|it| it.oid == old.oid))
     }
 
     /// Waits for the transactions that could not follow: the writers on older nodes or without a
@@ -158,11 +184,19 @@ impl TransactionState {
                 let is_unsendable = unsendable
                     .iter()
                     .any(|command| self.writes_to(table).has(*command));
+                let shared = earlier.table_stored_at(table.storage);
+                let has_hidden_rows = earlier.gains_publication(&latest, table)
+                    && self.has_written(table.storage)
+                    && shared.is_some_and(|shared| self.has_hidden_rows(earlier, shared));
+                // Without an identity, updates and deletes have no records.
+                let is_recorded = shared.is_some()
+                    && self.scope.recorded_tables.of(table.storage) == Records::Whole
+                    && (was_published || table.has_replica_identity());
                 let events = &mut self.refined.events;
-                events.is_unsendable |= has_old_rows && is_unsendable;
+                events.is_unsendable |= has_old_rows && is_unsendable || has_hidden_rows;
                 let labels = events.labels.entry(table.oid).or_default();
                 labels.follow(&earlier.publications_of(table), &latest.publications_of(table));
-                if lacks_records(table, earlier, &latest, own) {
+                if !is_recorded && lacks_records(table, earlier, &latest, own) {
                     events.unrecorded.insert(table.oid);
                     events.caught_up.remove(&table.oid);
                 }

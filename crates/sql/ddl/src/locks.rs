@@ -1,4 +1,4 @@
-//! Which locks on tables and views a schema change needs.
+//! Which locks on tables, views and sequences a schema change needs.
 //!
 //! They are PostgreSQL's, except that a table with a new version needs a mode that excludes its
 //! writers, which check that version. Only CONCURRENTLY writes it beside them.
@@ -83,6 +83,18 @@ impl Ddl<'_> {
                 if key_in(&self.before, table.oid, key).is_none() {
                     need((key.to, for_version));
                 }
+            }
+        }
+        // A sequence also follows its table to another schema or owner.
+        for old in self.before.differing(&self.catalog) {
+            if old.as_sequence().is_some()
+                && !matches!(statement, ast::Ddl::Role(_))
+                && self
+                    .catalog
+                    .object(old.oid())
+                    .is_some_and(|new| is_replaced(old, new))
+            {
+                need((old.oid(), AccessExclusive));
             }
         }
         if matches!(statement, ast::Ddl::Publication(_)) {
@@ -237,7 +249,12 @@ impl Ddl<'_> {
                 let strongest = alter.actions.iter().map(mode_of_action).max();
                 (&alter.relation.name, strongest.unwrap_or(AccessExclusive))
             }
-            ast::Ddl::AlterObject(alter) if matches!(alter.kind, ObjectKind::Table | ObjectKind::View) => {
+            ast::Ddl::AlterObject(alter)
+                if matches!(
+                    alter.kind,
+                    ObjectKind::Table | ObjectKind::View | ObjectKind::Sequence
+                ) =>
+            {
                 (&alter.name, AccessExclusive)
             }
             ast::Ddl::CreateIndex(create) => (&create.table.name, for_index(create.concurrently)),

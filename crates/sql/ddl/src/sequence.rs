@@ -1,6 +1,7 @@
 //! CREATE SEQUENCE and ALTER SEQUENCE, and the sequences of columns.
 
 use meridian_sql_executor::SchemaLock;
+use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::{Object, Sequence};
 use meridian_sql_ir::privileges::Acl;
 use meridian_sql_parser::ast::{self, ObjectKind, Persistence, QualifiedName, SequenceOption};
@@ -111,6 +112,9 @@ impl Ddl<'_> {
         {
             self.begin_generation(&mut new).await?;
             check_within(&new, "RESTART", self.run.continue_sequence(&old, &new).await?)?;
+        } else {
+            let lock = SchemaLock::Relation(old.oid, LockMode::ShareRowExclusive);
+            self.run.transaction.locks.add_schema_locks([lock]);
         }
         self.put(Object::Sequence(new));
         Ok(())

@@ -32,7 +32,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::likeliest_key;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
@@ -71,6 +71,19 @@ pub fn lock_on(key: Bytes, mode: LockMode) -> Lock {
 /// A lock on the table with this storage id.
 pub fn table_lock(storage: u32, mode: LockMode) -> Lock {
     lock_on(keys::table_version(storage), mode)
+}
+
+/// The lock by which the changes of a sequence exclude each other. Its key is never written.
+/// Nodes of 0.1.26 lock it too, in SHARE UPDATE EXCLUSIVE mode.
+pub fn sequence_lock(sequence: Oid, mode: LockMode) -> Lock {
+    lock_on([&keys::sequence(sequence)[..], b"t"].concat().into(), mode)
+}
+
+/// The sequence whose [`sequence_lock`] has this key.
+pub fn locked_sequence(key: &[u8]) -> Option<Oid> {
+    let record = key.strip_suffix(b"t")?;
+    let oid = Oid(u32::from_be_bytes(*record.last_chunk()?));
+    (keys::sequence(oid) == record).then_some(oid)
 }
 
 /// A key that is locked along with the modes SHARE and SHARE ROW EXCLUSIVE. A writer with ROW

@@ -58,7 +58,8 @@ impl Ddl<'_> {
         }
     }
 
-    /// The schema, the owner and the column of a sequence.
+    /// The schema, the owner and the column of a sequence. Nodes of 0.1.26 change these without
+    /// the lock on the sequence.
     pub(crate) fn lock_attachment(&self, sequence: Oid) {
         self.lock_row(sequence, "attachment".to_owned());
     }

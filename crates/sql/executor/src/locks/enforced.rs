@@ -93,7 +93,7 @@ pub struct TableUse {
 /// A lock that a schema change needs.
 #[derive(Clone, Debug)]
 pub enum SchemaLock {
-    /// On a table or view.
+    /// On a table or view, and under READ COMMITTED on a sequence.
     Relation(Oid, LockMode),
     /// On the descriptor of a table or view, as on a row of `pg_class`. Changes that a merge joins
     /// take FOR KEY SHARE.

@@ -10,6 +10,7 @@ use meridian_sql_types::value::Array;
 use meridian_sql_types::{Datum, Oid, SqlResult};
 use meridian_types::{Key, LockEntry, LockMode};
 
+use super::locked_sequence;
 use crate::ExecutionContext;
 use crate::waiting::{WaitingFunction, declare};
 
@@ -69,7 +70,12 @@ impl ExecutionContext {
                 Some(of_other) => of_other.get(&id).copied(),
                 None => env.catalog.relation_locked_as(id),
             });
-            row(lock, database.map(Database::oid), relation, self.now())
+            row(
+                lock,
+                database.map(Database::oid),
+                relation.or(lock.sequence),
+                self.now(),
+            )
         });
         Ok(rows.collect())
     }
@@ -115,6 +121,7 @@ struct Shown<'a> {
     kind: &'static str,
     database: u32,
     storage: Option<u32>,
+    sequence: Option<Oid>,
     /// The session that holds the awaited row. Monitors pair waiters with holders by the column
     /// `transactionid`, so that has its pid.
     holder: Option<u64>,
@@ -131,8 +138,10 @@ impl<'a> Shown<'a> {
                 None => waits.values().copied().find(|holder| *holder == session),
             }
         };
+        let sequence = locked_sequence(&key);
         let (kind, holder) = match storage {
             Some(storage) if key == keys::table_version(storage) => ("relation", None),
+            None if sequence.is_some() => ("relation", None),
             None if keys::advisory_lock(&key).is_some() => ("advisory", None),
             _ if entry.waiting.is_none() && holder().is_none() => return None,
             Some(_) => ("tuple", holder()),
@@ -143,6 +152,7 @@ impl<'a> Shown<'a> {
             kind,
             database,
             storage,
+            sequence,
             holder,
         })
     }

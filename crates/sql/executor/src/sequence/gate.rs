@@ -7,7 +7,7 @@
 //! A transaction that has used the sequence passes, because the change is to wait for it. If it
 //! writes the table that owns the sequence, it holds the [key of users](users_key) for that.
 //! It may go on to change the sequence itself, so changes share the gate, and exclude each other
-//! only after that wait.
+//! only after that wait, by the [`sequence_lock`]. Its holder is awaited too, so it also passes.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -20,7 +20,7 @@ use meridian_types::{Key, KeyRange, Lock, LockMode};
 use super::blocks::{CONCURRENT_RELEASES, Next, Request};
 use super::pending::{Pending, PendingSequences};
 use super::record::{Record, dropped};
-use crate::locks::lock_on;
+use crate::locks::{lock_on, sequence_lock};
 use crate::{ExecutionContext, SessionScope, Tenure, Waiting};
 
 /// What a caller knows about the gate.
@@ -167,6 +167,9 @@ impl ExecutionContext {
         let held = &self.transaction.held;
         self.locking.snapshot.is_none()
             || held.has(&gate_lock(sequence, LockMode::Share))
+            || [LockMode::ShareRowExclusive, LockMode::AccessExclusive]
+                .into_iter()
+                .any(|mode| held.has(&sequence_lock(sequence.oid, mode)))
             || held.used_sequences.lock().contains(&sequence.oid)
     }
 }

@@ -14,7 +14,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_executor::{
-    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, share_gate, table_lock, wait_event,
+    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, locked_sequence, sequence_lock, share_gate,
+    table_lock, wait_event,
 };
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
@@ -115,6 +116,9 @@ impl TransactionState {
             match &lock {
                 SchemaLock::Part(object, part) => locks.extend(self.part_turn(*object, *part)),
                 SchemaLock::Row(object, row, mode) => locks.extend(self.row_turn(*object, row, *mode)),
+                SchemaLock::Relation(oid, mode) if self.before.sequence(*oid).is_some() => {
+                    locks.extend(self.with_turns(*oid).map(|_| sequence_lock(*oid, *mode)));
+                }
                 _ => {}
             }
             let (SchemaLock::Relation(oid, mut mode) | SchemaLock::Descriptor(oid, mut mode)) = lock else {
@@ -152,7 +156,14 @@ impl TransactionState {
         // The strongest mode of a key comes first, because an upgrade could deadlock.
         locks.sort_by_key(|lock| {
             let position = first_positions.get(&lock.key.0).copied();
-            (follows_table(lock), position, Reverse(lock.mode))
+            // The holder of a sequence may go on to need the turns for its parts.
+            let follows_sequences = locked_sequence(&lock.key.0).is_none();
+            (
+                follows_table(lock),
+                follows_sequences,
+                position,
+                Reverse(lock.mode),
+            )
         });
         locks.dedup();
         locks
@@ -213,7 +224,7 @@ impl TransactionState {
         let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
             locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));
-            turns.push(sequence_turn(*oid));
+            turns.push(sequence_lock(*oid, LockMode::ShareRowExclusive));
             descriptors.push(KeyRange::point(Key(keys::descriptor(*oid))));
         }
         watched.extend_from_slice(&descriptors);
@@ -317,12 +328,6 @@ impl TransactionState {
             Err(error) => Err(deadlock_as_conflict(error, context)),
         }
     }
-}
-
-/// The lock by which the changes of a sequence exclude each other. Its key is never written.
-fn sequence_turn(oid: Oid) -> Lock {
-    let key = [&keys::sequence(oid)[..], b"t"].concat();
-    lock_on(key.into(), LockMode::ShareUpdateExclusive)
 }
 
 fn is_publication_gate(lock: &Lock) -> bool {

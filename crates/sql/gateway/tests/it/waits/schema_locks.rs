@@ -551,13 +551,50 @@ async fn a_table_moves_beside_a_comment_on_its_index() {
 }
 
 #[tokio::test]
-async fn the_name_and_the_options_of_a_sequence_pass_each_other() {
-    let case = (
-        "ALTER SEQUENCE s.q RESTART 7 INCREMENT 10",
-        "ALTER SEQUENCE s.q RENAME TO r",
-        "nextval('s.r') + nextval('s.r') = 24",
-    );
-    pass_each_other("CREATE SEQUENCE s.q", &[case]).await;
+async fn the_changes_of_a_sequence_take_the_modes_of_postgresql() {
+    let mut script = "a: CREATE SEQUENCE q; CREATE SCHEMA other".to_owned();
+    for (change, mode) in [
+        ("ALTER SEQUENCE q MAXVALUE 99", "ShareRowExclusiveLock"),
+        ("ALTER SEQUENCE q OWNED BY t.n", "ShareRowExclusiveLock"),
+        ("ALTER SEQUENCE q RENAME TO r", "AccessExclusiveLock"),
+        ("ALTER SEQUENCE q SET SCHEMA other", "AccessExclusiveLock"),
+        ("ALTER SEQUENCE q OWNER TO CURRENT_USER", "AccessExclusiveLock"),
+        ("DROP SEQUENCE q", "AccessExclusiveLock"),
+    ] {
+        script += &format!(
+            "
+            a: BEGIN; {change}
+            b: SELECT mode FROM pg_locks WHERE relation = 'q'::regclass => {mode}
+            b: ALTER SEQUENCE q CYCLE => waits
+            a: ROLLBACK
+            b resumes"
+        );
+    }
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn the_holder_of_a_sequence_uses_it_while_a_restart_waits() {
+    let script = "
+        a: CREATE SEQUENCE q
+        a: BEGIN; ALTER SEQUENCE q OWNED BY t.n
+        b: ALTER SEQUENCE q RESTART 7 => waits
+        a: SELECT nextval('q') => 1
+        a: COMMIT
+        b resumes
+        a: SELECT nextval('q') => 7";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn analyze_keeps_its_lock_in_a_block() {
+    let script = "
+        a: BEGIN; ANALYZE t
+        b: UPDATE t SET n = n + 1
+        b: ANALYZE t => waits
+        a: COMMIT
+        b resumes";
+    read_committed(script).await;
 }
 
 #[tokio::test]

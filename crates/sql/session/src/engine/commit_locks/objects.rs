@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{Waiting, lock_on, table_lock};
+use meridian_sql_executor::{Waiting, lock_on, sequence_lock, table_lock};
 use meridian_sql_ir::catalog::{Catalog, ObjectLocks, keys};
 use meridian_sql_ir::store::Begin;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait};
 
+use super::follows_table;
 use super::roles::RoleLocks;
-use super::{follows_table, sequence_turn};
 use crate::engine::Engine;
 use crate::engine::catalog_merge::{mentioned, merge};
 use crate::engine::lock_table::lock_target;
@@ -68,7 +68,7 @@ impl TransactionState {
                 last.push(lock_on(keys::dependency(oid), mode));
             }
             if mode == LockMode::AccessExclusive && object.as_sequence().is_some() {
-                last.push(sequence_turn(oid));
+                last.push(sequence_lock(oid, mode));
             }
         }
         for (oid, mode) in objects.relations.into_iter().take(room) {

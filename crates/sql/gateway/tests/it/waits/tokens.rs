@@ -9,7 +9,7 @@ use crate::server::Server;
 /// its outcome.
 async fn refused_once(sessions: &mut Sessions) -> String {
     let script = "
-        b: BEGIN; LOCK child IN SHARE MODE
+        b: BEGIN; LOCK t IN SHARE MODE
         a: BEGIN; UPDATE t SET n = 0 WHERE id = 1; INSERT INTO child VALUES (7)";
     sessions.run(script).await;
     let token = answer(sessions.client("a"), "SHOW meridian.commit_token").await;
@@ -27,7 +27,8 @@ async fn a_commit_passes_a_change_that_commits_during_it() {
         let question = refused_once(&mut sessions).await;
         let script = format!(
             "
-            b: {change}; COMMIT
+            c: {change}
+            b: ROLLBACK
             a resumes
             b: {question} => committed
             b: SELECT n FROM t WHERE id = 1 => 0"

@@ -203,6 +203,10 @@ impl TransactionState {
             earlier: &env.catalog,
             roles: RoleLocks::of(&noted, env, &self.catalog),
         };
+        // The holder of a sequence may go on to need its parts, so their turns follow its lock.
+        let (parts, noted): (Vec<_>, Vec<_>) = noted.into_iter().partition(|lock| {
+            matches!(lock, SchemaLock::Part(oid, _) | SchemaLock::Row(oid, ..) if sequences.contains(oid))
+        });
         let mut locks = self.schema_locks(noted);
         let Some(snapshot) = self.locking_snapshot() else {
             return Ok(());
@@ -221,12 +225,15 @@ impl TransactionState {
                 && !locks.contains(&table_lock(storage, LockMode::AccessExclusive))
         };
         let users = PendingSequences::against_users(&self.before, &sequences, has_writers);
+        let earlier_users =
+            PendingSequences::against_users(&self.before, &self.relocated_sequences(&locks), has_writers);
         let (mut turns, mut descriptors) = (Vec::new(), Vec::new());
         for oid in &sequences {
             locks.push(lock_on(keys::sequence_gate(*oid), LockMode::Share));
             turns.push(sequence_lock(*oid, LockMode::ShareRowExclusive));
             descriptors.push(KeyRange::point(Key(keys::descriptor(*oid))));
         }
+        turns.extend(self.schema_locks(parts));
         watched.extend_from_slice(&descriptors);
         if users.is_empty() {
             locks.append(&mut turns);
@@ -234,6 +241,7 @@ impl TransactionState {
         let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
+        self.wait_for_users(earlier_users, waiting).await?;
         let grant = self
             .take_with_objects(engine, &change, locks, watched, waiting, is_concurrent)
             .await?;
@@ -247,11 +255,8 @@ impl TransactionState {
             let pending = &self.scope.pending_sequences;
             pending.void_restarted(session, &self.catalog, sequences).await?;
         }
-        // New users wait at the gate by now. Those who pass it must not wait for these locks.
-        for lock in users {
-            held.take(vec![lock.clone()], Vec::new(), waiting).await?;
-            held.release(&[lock], 0).await;
-        }
+        // New users wait at the gate by now.
+        self.wait_for_users(users, waiting).await?;
         if !turns.is_empty()
             && let Some(grant) = held.take(turns, descriptors, waiting).await?
             && grant.newest.0 > snapshot
@@ -259,6 +264,26 @@ impl TransactionState {
             held.note_outdated(grant.newest.0);
         }
         Ok(())
+    }
+
+    /// A user of a sequence may go on to alter it, so this wait precedes the sequence's lock. Users
+    /// who pass the gate must not wait, so these locks are not kept.
+    async fn wait_for_users(&self, locks: Vec<Lock>, waiting: Waiting) -> SqlResult<()> {
+        let held = &self.scope.held;
+        for lock in locks {
+            held.take(vec![lock.clone()], Vec::new(), waiting).await?;
+            held.release(&[lock], 0).await;
+        }
+        Ok(())
+    }
+
+    /// The sequences that are about to be locked for a new name, schema or owner.
+    fn relocated_sequences(&self, locks: &[Lock]) -> Vec<Oid> {
+        locks
+            .iter()
+            .filter(|lock| lock.mode == LockMode::AccessExclusive && !self.scope.held.has(lock))
+            .filter_map(|lock| locked_sequence(&lock.key.0))
+            .collect()
     }
 
     /// The sequences among these locks that other sessions can use.

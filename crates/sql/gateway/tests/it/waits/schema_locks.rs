@@ -587,6 +587,24 @@ async fn the_holder_of_a_sequence_uses_it_while_a_restart_waits() {
 }
 
 #[tokio::test]
+async fn the_user_or_holder_of_a_sequence_alters_it_while_another_change_waits() {
+    let script = "
+        a: CREATE TABLE tickets (id int PRIMARY KEY); CREATE SEQUENCE q OWNED BY tickets.id
+        a: BEGIN; INSERT INTO tickets VALUES (nextval('q'))
+        b: BEGIN; ALTER SEQUENCE q RENAME TO r => waits
+        a: ALTER SEQUENCE q CYCLE; COMMIT
+        b resumes
+        b: ALTER TABLE tickets ADD x int; COMMIT
+        a: BEGIN; ALTER SEQUENCE r NO CYCLE
+        b: BEGIN; ALTER SEQUENCE r MAXVALUE 99 OWNED BY tickets.x => waits
+        a: ALTER SEQUENCE r OWNED BY NONE; COMMIT
+        b resumes
+        b: COMMIT
+        a: SELECT pg_get_serial_sequence('tickets', 'x') => public.r";
+    read_committed(script).await;
+}
+
+#[tokio::test]
 async fn analyze_keeps_its_lock_in_a_block() {
     let script = "
         a: BEGIN; ANALYZE t

@@ -283,6 +283,13 @@ impl TransactionState {
             .iter()
             .filter(|lock| lock.mode == LockMode::AccessExclusive && !self.scope.held.has(lock))
             .filter_map(|lock| locked_sequence(&lock.key.0))
+            // A change of its options has awaited the users, and later ones may wait for this one.
+            .filter(|oid| {
+                !self
+                    .scope
+                    .held
+                    .has(&sequence_lock(*oid, LockMode::ShareRowExclusive))
+            })
             .collect()
     }
 

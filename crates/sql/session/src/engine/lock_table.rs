@@ -87,7 +87,7 @@ pub(super) async fn lock_requested(
     Ok(())
 }
 
-/// Those of these tables that cannot be locked in this mode now. It [probes](probe) them.
+/// Those of these tables that cannot be locked in this mode now. It keeps no lock.
 pub(super) async fn busy_tables(frame: &Frame, tables: &[Oid], mode: LockMode) -> SqlResult<BTreeSet<Oid>> {
     let (tables, locks): (Vec<Oid>, Vec<_>) = tables
         .iter()
@@ -100,7 +100,7 @@ pub(super) async fn busy_tables(frame: &Frame, tables: &[Oid], mode: LockMode) -
         },
         ..Waiting::of(&frame.env.context)
     };
-    let Some(grant) = probe(frame, locks, waiting).await? else {
+    let Some(grant) = take_and_release(frame, locks, waiting).await? else {
         return Ok(BTreeSet::new());
     };
     let busy = tables
@@ -110,18 +110,17 @@ pub(super) async fn busy_tables(frame: &Frame, tables: &[Oid], mode: LockMode) -
     Ok(busy.map(|(_, table)| table).collect())
 }
 
-/// Waits until these tables can be locked in this mode. It [probes](probe) them in order.
-pub(super) async fn wait_until_free(frame: &Frame, tables: &[Oid], mode: LockMode) -> SqlResult<()> {
+/// Waits until a table can be locked in this mode, for a command that changes nothing and so need
+/// not keep the lock.
+pub(super) async fn wait_until_free(frame: &Frame, table: Oid, mode: LockMode) -> SqlResult<()> {
     let (locks, context) = (
-        Vec::from_iter(
-            tables
-                .iter()
-                .filter_map(|table| passing_lock(frame, *table, mode)),
-        ),
+        Vec::from_iter(passing_lock(frame, table, mode)),
         &frame.env.context,
     );
     let _shown = context.backend.show_wait(wait_event(&locks));
-    probe(frame, locks, Waiting::of(context)).await.map(drop)
+    take_and_release(frame, locks, Waiting::of(context))
+        .await
+        .map(drop)
 }
 
 /// `None`: the table needs no lock.
@@ -130,8 +129,7 @@ fn passing_lock(frame: &Frame, table: Oid, mode: LockMode) -> Option<meridian_ty
     target.map(|(storage, _)| table_lock(storage, mode))
 }
 
-/// Takes the locks of a command that changes nothing. Only a READ COMMITTED block keeps them.
-async fn probe(
+async fn take_and_release(
     frame: &Frame,
     locks: Vec<meridian_types::Lock>,
     waiting: Waiting,
@@ -139,9 +137,7 @@ async fn probe(
     let held = &frame.run.transaction.held;
     let mark = held.mark();
     let grant = held.take(locks.clone(), Vec::new(), waiting).await?;
-    if !frame.run.locking.locks_writes {
-        held.release(&locks, mark).await;
-    }
+    held.release(&locks, mark).await;
     Ok(grant)
 }
 

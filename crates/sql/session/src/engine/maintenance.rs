@@ -76,7 +76,7 @@ impl EngineSession {
                     .lock_tables(&shared, mode, false, waiting, &frame.env)
                     .await?;
             }
-            None => wait_until_free(&frame, &[table.oid], mode).await?,
+            None => wait_until_free(&frame, table.oid, mode).await?,
         }
         match index {
             Some(_) if self.modes.begin.read_only => return Err(SqlError::read_only(TAG)),
@@ -138,13 +138,7 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
         .iter()
         .filter_map(|(oid, _)| Some(catalog.table(*oid)?.oid))
         .collect();
-    let busy = if frame.run.locking.locks_writes && !enabled.contains("skip_locked") {
-        // The locks stay, so taking the free ones first could deadlock.
-        wait_until_free(frame, &oids, mode).await?;
-        BTreeSet::new()
-    } else {
-        busy_tables(frame, &oids, mode).await?
-    };
+    let busy = busy_tables(frame, &oids, mode).await?;
     for (oid, columns) in targets {
         let table = catalog.table(oid);
         if let Some(table) =
@@ -158,7 +152,7 @@ async fn maintain(frame: &Frame, vacuum: &ast::Vacuum) -> SqlResult<Vec<SqlError
                 continue;
             }
             if busy.contains(&oid) {
-                wait_until_free(frame, &[oid], mode).await?;
+                wait_until_free(frame, oid, mode).await?;
             }
             let statistics = &frame.statistics;
             if *is_vacuum && !enabled.contains("full") {

@@ -605,17 +605,6 @@ async fn the_user_or_holder_of_a_sequence_alters_it_while_another_change_waits()
 }
 
 #[tokio::test]
-async fn analyze_keeps_its_lock_in_a_block() {
-    let script = "
-        a: BEGIN; ANALYZE t
-        b: UPDATE t SET n = n + 1
-        b: ANALYZE t => waits
-        a: COMMIT
-        b resumes";
-    read_committed(script).await;
-}
-
-#[tokio::test]
 async fn different_publications_pass_each_other() {
     let setup = "DROP PUBLICATION IF EXISTS p, q; CREATE TABLE s.x (a int); CREATE TABLE s.y (a int)";
     let case = (

@@ -47,8 +47,10 @@ impl ClusterVersion {
     /// A locker can await holders without queueing, and SQL's writers commit beside renames and
     /// changes of publications.
     pub const ONLINE_CHANGES: Self = Self(13);
+    /// Nodes know compressed data, and SQL's writers commit beside large transactions.
+    pub const LARGE_DATA: Self = Self(14);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::ONLINE_CHANGES;
+    pub const SUPPORTED: Self = Self::LARGE_DATA;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

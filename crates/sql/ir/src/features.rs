@@ -56,6 +56,8 @@ pub enum Feature {
     WeakLocks,
     /// Renames, changes of publications and concurrent index builds do not lock writers out.
     OnlineChanges,
+    /// Values are compressed, and writers commit beside large transactions.
+    LargeData,
 }
 
 impl Feature {
@@ -83,6 +85,7 @@ impl Feature {
             Self::CatalogGuard => ClusterVersion::CATALOG_GUARD,
             Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
             Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
+            Self::LargeData => ClusterVersion::LARGE_DATA,
         }
     }
 

@@ -122,6 +122,16 @@ impl VersionStore for Watched {
         self.store.walk(range, at, direction, max_steps, visit)
     }
 
+    fn stream(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>> {
+        self.store.stream(range, at, max_steps, visit)
+    }
+
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {
         self.store.expire(horizon)
     }

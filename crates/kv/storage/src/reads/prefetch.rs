@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use super::scan::STREAM_FACTOR;
 use crate::shared::Shared;
 use crate::store::{Direction, VersionStore};
 
@@ -59,6 +60,21 @@ impl Lookup {
             Self::Key(key) => {
                 let _ = store.newest(key, at);
                 Took::Key(began.elapsed())
+            }
+            // This fills only the operating system's cache.
+            Self::Chunk {
+                keys,
+                direction: Direction::Forward,
+                steps,
+            } if store.is_streamed(&keys.start) => {
+                let _ =
+                    store.walk_borrowed(
+                        keys,
+                        at,
+                        steps * STREAM_FACTOR,
+                        &mut |_| ControlFlow::Continue(()),
+                    );
+                Took::Chunk(began.elapsed())
             }
             Self::Chunk {
                 keys,

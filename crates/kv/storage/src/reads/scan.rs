@@ -1,8 +1,8 @@
 //! Reads one page of a scan in chunks.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use meridian_protocol::events;
-use meridian_protocol::visibility::{Consulted, Version};
+use meridian_protocol::visibility::Consulted;
 use meridian_rpc::convert::{ascending_ranges, range_from_bytes};
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
@@ -18,12 +18,16 @@ use super::row_lookup::{MAX_ENTRIES, Rows};
 use crate::config::Config;
 use crate::error::StoreError;
 use crate::shared::Shared;
-use crate::store::{Direction, VersionStore, stop_if};
+use crate::store::{Direction, VersionRef, VersionStore, stop_if};
 
 /// To find the start of a further range counts as so many versions.
 const RANGE_STEPS: usize = 8;
 /// A chunk ends when its program has done so much work for each version that it may look at.
 const WORK_PER_STEP: usize = 16;
+/// A streamed chunk is so many times as long: its start costs more, and its rows cost less.
+pub(super) const STREAM_FACTOR: usize = 4;
+/// Streamed rows are copied to buffers of this size.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// One page of a scan.
 pub(super) struct Scan {
@@ -41,6 +45,8 @@ pub(super) struct Scan {
     /// The rows that its entries name, if it is to look them up.
     rows: Option<Rows>,
     progress: Progress,
+    /// The room for further streamed rows.
+    buffer: BytesMut,
     consulted: Consulted,
 }
 
@@ -115,6 +121,7 @@ impl Scan {
             evaluation: Evaluation::start(config.programs, &scan.program),
             progress: Progress::new(&first, config.page_keys),
             first,
+            buffer: BytesMut::new(),
             consulted: Consulted::new(),
         })
     }
@@ -156,11 +163,18 @@ impl Scan {
     ) -> Result<Step, StoreError> {
         let mut steps = steps.clamp(1, self.progress.keys_left.max(1));
         while let Some(range) = self.next_range() {
-            let (worked, resume) = self.walk(store, &range, at, steps)?;
+            let is_streamed = self.direction == Direction::Forward && store.is_streamed(&range.start);
+            let chunk = match is_streamed {
+                true => steps
+                    .saturating_mul(STREAM_FACTOR)
+                    .min(self.progress.keys_left.max(1)),
+                false => steps,
+            };
+            let (worked, resume) = self.walk(store, &range, at, chunk, is_streamed)?;
             self.log_read(&range, resume.as_ref(), at);
             // A chunk that found only newer versions counts as work too.
             let worked = if resume.is_some() {
-                steps
+                chunk
             } else {
                 worked + RANGE_STEPS
             };
@@ -213,13 +227,27 @@ impl Scan {
         range: &KeyRange,
         at: Timestamp,
         steps: usize,
+        is_streamed: bool,
     ) -> Result<(usize, Option<Key>), StoreError> {
         let (mut looked_at, mut work) = (0, 0);
-        let resume = store.walk_values(range, at, self.direction, steps, &mut |key, version| {
+        let direction = self.direction;
+        let mut visit = |version: VersionRef<'_>, shared: Option<(&Key, &Bytes)>| {
             looked_at += 1;
-            work += self.visit(key, version);
+            work += self.visit(version, shared);
             stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
-        });
+        };
+        let resume = if is_streamed {
+            store.walk_borrowed(range, at, steps, &mut |version| visit(version, None))
+        } else {
+            store.walk_values(range, at, direction, steps, &mut |key, version| {
+                let lent = VersionRef {
+                    key: &key.0,
+                    timestamp: version.timestamp,
+                    value: version.value.as_deref(),
+                };
+                visit(lent, version.value.as_ref().map(|value| (key, value)))
+            })
+        };
         Ok((usize::max(looked_at, work / WORK_PER_STEP), resume?))
     }
 
@@ -265,34 +293,52 @@ impl Scan {
         );
     }
 
-    /// Handles the visible version of a key. Returns the work that the program has done.
+    /// Handles the visible version of a key. Returns the work that the program has done. `shared`
+    /// is the same row, if the page can keep it without a copy.
     #[inline]
-    fn visit(&mut self, key: &Key, version: &Version<Bytes>) -> usize {
+    fn visit(&mut self, version: VersionRef<'_>, shared: Option<(&Key, &Bytes)>) -> usize {
         // R4 covers rejected and deleted versions too, because their absence is information.
         self.consulted.note(version.timestamp);
-        let Some(value) = &version.value else { return 0 };
+        let Some(value) = version.value else { return 0 };
         let evaluation = self.evaluation.as_mut();
-        let work = evaluation.and_then(|evaluation| evaluation.add(&key.0, value));
+        let work = evaluation.and_then(|evaluation| evaluation.add(version.key, value));
         if work.is_none() && predicate::all_hold(&self.predicates, value) {
-            self.add_row(key, value, version.timestamp);
+            self.add_row(version, shared);
         }
         work.unwrap_or(0)
     }
 
-    fn add_row(&mut self, key: &Key, value: &Bytes, timestamp: Timestamp) {
+    fn add_row(&mut self, version: VersionRef<'_>, shared: Option<(&Key, &Bytes)>) {
         self.progress.page.count += 1;
-        if !self.count_only {
-            let value = if self.keys_only {
-                Bytes::new()
-            } else {
-                value.clone()
-            };
-            self.progress.bytes += ROW_OVERHEAD_BYTES + key.0.len() + value.len();
-            self.progress.page.rows.push(Row {
-                key: key.0.clone(),
-                value,
-                timestamp: timestamp.0,
-            });
+        if self.count_only {
+            return;
         }
+        let key = match shared {
+            Some((key, _)) => key.0.clone(),
+            None => self.copy(version.key),
+        };
+        let value = match shared {
+            _ if self.keys_only => Bytes::new(),
+            Some((_, value)) => value.clone(),
+            None => self.copy(version.value.unwrap_or_default()),
+        };
+        self.progress.bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
+        self.progress.page.rows.push(Row {
+            key,
+            value,
+            timestamp: version.timestamp.0,
+        });
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        // Long values would leave much of a buffer unused.
+        if bytes.len() > BUFFER_BYTES / 8 {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if self.buffer.capacity() < bytes.len() {
+            self.buffer = BytesMut::with_capacity(BUFFER_BYTES);
+        }
+        self.buffer.extend_from_slice(bytes);
+        self.buffer.split().freeze()
     }
 }

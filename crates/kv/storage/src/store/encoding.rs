@@ -162,15 +162,32 @@ pub(super) fn key_bytes(prefix: &[u8]) -> Option<Cow<'_, [u8]>> {
         return Some(escaped.into());
     }
     // A vector with spare room would need a second allocation to become `Bytes`.
-    let mut key = Vec::with_capacity(escaped.len() - zeros);
-    let mut rest = escaped.iter();
+    let mut key = vec![0; escaped.len() - zeros];
+    unescape(escaped, &mut key)?;
+    Some(key.into())
+}
+
+/// [`key`] in a buffer that is used again.
+#[inline]
+pub(super) fn key_in<'a>(prefix: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+    let escaped = prefix.strip_prefix(&[VERSIONS])?.strip_suffix(&TERMINATOR)?;
+    buffer.resize(escaped.len(), 0);
+    let length = unescape(escaped, buffer)?;
+    buffer.get(..length)
+}
+
+/// Returns the length of the key.
+#[inline]
+fn unescape(escaped: &[u8], key: &mut [u8]) -> Option<usize> {
+    let (mut rest, mut length) = (escaped.iter(), 0_usize);
     while let Some(byte) = rest.next() {
-        key.push(*byte);
+        *key.get_mut(length)? = *byte;
+        length += 1;
         if *byte == 0 && *rest.next()? != ESCAPED_ZERO {
             return None;
         }
     }
-    Some(key.into())
+    Some(length)
 }
 
 /// Encodes a value, or a tombstone for `None`.

@@ -202,6 +202,10 @@ impl VersionStore for HidingStore {
         )
     }
 
+    fn is_streamed(&self, start: &Key) -> bool {
+        self.base.is_none() && self.store.is_streamed(start)
+    }
+
     fn walk_values(
         &self,
         range: &KeyRange,

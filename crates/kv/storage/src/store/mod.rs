@@ -21,6 +21,7 @@ mod fjall_store;
 mod hiding;
 mod memory;
 mod sled_store;
+mod stream;
 mod superseded;
 #[cfg(test)]
 mod tests;
@@ -243,6 +244,24 @@ pub trait VersionStore: Send + Sync + 'static {
         self.walk(range, at, Direction::Forward, max_steps, &mut |key, version| {
             visit(VersionRef::new(&key, &version))
         })
+    }
+
+    /// Whether a forward walk from `start` continues a scan that is too long for the cache.
+    /// [`Self::walk_borrowed`] then streams it. Only a hint.
+    fn is_streamed(&self, _start: &Key) -> bool {
+        false
+    }
+
+    /// [`Self::walk_borrowed`] for a chunk of a long scan. An engine may read ahead, and should
+    /// cache nothing.
+    fn stream(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>, StoreError> {
+        self.walk_borrowed(range, at, max_steps, visit)
     }
 
     /// [`Self::walk`] for a visitor that needs tombstones only for R4. One tombstone with any key

@@ -9,6 +9,7 @@ mod filters;
 mod on_disk;
 mod reclaim;
 mod restarts;
+mod streams;
 mod superseded;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@
 //! visit_newest  ── the same, but a miss reads ahead while the cache has room
 //! walk          ── the same for spans of neighbouring keys, in the other half of the memory
 //! walk_values   ── the same, but it skips holes: ranges that have only tombstones
+//! walk_borrowed ── the same as walk, but the rest of a long scan is streamed from the engine
 //! apply(batch)  ── the engine applies ── then the cached versions of its keys are updated
 //! ```
 //! Invariant: the cached version of a key is the newest one in all batches whose `apply` has
@@ -22,6 +23,7 @@
 //!
 //! The cache starts empty. A write updates a cached key or span, and adds none.
 
+mod admission;
 mod holes;
 mod reverse;
 mod shard;
@@ -45,6 +47,7 @@ use super::{
     VisitRef, VisitVersion, stop_if,
 };
 use crate::error::StoreError;
+use admission::{Admission, Chunk};
 use holes::Holes;
 use reverse::ReverseWalk;
 use shard::{Miss, Shard};
@@ -76,6 +79,7 @@ pub(crate) struct CachedStore {
     shards: Box<[Mutex<Shard>]>,
     spans: Mutex<Spans>,
     holes: Mutex<Holes>,
+    admission: Mutex<Admission>,
     lookups: Arc<Lookups>,
 }
 
@@ -88,6 +92,7 @@ impl CachedStore {
             shards: shards.collect(),
             spans: Mutex::new(Spans::new(capacity / 2)),
             holes: Mutex::new(Holes::new(capacity)),
+            admission: Mutex::new(Admission::new(capacity / 2)),
             lookups,
         }
     }
@@ -99,6 +104,7 @@ impl CachedStore {
         }
         self.spans.lock().resize(capacity / 2);
         self.holes.lock().resize(capacity);
+        self.admission.lock().resize(capacity / 2);
     }
 
     fn shard_index(&self, key: &[u8]) -> usize {
@@ -229,6 +235,21 @@ impl CachedStore {
         }
     }
 
+    /// Runs a walk, and notes how far it has taken its scan.
+    fn tracked(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+        walk: impl FnOnce(&mut Chunk) -> Result<Option<Key>>,
+    ) -> Result<Option<Key>> {
+        let mut chunk = Chunk::default();
+        let resume = walk(&mut chunk)?;
+        if direction == Direction::Forward {
+            self.admission.lock().passed(range, resume.as_ref(), &chunk);
+        }
+        Ok(resume)
+    }
+
     fn forget(&self) {
         self.forget_versions();
         self.holes.lock().forget();
@@ -308,8 +329,11 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Key>> {
-        self.walk_spans(range, at, direction, max_steps, &mut |key, version| {
-            visit(key.clone(), version.clone())
+        self.tracked(range, direction, |chunk| {
+            self.walk_spans(range, at, direction, max_steps, &mut |key, version| {
+                chunk.note(&key.0, version.value.as_deref());
+                visit(key.clone(), version.clone())
+            })
         })
     }
 
@@ -320,9 +344,22 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut VisitVersion<'_>,
     ) -> Result<Option<Key>> {
-        self.walk_spans(range, at, Direction::Forward, max_steps, &mut |key, version| {
-            visit(VersionRef::new(key, version))
+        self.tracked(range, Direction::Forward, |chunk| {
+            let mut noting = |version: VersionRef<'_>| {
+                chunk.note(version.key, version.value);
+                visit(version)
+            };
+            if self.is_streamed(&range.start) {
+                return self.engine.stream(range, at, max_steps, &mut noting);
+            }
+            self.walk_spans(range, at, Direction::Forward, max_steps, &mut |key, version| {
+                noting(VersionRef::new(key, version))
+            })
         })
+    }
+
+    fn is_streamed(&self, start: &Key) -> bool {
+        self.admission.lock().is_streamed(start)
     }
 
     fn walk_values(
@@ -333,7 +370,9 @@ impl VersionStore for CachedStore {
         max_steps: usize,
         visit: &mut VisitRef<'_>,
     ) -> Result<Option<Key>> {
-        self.walk_around_holes(range, at, direction, max_steps, visit)
+        self.tracked(range, direction, |chunk| {
+            self.walk_around_holes(range, at, direction, max_steps, chunk, visit)
+        })
     }
 
     /// The cache stays valid: of the newest versions, garbage collection removes only tombstones,

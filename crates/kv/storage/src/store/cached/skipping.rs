@@ -6,6 +6,7 @@ use meridian_protocol::visibility::Version;
 use meridian_types::mutation::PATHS;
 use meridian_types::{Key, KeyRange, Timestamp};
 
+use super::admission::Chunk;
 use super::holes::{Ahead, Hole, MIN_TOMBSTONES, Part, trailing};
 use super::{CachedStore, Result};
 use crate::store::{Direction, VisitRef};
@@ -38,6 +39,7 @@ impl CachedStore {
         at: Timestamp,
         direction: Direction,
         max_steps: usize,
+        chunk: &mut Chunk,
         visit: &mut VisitRef<'_>,
     ) -> Result<Option<Key>> {
         let (mut rest, mut steps_left, mut follows_hole) = (range.clone(), max_steps, false);
@@ -57,6 +59,7 @@ impl CachedStore {
             } else {
                 let resume = self.walk_spans(&keys, at, direction, steps_left, &mut |key, version| {
                     tally.note(version.value.is_some());
+                    chunk.note(&key.0, version.value.as_deref());
                     let flow = visit(key, version);
                     is_over = flow.is_break();
                     flow

@@ -10,6 +10,7 @@
 mod merges;
 mod metadata;
 mod past;
+mod streamed;
 mod sweep;
 mod walk;
 
@@ -27,6 +28,7 @@ use meridian_protocol::visibility::Version;
 use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::Mutex;
 
+use super::stream::Stream;
 use super::superseded::Superseded;
 use super::{
     AppliedBatch, Direction, Progress, Reclaim, Swept, VersionRef, VersionStore, VersionWrite, Visit,
@@ -106,6 +108,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
         end: Bound<Vec<u8>>,
         direction: Direction,
     ) -> impl Iterator<Item = Item<Self>> + 'static;
+
+    /// [`Self::range`] from `start` up to `end` for a long scan, if the engine offers that now.
+    fn stream(&self, _start: &[u8], _end: &[u8]) -> Option<Stream<'_>> {
+        None
+    }
 
     /// An empty batch.
     fn batch(&self) -> Self::Batch;
@@ -356,6 +363,16 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             Direction::Forward => self.walk_forward(range, at, max_steps, visit),
             Direction::Reverse => self.walk_reverse(range, at, max_steps, visit),
         }
+    }
+
+    fn stream(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+        max_steps: usize,
+        visit: &mut VisitVersion<'_>,
+    ) -> Result<Option<Key>> {
+        self.walk_streamed(range, at, max_steps, visit)
     }
 
     fn sweep(

@@ -146,7 +146,7 @@ pub(super) struct KeyVersions {
 
 impl KeyVersions {
     /// Goes on to another key without an allocation.
-    fn restart(&mut self, prefix: &[u8]) {
+    pub fn restart(&mut self, prefix: &[u8]) {
         prefix.clone_into(&mut self.prefix);
         (self.done, self.skipped) = (false, 0);
     }

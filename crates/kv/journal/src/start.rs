@@ -253,6 +253,18 @@ async fn supervise(
     result.and(journal.failure().map_or(Ok(()), Err)).map_err(failure)
 }
 
+/// Ends the writer's thread if the runtime ends without a shutdown. Otherwise the thread would keep
+/// the files open and the directory locked.
+struct CloseOnDrop<'a>(Option<&'a Arc<Journal>>);
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(journal) = self.0 {
+            journal.close();
+        }
+    }
+}
+
 async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> {
     match journal.config().writer {
         Writer::Task => writer.run_as_task().await,
@@ -264,10 +276,13 @@ async fn write(journal: &Arc<Journal>, writer: LogWriter) -> Result<(), String> 
                 .name("journal-writer".to_owned())
                 .spawn(body)
                 .map_err(|error| format!("cannot start the log's writer thread: {error}"))?;
+            let mut abandoned = CloseOnDrop(Some(journal));
             // If the thread sent no result, it panicked.
             let ended = receiver
                 .await
                 .unwrap_or_else(|_| Err("the log's writer thread ended unexpectedly".to_owned()));
+            // A quarantined node outlives its writer.
+            abandoned.0.take();
             if let Err(what) = &ended {
                 journal.fail(what);
             }

@@ -2,8 +2,9 @@
 //! replaced.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use meridian_journal::files::{Fault, MemoryFiles, RealFiles};
+use meridian_journal::files::{Fault, Files, MemoryFiles, RealFiles};
 use meridian_journal::wal::{MARK_FILE, segment_name};
 use meridian_journal::{Config, StartError, Writer, disk};
 use meridian_rpc::internal::StateRequest;
@@ -57,6 +58,35 @@ async fn acknowledged_entries_survive_a_power_loss() {
         (fenced.last_commit, fenced.lease_end, fenced.released_floor),
         (NOW + 3, NOW + 1_000_000, 0)
     );
+}
+
+#[test]
+fn a_runtime_that_ends_without_a_shutdown_frees_the_directory() {
+    let files = registered("j1", 1);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let config = Config {
+            writer: Writer::Thread,
+            ..small_config()
+        };
+        let world = World::default();
+        let _node = world
+            .try_start(config, "j1", Arc::new(files.clone()))
+            .await
+            .unwrap();
+        // The answer shows that the writer's thread runs.
+        world.fence("j1", 1, "a1").await;
+    });
+    assert!(files.lock().is_err());
+    drop(runtime);
+    let is_freed = (0..10_000).any(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        files.lock().is_ok()
+    });
+    assert!(is_freed);
 }
 
 #[tokio::test]

@@ -466,7 +466,8 @@ impl RecentWrites {
         self.entry(key).recent()
     }
 
-    /// The timestamp of the newest committed write of a key, if that is remembered.
+    /// The timestamp of the newest remembered commit of a key. A later one may be forgotten, unless
+    /// [`Self::can_check`] holds from this timestamp.
     pub fn committed_at(&self, key: &Key) -> Option<Timestamp> {
         Some(self.entry(key).committed()?.0)
     }

@@ -190,7 +190,7 @@ impl Adjudication {
         touched: &TouchedKeys,
         commit: Option<Timestamp>,
     ) {
-        self.recent.end(&touched.written, attempt, commit);
+        self.recent.end_all(&touched.written, attempt, commit);
         self.recent.release(&touched.reads, attempt);
         self.recent.end_deletions(&touched.deleted, attempt, commit);
     }

@@ -1,16 +1,20 @@
 //! The part of [`RecentWrites`] that concerns large commits.
+//!
+//! Runs hold at most as many keys as would fill the memory as single entries. With short keys that
+//! takes a quarter of it, so a load evicts its own earlier commits, and leaves the rest to others.
+//! An entry may thus outlive a newer write of its key, for which the summary then answers.
 
 use std::cmp::Reverse;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Timestamp, TxnId};
+use meridian_types::{Attempt, Key, KeyRange, Timestamp, TxnId};
 
 use super::entry::Entry;
 use super::runs::Run;
-use super::{Conflict, ENTRY_OVERHEAD_BYTES, RecentWrites, entry_bytes};
+use super::{Conflict, RecentWrites, entry_bytes};
 
-/// A run takes at least this fraction of the memory. That bounds the runs in which a range is
-/// searched.
+/// The keys of a run would take at least this fraction of the memory as single entries. That bounds
+/// the runs in which a range is searched.
 const MAX_RUNS: usize = 512;
 /// For fewer keys, a run saves nothing.
 const MIN_RUN_KEYS: usize = 4;
@@ -18,14 +22,34 @@ const MIN_RUN_KEYS: usize = 4;
 impl RecentWrites {
     /// Like [`Self::commit`], and many times faster for a large commit with sorted keys.
     pub fn commit_all(&mut self, keys: &[Key], txn: TxnId, at: Timestamp) {
-        let is_run = keys.len() >= MIN_RUN_KEYS
+        match self.is_run(keys, at) {
+            true => self.add_run(keys, txn, at),
+            false => self.commit(keys, txn, at),
+        }
+    }
+
+    /// Like [`Self::end`], but the keys of a large commit become a run.
+    pub fn end_all(&mut self, keys: &[Key], attempt: &Attempt, commit: Option<Timestamp>) {
+        let Some(at) = commit.filter(|at| self.is_run(keys, *at)) else {
+            return self.end(keys, attempt, commit);
+        };
+        self.end(keys, attempt, None);
+        self.add_run(keys, attempt.txn, at);
+    }
+
+    #[inline]
+    fn is_run(&self, keys: &[Key], at: Timestamp) -> bool {
+        keys.len() >= MIN_RUN_KEYS
             && keys.iter().map(entry_bytes).sum::<usize>() >= self.limit_bytes / MAX_RUNS
             && at > self.runs.newest_at()
-            && keys.is_sorted_by(|a, b| a < b);
-        if !is_run {
-            return self.commit(keys, txn, at);
+            && keys.is_sorted_by(|a, b| a < b)
+    }
+
+    fn add_run(&mut self, keys: &[Key], txn: TxnId, at: Timestamp) {
+        self.size_bytes += self.runs.push(keys, txn, at).size_bytes();
+        while self.runs.bytes_as_entries() > self.limit_bytes {
+            self.forget_run_through(Timestamp::MAX);
         }
-        self.size_bytes += run_bytes(self.runs.push(keys, txn, at));
         self.forget_oldest();
     }
 
@@ -33,10 +57,14 @@ impl RecentWrites {
     pub(super) fn forget_run(&mut self) -> bool {
         let oldest = self.by_time.first_key_value();
         let through = oldest.map_or(Timestamp::MAX, |((at, _), _)| *at);
+        self.forget_run_through(through)
+    }
+
+    fn forget_run_through(&mut self, through: Timestamp) -> bool {
         let Some(run) = self.runs.pop_through(through) else {
             return false;
         };
-        self.size_bytes -= run_bytes(&run);
+        self.size_bytes -= run.size_bytes();
         if !is_broken(Rule::WindowLow) {
             let dropped = self.summary.add_sorted(&run.keys().collect::<Vec<_>>(), run.at);
             self.raise_window_low(dropped);
@@ -115,9 +143,4 @@ impl RecentWrites {
             .filter_map(in_runs);
         found.max_by_key(|(run, _)| run.at)
     }
-}
-
-/// A run counts like the entries of its keys, because it becomes these at a successor.
-fn run_bytes(run: &Run) -> usize {
-    run.key_bytes() + run.len() * ENTRY_OVERHEAD_BYTES
 }

@@ -10,7 +10,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
 use meridian_types::{Key, KeyRange, TableKey, Timestamp, TxnId};
 
 use super::entry::Entry;
-use super::is_one_key;
+use super::{ENTRY_OVERHEAD_BYTES, is_one_key};
+
+/// The memory overhead of a key: its slot, and its place in a hash table that is half empty.
+const KEY_OVERHEAD_BYTES: usize = 64;
 
 /// The keys of one commit: at least one, in ascending order.
 #[derive(Clone, Debug)]
@@ -29,9 +32,14 @@ impl Run {
         self.slots.len()
     }
 
-    /// The bytes of all keys.
-    pub(super) fn key_bytes(&self) -> usize {
-        self.bytes.len()
+    /// About how much memory it takes.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.bytes.len() + self.len() * KEY_OVERHEAD_BYTES
+    }
+
+    /// How much memory its keys would take as single entries, which they become at a successor.
+    fn bytes_as_entries(&self) -> usize {
+        self.bytes.len() + self.len() * ENTRY_OVERHEAD_BYTES
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
@@ -102,6 +110,8 @@ pub(super) struct Runs {
     runs: VecDeque<Run>,
     /// The number of the first run.
     forgotten: usize,
+    /// The sum of [`Run::bytes_as_entries`].
+    bytes_as_entries: usize,
     newest: HashMap<u64, usize, BuildHasherDefault<Unchanged>>,
     hashing: RandomState,
 }
@@ -120,6 +130,11 @@ impl Runs {
     /// The timestamp of the newest run.
     pub(super) fn newest_at(&self) -> Timestamp {
         self.runs.back().map_or(Timestamp::ZERO, |run| run.at)
+    }
+
+    /// How much memory all keys would take as single entries.
+    pub(super) fn bytes_as_entries(&self) -> usize {
+        self.bytes_as_entries
     }
 
     /// The runs after this timestamp, the newest first.
@@ -152,6 +167,7 @@ impl Runs {
             slots,
             indexes,
         });
+        self.bytes_as_entries += self.runs[position].bytes_as_entries();
         &self.runs[position]
     }
 
@@ -167,6 +183,7 @@ impl Runs {
             }
         }
         self.forgotten += 1;
+        self.bytes_as_entries -= run.bytes_as_entries();
         Some(run)
     }
 

@@ -265,6 +265,41 @@ fn forgetting_deletions_raises_window_low_above_them() {
     assert!((0..3_000).all(|number| check(number) == (100 + number > low.0)));
 }
 
+fn commit_sorted(recent: &mut RecentWrites, keys: &[Key], time: u64, is_across_ranges: bool) {
+    if is_across_ranges {
+        recent.promise(keys, attempt(9), Timestamp(time));
+        recent.end_all(keys, &attempt(9), Some(Timestamp(time)));
+    } else {
+        recent.commit_all(keys, txn(9), Timestamp(time));
+    }
+}
+
+#[test]
+fn a_load_evicts_its_own_keys_and_not_those_of_others() {
+    let loaded = |row: u64| Key::from(format!("load/{row:05}").as_str());
+    let other = |row: u64| Key::from(format!("other/{row:05}").as_str());
+    for is_across_ranges in [false, true] {
+        let mut recent = RecentWrites::new(100_000, Timestamp(0));
+        let earlier: Vec<Key> = (0..100).map(|row| other(2 * row)).chain([loaded(0)]).collect();
+        recent.commit(&earlier, txn(8), Timestamp(10));
+        for chunk in 0..50 {
+            let keys: Vec<Key> = (0..50).map(|row| loaded(100 * chunk + 2 * row)).collect();
+            commit_sorted(&mut recent, &keys, 20 + chunk, is_across_ranges);
+        }
+        let conflicts = |start, key: Key| {
+            let (start, keys) = (Timestamp(start), [key]);
+            let can_check = recent.can_check(start, &keys, [&[], &[]]);
+            can_check.then(|| recent.check(txn(1), start, false, &keys, &[], &[]).is_some())
+        };
+        assert_eq!(conflicts(5, other(50)), Some(true));
+        assert_eq!(conflicts(5, other(51)), Some(false));
+        assert_eq!(conflicts(5, loaded(4_950)), Some(true));
+        assert_eq!(conflicts(5, loaded(4_951)), Some(false));
+        assert_eq!(conflicts(15, loaded(0)), None, "its older entry hides nothing");
+        assert!(recent.newest([&loaded(0)], &[]).at >= Timestamp(20));
+    }
+}
+
 /// Commits of up to 12 keys, of which the larger ones become runs.
 #[test]
 fn large_commits_are_checked_like_single_keys() {
@@ -280,7 +315,7 @@ fn large_commits_are_checked_like_single_keys() {
         let mut plain: BTreeMap<Key, Timestamp> = BTreeMap::new();
         for time in 1..=60_u64 {
             let written = some_keys(&mut rng, 12);
-            recent.commit_all(&written, txn(9), Timestamp(time));
+            commit_sorted(&mut recent, &written, time, time.is_multiple_of(3));
             plain.extend(written.into_iter().map(|key| (key, Timestamp(time))));
             assert!(recent.size_bytes() <= limit);
 

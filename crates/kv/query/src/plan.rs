@@ -68,12 +68,14 @@ impl Plan {
             map_version: map.version,
             parts: Vec::with_capacity(1),
         };
-        for (position, key) in written.iter().enumerate() {
+        let mut rest = written;
+        while let Some((key, later)) = rest.split_first() {
             let entry = map.lookup(key);
             let entry =
                 entry.ok_or_else(|| KvError::unavailable(format!("no range holds key {}", ShortKey(key))))?;
-            let keys = &mut plan.part_mut(entry).written;
-            *keys = position - keys.len()..position + 1;
+            let first = written.len() - rest.len();
+            rest = &later[later.partition_point(|key| entry.keys.contains(key.as_ref()))..];
+            plan.part_mut(entry).written = first..written.len() - rest.len();
         }
         for range in deleted {
             for entry in map.overlapping(range) {

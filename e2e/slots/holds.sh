@@ -41,9 +41,10 @@ says() {
     [[ $(admin "$1" 2>&1) =~ $2 ]]
 }
 
-# Commits 20 rows of 3 kB, so many times.
+# Commits 20 rows of 3 kB that cannot be compressed, so many times.
 write() {
-    for _ in $(seq "$1"); do echo "INSERT INTO t SELECT repeat('x', 3000) FROM generate_series(1, 20);"; done | sql "$url"
+    local rows="SELECT string_agg(md5(i::text), '') FROM generate_series(0, 1879) i GROUP BY i / 94"
+    for _ in $(seq "$1"); do echo "INSERT INTO t $rows;"; done | sql "$url"
 }
 
 # has_inserts SLOT COUNT

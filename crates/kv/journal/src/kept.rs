@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::files::{File, Files};
 use crate::journal::Journal;
+use crate::wal::compression::expand;
 use crate::wal::format::Body;
 use crate::wal::{Scan, Wal};
 use crate::{disk, side_file, start};
@@ -78,10 +79,16 @@ pub fn read(file: &dyn File, each: impl FnMut(KeptCommit)) -> io::Result<()> {
 pub fn read_log(files: Arc<dyn Files>, mut each: impl FnMut(KeptCommit)) -> Result<(), StartError> {
     let label = start::label_of(&disk::load_from(&*files)?);
     let _lock = start::lock(&*files)?;
-    let mut on_record = |record, _| {
-        if let Body::Entry(stream, entry) = record
-            && entry.kind() == Kind::Commit
-        {
+    let mut on_record = |record, _| -> Result<(), String> {
+        let (stream, entry) = match record {
+            Body::Entry(stream, entry) => (stream, entry),
+            Body::Compressed(stream, mut entry) => {
+                entry.payload = expand(&entry.payload)?;
+                (stream, entry)
+            }
+            _ => return Ok(()),
+        };
+        if entry.kind() == Kind::Commit {
             each(KeptCommit {
                 stream: stream.0,
                 entry: Some(entry),

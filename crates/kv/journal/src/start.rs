@@ -195,7 +195,7 @@ fn recover(
         stream.log.on_recovered_all();
     }
     match record {
-        Body::Entry(_, entry) => {
+        Body::Entry(_, entry) | Body::Compressed(_, entry) => {
             stream.recover(&entry, location)?;
             if location.is_large(config.segment_bytes) {
                 stream.large.note(&entry);

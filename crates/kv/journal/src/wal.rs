@@ -18,6 +18,7 @@
 
 mod active;
 mod base;
+pub(crate) mod compression;
 pub mod format;
 mod mark;
 mod recovery;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use meridian_metrics::{Histogram, names};
 use meridian_rpc::{Env, carry};
+use meridian_types::ClusterVersion;
 use meridian_types::mutation::PATHS;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 use crate::error::WriteError;
 use crate::journal::{Journal, Work};
 use crate::wal::format::Body;
-use crate::wal::{Location, Wal};
+use crate::wal::{Location, Wal, compression};
 
 /// Writes the log of a journal node. Holds the lock of the directory while it runs.
 pub struct LogWriter {
@@ -149,6 +150,8 @@ impl LogWriter {
         let mut records = group.next().unwrap_or_default();
         records.reserve_exact(count - records.len());
         group.for_each(|more| records.extend(more));
+        let is_allowed = || self.journal.has_version(ClusterVersion::LARGE_DATA);
+        compression::compress(&mut records, self.journal.config().segment_bytes, is_allowed);
         // The trimmer may have found that the disk fails.
         let result = match self.journal.failure() {
             Some(what) => Err(WriteError::Failed(what)),

@@ -182,7 +182,7 @@ fn queued(state: &JournalState) -> impl Iterator<Item = &Decision> {
 
 fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: bool, segment_bytes: u64) {
     let (id, entry) = match record {
-        Body::Entry(id, entry) => (id, entry),
+        Body::Entry(id, entry) | Body::Compressed(id, entry) => (id, entry),
         other => return note_durable(state, other, location),
     };
     let Some(stream) = state.streams.get_mut(id) else {
@@ -200,7 +200,7 @@ fn place(state: &mut JournalState, record: &Body, location: Location, has_cuts: 
 fn note_durable(state: &mut JournalState, record: &Body, location: Location) {
     let id = match record {
         Body::Promise(id, ..) | Body::Rejoined(id) | Body::Base(id, _) => id,
-        Body::Entry(..) | Body::End(_) => return,
+        Body::Entry(..) | Body::Compressed(..) | Body::End(_) => return,
     };
     let Some(stream) = state.streams.get_mut(id) else {
         return;
@@ -212,13 +212,13 @@ fn note_durable(state: &mut JournalState, record: &Body, location: Location) {
             let undos = undos_of(state.pending.iter_mut(), *id);
             stream.on_base_durable(base.position, location, undos);
         }
-        Body::Entry(..) | Body::End(_) => {}
+        Body::Entry(..) | Body::Compressed(..) | Body::End(_) => {}
     }
 }
 
 fn log_durable(record: &Body) {
     match record {
-        Body::Entry(stream, entry) => tracing::trace!(
+        Body::Entry(stream, entry) | Body::Compressed(stream, entry) => tracing::trace!(
             target: events::TARGET, event = "persisted", stream = stream.0, epoch = entry.epoch, lsn = entry.lsn,
             timestamp = entry.timestamp
         ),

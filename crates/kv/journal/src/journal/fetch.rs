@@ -8,6 +8,7 @@ use meridian_types::{LogBase, Lsn, Position, StreamId, Timestamp};
 use super::{Journal, JournalState};
 use crate::stream::Stream;
 use crate::wal::Location;
+use crate::wal::compression::expand;
 use crate::wal::format::Body;
 
 /// The approximate size of an entry in a message without its payload, in bytes.
@@ -54,7 +55,7 @@ impl Journal {
     /// Of the meta stream, begins with the newest range map: each map is whole, and a cluster may
     /// have had thousands.
     pub fn read_committed(&self, stream: StreamId, after: Lsn, budget: usize) -> Result<Fetched, KvError> {
-        self.fetch(stream, |state| {
+        self.fetch(stream, Detail::Whole, budget, |state| {
             state.check_serving()?;
             let Some(found) = state.streams.get(&stream) else {
                 return Ok(Ok(Vec::new()));
@@ -122,34 +123,24 @@ impl Journal {
         detail: Detail,
         budget: usize,
     ) -> Result<Vec<Entry>, KvError> {
-        let fetched = self.fetch(stream, |state| {
+        let fetched = self.fetch(stream, detail, budget, |state| {
             state.check_serving()?;
             let found = found(state, stream, to)?;
             Ok(Ok(plan(found, from, to.lsn, detail, budget)))
         })?;
         match fetched {
-            Fetched::Entries(mut entries) => {
-                if detail == Detail::Header {
-                    entries.iter_mut().for_each(|entry| entry.payload.clear());
-                }
-                Ok(entries)
-            }
+            Fetched::Entries(entries) => Ok(entries),
             Fetched::Trimmed(_) => Ok(Vec::new()),
         }
     }
 
     /// Reads the next entries after `after` and up to `to`, also in quarantine.
     pub fn read_to_keep(&self, stream: StreamId, after: Lsn, to: Position) -> Result<Vec<Entry>, KvError> {
-        let fetched = self.fetch(stream, |state| {
+        let budget = self.config.batch_bytes;
+        let fetched = self.fetch(stream, Detail::Whole, budget, |state| {
             let found = found(state, stream, to)?;
             let from = after.max(found.log.base().lsn).next();
-            Ok(Ok(plan(
-                found,
-                from,
-                to.lsn,
-                Detail::Whole,
-                self.config.batch_bytes,
-            )))
+            Ok(Ok(plan(found, from, to.lsn, Detail::Whole, budget)))
         })?;
         match fetched {
             Fetched::Entries(entries) => Ok(entries),
@@ -157,15 +148,31 @@ impl Journal {
         }
     }
 
-    /// Reads entries from the files, to be copied. An error describes what is wrong with the disk.
+    /// Reads entries as they are stored, to be copied. An error says what is wrong with the disk.
     pub fn read_back(&self, stream: StreamId, entries: &[(Position, Location)]) -> Result<Vec<Body>, String> {
-        let mut wanted: Vec<Wanted> = entries
-            .iter()
-            .map(|(position, location)| Wanted::Written(*position, *location))
-            .collect();
-        let read = self.get(stream, &mut wanted);
-        let read = read.map_err(|what| lost(stream, &what))?;
-        Ok(read.into_iter().map(|entry| Body::Entry(stream, entry)).collect())
+        self.read_stored(stream, entries)
+            .map_err(|what| lost(stream, &what))
+    }
+
+    /// Fails if a durable record is missing or replaced.
+    fn read_stored(&self, stream: StreamId, entries: &[(Position, Location)]) -> Result<Vec<Body>, String> {
+        let locations: Vec<Location> = entries.iter().map(|(_, location)| *location).collect();
+        let records = self
+            .segments
+            .read(&locations)
+            .map_err(|error| error.to_string())?;
+        let checked = records
+            .into_iter()
+            .zip(entries)
+            .map(|(record, (position, _))| match &record.body {
+                Body::Entry(of, entry) | Body::Compressed(of, entry)
+                    if *of == stream && Position::new(entry.epoch, entry.lsn) == *position =>
+                {
+                    Ok(record.body)
+                }
+                _ => Err(format!("the location of {position} holds another record")),
+            });
+        checked.collect()
     }
 
     /// Reads the entries that `find` selects, without holding the lock. If a trimming moved them
@@ -173,6 +180,8 @@ impl Journal {
     fn fetch(
         &self,
         stream: StreamId,
+        detail: Detail,
+        budget: usize,
         find: impl Fn(&JournalState) -> Result<Result<Vec<Wanted>, LogBase>, KvError>,
     ) -> Result<Fetched, KvError> {
         loop {
@@ -181,7 +190,7 @@ impl Journal {
                 Ok(wanted) => wanted,
                 Err(base) => return Ok(Fetched::Trimmed(base)),
             };
-            match self.get(stream, &mut wanted) {
+            match self.get(stream, &mut wanted, detail, budget) {
                 Ok(entries) => return Ok(Fetched::Entries(entries)),
                 Err(_) if self.has_moved(stream, &wanted) => {}
                 Err(what) => {
@@ -208,32 +217,42 @@ impl Journal {
         })
     }
 
-    /// Takes held entries and reads the others. Fails if a durable record is missing or replaced.
-    fn get(&self, stream: StreamId, wanted: &mut [Wanted]) -> Result<Vec<Entry>, String> {
-        let locations: Vec<Location> = wanted
+    /// Takes held entries and reads the others. The plan knew only their stored sizes, so this ends
+    /// early if expanded ones use up the budget.
+    fn get(
+        &self,
+        stream: StreamId,
+        wanted: &mut [Wanted],
+        detail: Detail,
+        budget: usize,
+    ) -> Result<Vec<Entry>, String> {
+        let written: Vec<(Position, Location)> = wanted
             .iter()
             .filter_map(|wanted| match wanted {
-                Wanted::Written(_, location) => Some(*location),
+                Wanted::Written(position, location) => Some((*position, *location)),
                 Wanted::Held(_) => None,
             })
             .collect();
-        let read = self
-            .segments
-            .read(&locations)
-            .map_err(|error| error.to_string())?;
-        let mut read = read.into_iter();
-        let mut entries = Vec::with_capacity(wanted.len());
+        let mut read = self.read_stored(stream, &written)?.into_iter();
+        let (mut entries, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
         for wanted in wanted {
-            match wanted {
-                Wanted::Held(entry) => entries.push(std::mem::take(entry)),
-                Wanted::Written(position, _) => match read.next().map(|record| record.body) {
-                    Some(Body::Entry(of, entry))
-                        if of == stream && Position::new(entry.epoch, entry.lsn) == *position =>
-                    {
-                        entries.push(entry);
-                    }
-                    _ => return Err(format!("the location of {position} holds another record")),
+            let (mut entry, is_compressed) = match wanted {
+                Wanted::Held(entry) => (std::mem::take(entry), false),
+                Wanted::Written(position, _) => match read.next() {
+                    Some(Body::Entry(_, entry)) => (entry, false),
+                    Some(Body::Compressed(_, entry)) => (entry, true),
+                    _ => return Err(format!("{position} was not read")),
                 },
+            };
+            if detail == Detail::Header {
+                entry.payload.clear();
+            } else if is_compressed {
+                entry.payload = expand(&entry.payload)?;
+            }
+            bytes += entry.payload.len() + OVERHEAD_BYTES;
+            entries.push(entry);
+            if bytes >= budget {
+                break;
             }
         }
         Ok(entries)

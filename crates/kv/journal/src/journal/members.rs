@@ -6,7 +6,9 @@
 use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::meta;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{JournalGroups, Lsn, MemberState, Members, NodeName, RangeMap, Role, StreamId};
+use meridian_types::{
+    ClusterVersion, JournalGroups, Lsn, MemberState, Members, NodeName, RangeMap, Role, StreamId,
+};
 
 use super::{Fetched, Journal, JournalState};
 
@@ -44,6 +46,11 @@ impl Journal {
             Ok(map) => self.lock().set_members(Lsn(entry.lsn), map),
             Err(error) => tracing::warn!(%error, "the members are not known, so the log is not trimmed"),
         }
+    }
+
+    /// Whether the cluster is known to have reached this version.
+    pub fn has_version(&self, version: ClusterVersion) -> bool {
+        self.lock().slots.has_version(version)
     }
 
     /// Whether the log holds no other members than the known ones, committed or not. A replaced

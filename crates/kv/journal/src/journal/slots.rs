@@ -70,9 +70,14 @@ impl SlotHolds {
         self.horizon.is_established = true;
     }
 
+    /// Whether the cluster is known to have reached this version.
+    pub(super) fn has_version(&self, version: ClusterVersion) -> bool {
+        self.version.max(self.configured.version) >= Some(version)
+    }
+
     /// Whether the cluster version has slots.
     fn are_possible(&self) -> bool {
-        self.version.max(self.configured.version) >= Some(ClusterVersion::ELASTIC)
+        self.has_version(ClusterVersion::ELASTIC)
     }
 
     fn awaits_peers(&self) -> bool {

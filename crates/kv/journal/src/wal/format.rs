@@ -43,6 +43,7 @@ const KIND_PROMISE: u8 = 2;
 const KIND_REJOINED: u8 = 3;
 const KIND_BASE: u8 = 4;
 const KIND_END: u8 = 5;
+const KIND_COMPRESSED: u8 = 6;
 /// Set in the kind of a record that has a tag.
 const TAGGED: u8 = 0x80;
 
@@ -185,6 +186,8 @@ impl Header {
 pub enum Body {
     /// An entry of a stream.
     Entry(StreamId, Entry),
+    /// An entry whose payload is compressed. Written from cluster version 14 on.
+    Compressed(StreamId, Entry),
     /// The node accepts no append of a lower epoch. Has no owner if an append made the promise.
     Promise(StreamId, Epoch, Option<NodeName>),
     /// The stream was rebuilt on this disk, which replaced a lost one.
@@ -201,6 +204,7 @@ impl Body {
     pub fn stream(&self) -> Option<StreamId> {
         match self {
             Self::Entry(stream, _)
+            | Self::Compressed(stream, _)
             | Self::Promise(stream, ..)
             | Self::Rejoined(stream)
             | Self::Base(stream, _) => Some(*stream),
@@ -212,7 +216,7 @@ impl Body {
     pub fn size(&self) -> usize {
         const FIXED: usize = 64;
         match self {
-            Self::Entry(_, entry) => FIXED + entry.payload.len(),
+            Self::Entry(_, entry) | Self::Compressed(_, entry) => FIXED + entry.payload.len(),
             Self::Promise(_, _, owner) => FIXED + owner.as_ref().map_or(0, |owner| owner.0.len()),
             Self::Rejoined(_) | Self::Base(..) | Self::End(_) => FIXED,
         }
@@ -221,7 +225,7 @@ impl Body {
     /// Appends the fields between the kind and the payload.
     fn put_fields(&self, out: &mut BytesMut) {
         match self {
-            Self::Entry(stream, entry) => {
+            Self::Entry(stream, entry) | Self::Compressed(stream, entry) => {
                 out.extend_from_slice(&stream.0.to_le_bytes());
                 out.extend_from_slice(&entry.epoch.to_le_bytes());
                 out.extend_from_slice(&entry.lsn.to_le_bytes());
@@ -251,6 +255,7 @@ impl Body {
     fn kind(&self) -> u8 {
         match self {
             Self::Entry(..) => KIND_ENTRY,
+            Self::Compressed(..) => KIND_COMPRESSED,
             Self::Promise(..) => KIND_PROMISE,
             Self::Rejoined(_) => KIND_REJOINED,
             Self::Base(..) => KIND_BASE,
@@ -261,7 +266,7 @@ impl Body {
     fn payload(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         match self {
-            Self::Entry(_, entry) => &entry.payload,
+            Self::Entry(_, entry) | Self::Compressed(_, entry) => &entry.payload,
             Self::Promise(..) | Self::Rejoined(_) | Self::Base(..) | Self::End(_) => &NONE,
         }
     }
@@ -355,7 +360,7 @@ pub(super) fn peek_group(bytes: &[u8]) -> Option<usize> {
     let group = reader.u32()?;
     matches!(
         reader.u8()? & !TAGGED,
-        KIND_ENTRY | KIND_PROMISE | KIND_REJOINED | KIND_BASE
+        KIND_ENTRY | KIND_COMPRESSED | KIND_PROMISE | KIND_REJOINED | KIND_BASE
     )
     .then_some(group as usize)
 }
@@ -376,7 +381,7 @@ fn decode_record(bytes: &Bytes, length: usize) -> Option<Decoded> {
         reader.tag()?;
     }
     let body = match kind & !TAGGED {
-        KIND_ENTRY => {
+        form @ (KIND_ENTRY | KIND_COMPRESSED) => {
             let stream = StreamId(reader.u64()?);
             let (epoch, lsn, kind) = (reader.u64()?, reader.u64()?, reader.u32()?.cast_signed());
             let timestamp = reader.u64()?;
@@ -391,7 +396,10 @@ fn decode_record(bytes: &Bytes, length: usize) -> Option<Decoded> {
                 txn,
                 payload,
             };
-            Body::Entry(stream, entry)
+            match form {
+                KIND_ENTRY => Body::Entry(stream, entry),
+                _ => Body::Compressed(stream, entry),
+            }
         }
         KIND_PROMISE => {
             let (stream, epoch) = (StreamId(reader.u64()?), Epoch(reader.u64()?));

@@ -76,7 +76,7 @@ impl IndexBuilder {
         let out = &mut self.items;
         encode_varint(location.len.into(), out);
         out.put_u32_le(location.crc);
-        if let Body::Entry(stream, entry) = body {
+        if let Body::Entry(stream, entry) | Body::Compressed(stream, entry) = body {
             let has_txn = location.is_large(segment_bytes) && entry.txn.len() == TXN_BYTES;
             out.put_u8(if has_txn { LARGE_ENTRY } else { ENTRY });
             for number in [

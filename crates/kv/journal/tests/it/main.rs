@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
+mod compression;
 mod disks;
 mod divergence;
 mod durability;

@@ -11,8 +11,9 @@ use meridian_sql_types::keywords::{self, Category};
 use meridian_sql_types::types::text::MAX_NAME_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
 
+use crate::Options;
 use crate::ast::Location;
-use crate::{Options, limits};
+use crate::limits::Length;
 
 /// Further notices about one text are dropped. Finding the position of each takes linear time.
 const MAX_NOTICES: usize = 100;
@@ -131,16 +132,21 @@ impl<'a> Lexer<'a> {
     }
 
     /// Reads up to the end or the first invalid token. Fails only if the text is too long.
-    pub fn tokenize(mut self) -> SqlResult<Tokens<'a>> {
-        limits::check_text(self.text)?;
-        let mut list = Vec::with_capacity((self.text.len() / 3).min(256));
+    pub fn tokenize(self) -> SqlResult<Tokens<'a>> {
+        self.tokenize_within(Length::UNCOUNTED, None)
+    }
+
+    /// The same with another limit. `count`: how many tokens there are, if that is known.
+    pub fn tokenize_within(mut self, length: Length, count: Option<usize>) -> SqlResult<Tokens<'a>> {
+        length.check_text(self.text)?;
+        let mut list = Vec::with_capacity(count.unwrap_or((self.text.len() / 3).min(256)));
         let (last, error) = loop {
             match self.token() {
                 Ok(token) if token.kind == Kind::End => break (token, None),
                 Ok(token) => list.push(token),
                 Err(error) => break (self.valued(Kind::Invalid, "".into()), Some(error)),
             }
-            limits::check_tokens(list.len())?;
+            length.check_tokens(list.len())?;
         };
         Ok(Tokens {
             text: self.text,

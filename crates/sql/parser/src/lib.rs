@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ast;
+mod count;
 mod fingerprint;
 pub mod legacy;
 mod lexer;
@@ -21,9 +22,10 @@ use std::ops::Range;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::{SqlError, SqlResult};
 
+pub use count::{TokenCounts, count_tokens};
 pub use fingerprint::Fingerprint;
 use lexer::Lexer;
-pub use limits::count_tokens;
+use limits::Length;
 use parser::Parser;
 pub use parser::{qualifiable_operator_length, with_explicit_operators};
 pub use passwords::without_passwords;
@@ -73,23 +75,32 @@ pub fn parse_with(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
     interrupt::catch(|| statements(text, options))
 }
 
+/// The same for a text of any length. The caller has reserved memory for its tokens.
+pub fn parse_counted(text: &str, options: Options, counts: TokenCounts) -> SqlResult<Vec<Parsed>> {
+    interrupt::catch(|| {
+        let count = counts.total();
+        let tokens = Lexer::new(text, options).tokenize_within(Length::counted(count), Some(count))?;
+        Parser::new(tokens, limits::MAX_DEPTH).statements()
+    })
+}
+
 fn statements(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
     Parser::new(Lexer::new(text, options).tokenize()?, limits::MAX_DEPTH).statements()
 }
 
 /// Parses a stored expression.
 pub fn parse_expression(text: &str) -> SqlResult<ast::Expr> {
-    fragment(text, limits::MAX_STORED_DEPTH)?.whole(Parser::expr)
+    stored(text)?.whole(Parser::expr)
 }
 
 /// Parses a stored query.
 pub fn parse_query(text: &str) -> SqlResult<ast::Query> {
-    fragment(text, limits::MAX_STORED_DEPTH)?.whole(Parser::query)
+    stored(text)?.whole(Parser::query)
 }
 
 /// Parses the name of a type, as the input of `regtype` has it.
 pub fn parse_type_name(text: &str) -> SqlResult<ast::TypeName> {
-    fragment(text, limits::MAX_DEPTH)?.whole(Parser::type_name)
+    fragment(text)?.whole(Parser::type_name)
 }
 
 /// The length of the string literal with which a text begins, if it begins with one.
@@ -103,13 +114,16 @@ pub fn fingerprint(text: &str) -> Option<Fingerprint> {
     // Callers keep the result, for other statements too.
     interrupt::hold(|| match statements(text, Options::default()) {
         Ok(mut all) => all.pop().map(|parsed| parsed.fingerprint),
-        Err(_) => fragment(text, limits::MAX_DEPTH).ok()?.expression_fingerprint(),
+        Err(_) => fragment(text).ok()?.expression_fingerprint(),
     })
 }
 
-fn fragment(text: &str, max_depth: usize) -> SqlResult<Parser<'_>> {
-    Ok(Parser::new(
-        Lexer::new(text, Options::default()).tokenize()?,
-        max_depth,
-    ))
+fn fragment(text: &str) -> SqlResult<Parser<'_>> {
+    let tokens = Lexer::new(text, Options::default()).tokenize()?;
+    Ok(Parser::new(tokens, limits::MAX_DEPTH))
+}
+
+fn stored(text: &str) -> SqlResult<Parser<'_>> {
+    let tokens = Lexer::new(text, Options::default()).tokenize_within(Length::STORED, None)?;
+    Ok(Parser::new(tokens, limits::MAX_STORED_DEPTH))
 }

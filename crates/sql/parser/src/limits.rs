@@ -1,16 +1,8 @@
 //! Limits that bound the memory and the stack that a text can take.
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::interrupt;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use crate::Options;
-use crate::lexer::{Kind, Lexer};
-
-/// The longest text of statements. Data of this size belongs into COPY.
-const MAX_TEXT: usize = 16 << 20;
-/// The limit of tokens in a text.
-const MAX_TOKENS: usize = 500_000;
 /// The maximum height of a tree. Parentheses and each operator of a chain count as one level.
 pub(crate) const MAX_DEPTH: usize = 1_100;
 /// Stored definitions have more parentheses and casts than their authors wrote.
@@ -20,27 +12,53 @@ pub(crate) const QUERY_LEVELS: usize = 4;
 /// The limit of operands of one AND, OR or set operation.
 const MAX_OPERANDS: usize = 10_000;
 
-fn too_long(message: String) -> SqlError {
-    SqlError::over_limit(message).hint("Use COPY for large amounts of data, or parameters with arrays.")
+/// How long a text may be.
+#[derive(Clone, Copy)]
+pub(crate) struct Length {
+    bytes: usize,
+    tokens: usize,
 }
 
-pub(crate) fn check_text(text: &str) -> SqlResult<()> {
-    if text.len() > MAX_TEXT {
-        return Err(too_long(format!(
-            "the text of a statement may have at most {} MiB",
-            MAX_TEXT >> 20
-        )));
+impl Length {
+    /// For a text whose memory no caller has reserved, such as the body of a routine.
+    pub(crate) const UNCOUNTED: Self = Self {
+        bytes: 16 << 20,
+        tokens: 500_000,
+    };
+    /// For a stored definition. Its descriptor has no room for more tokens.
+    pub(crate) const STORED: Self = Self {
+        tokens: 1 << 20,
+        ..Self::UNCOUNTED
+    };
+
+    /// For a text with memory for so many tokens. Its offsets must fit into 32 bits.
+    pub(crate) fn counted(tokens: usize) -> Self {
+        Self {
+            bytes: 1 << 30,
+            tokens,
+        }
     }
-    Ok(())
+
+    pub(crate) fn check_text(self, text: &str) -> SqlResult<()> {
+        if text.len() > self.bytes {
+            return Err(too_long(self.bytes >> 20, "MiB"));
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn check_tokens(self, count: usize) -> SqlResult<()> {
+        if count > self.tokens {
+            return Err(too_long(self.tokens, "words, numbers and symbols"));
+        }
+        Ok(())
+    }
 }
 
-pub(crate) fn check_tokens(count: usize) -> SqlResult<()> {
-    if count > MAX_TOKENS {
-        return Err(too_long(format!(
-            "a statement may have at most {MAX_TOKENS} words, numbers and symbols"
-        )));
-    }
-    Ok(())
+#[cold]
+fn too_long(limit: usize, unit: &str) -> SqlError {
+    SqlError::over_limit(format!("this SQL text may have at most {limit} {unit}"))
+        .hint("Send long statements outside of routines, or pass their data in arrays or with COPY.")
 }
 
 pub(crate) fn check_operands(count: usize) -> SqlResult<()> {
@@ -57,38 +75,4 @@ pub(crate) fn too_deep() -> SqlError {
     SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").hint(format!(
         "At most {MAX_DEPTH} levels of operators and parentheses are possible."
     ))
-}
-
-/// An upper bound for the number of tokens in a text, by which memory is reserved before parsing.
-/// Fails if the text is too long.
-pub fn count_tokens(text: &str) -> SqlResult<usize> {
-    /// Up to this length, counting costs more than reserving too much.
-    const SHORT: usize = 256;
-    if text.len() <= SHORT {
-        let is_part = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
-        let previous = std::iter::once(b' ').chain(text.bytes());
-        let starts = |(byte, previous): &(u8, u8)| *byte != b' ' && !(is_part(*byte) && is_part(*previous));
-        return Ok(text.bytes().zip(previous).filter(starts).count());
-    }
-    check_text(text)?;
-    let count = |standard_conforming_strings| {
-        let mut lexer = Lexer::new(
-            text,
-            Options {
-                standard_conforming_strings,
-                ..Options::default()
-            },
-        );
-        let tokens = std::iter::from_fn(|| lexer.token().ok().filter(|token| token.kind != Kind::End));
-        tokens.take(MAX_TOKENS + 1).count()
-    };
-    // The settings of the session decide where such a string ends.
-    let standard = interrupt::catch(|| Ok(count(true)))?;
-    let escaped = if text.contains("\\'") {
-        interrupt::catch(|| Ok(count(false)))?
-    } else {
-        standard
-    };
-    check_tokens(standard.min(escaped))?;
-    Ok(standard.max(escaped))
 }

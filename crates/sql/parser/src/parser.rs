@@ -46,6 +46,9 @@ use crate::ast::Location;
 use crate::lexer::{Kind, Token, Tokens};
 use crate::{Parsed, limits};
 
+/// After so many tokens, the spare room of lists costs more than giving it back.
+const LONG_TEXT_TOKENS: usize = 50_000;
+
 /// A rule of the grammar.
 pub(crate) type Rule<'a, T> = fn(&mut Parser<'a>) -> SqlResult<T>;
 
@@ -289,6 +292,9 @@ impl<'a> Parser<'a> {
         let mut items = vec![rule(self)?];
         while self.eat(",") {
             items.push(rule(self)?);
+        }
+        if self.index > LONG_TEXT_TOKENS {
+            items.shrink_to_fit();
         }
         Ok(items)
     }

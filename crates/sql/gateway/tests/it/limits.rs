@@ -91,18 +91,29 @@ async fn long_statements() {
         // One long value is no problem.
         let text = format!("SELECT length('{}')", "x".repeat(10 << 20));
         assert_eq!(rows(&client, &text).await, ["10485760"]);
-        let limit = SqlState::PROGRAM_LIMIT_EXCEEDED;
-        assert_eq!(
-            code(&client, &format!("SELECT 1{}", "+1".repeat(5 << 20))).await,
-            limit
-        );
         // Many lines with texts take no longer than their length.
-        let lines = "(1, 'x'),\n".repeat(30_000);
-        let text = format!("SELECT count(*) FROM (VALUES {lines} (1, 'y')) v");
-        assert_eq!(rows(&client, &text).await, ["30001"]);
+        let lines = "(1,'a',2,3,4,5),\n".repeat(40_000);
+        let text = format!("SELECT count(*) FROM (VALUES {lines} (1,'b',2,3,4,5)) v");
+        assert_eq!(rows(&client, &text).await, ["40001"]);
     };
     let waited = beside(&server, work).await;
     assert!(waited < Duration::from_secs(20), "{waited:?}");
+}
+
+#[tokio::test]
+async fn memory_limits_the_length_of_a_text() {
+    let options = Options {
+        memory: 8 << 20,
+        ..Options::default()
+    };
+    let (server, _engine) = Server::with_engine(options).await;
+    let client = server.connect().await;
+    let list = |count: usize| format!("SELECT 2 WHERE 2 IN ({}2)", "1,".repeat(count));
+    assert_eq!(code(&client, &list(500_000)).await, SqlState::OUT_OF_MEMORY);
+    assert_eq!(rows(&client, &list(20_000)).await, ["2"]);
+    let numbers = Vec::from_iter((0..1_100).map(|number| number.to_string()));
+    let script = format!("SELECT {}", numbers.join("; SELECT "));
+    assert_eq!(rows(&client, &script).await, numbers);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

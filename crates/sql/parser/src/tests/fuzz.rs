@@ -123,7 +123,12 @@ fn mutations_parse_or_fail_within_the_text() {
                 .for_each(|parsed| assert_round_trip(&parsed.statement, &text)),
             Err(error) => assert!(error.position <= Some(text.chars().count() as u32 + 1), "{text}"),
         }
-        assert!(count_tokens(&text).unwrap() <= text.len());
+        assert!(
+            count_tokens(&text, crate::Options::default(), usize::MAX)
+                .unwrap()
+                .total()
+                <= text.len()
+        );
         assert!(redact_with(&text, crate::Options::default()).len() <= text.len());
         assert!(
             !legacy::query(&text).is_err_and(|error| error.code == "XX000"),

@@ -1,7 +1,7 @@
 use meridian_sql_types::error::state;
 
 use super::{code, statement};
-use crate::count_tokens;
+use crate::{Options, TokenCounts, count_tokens};
 
 #[test]
 fn long_texts_and_long_chains_are_refused() {
@@ -20,7 +20,24 @@ fn long_texts_and_long_chains_are_refused() {
     for part in [", 1", "+-"] {
         let text = start.to_owned() + &part.repeat(400_000);
         assert_eq!(code(&text), Some(state::PROGRAM_LIMIT_EXCEEDED));
-        assert!(!count_tokens(&text).is_ok_and(|count| count <= 500_000));
+        assert_eq!(
+            count_tokens(&text, Options::default(), 1_000).unwrap().total(),
+            1_001
+        );
+    }
+}
+
+#[test]
+fn only_constants_in_lists_count_as_data() {
+    for (text, data, syntax) in [
+        ("VALUES (1, 'a'), (NULL, true) ORDER BY 1, 2", 11, 6),
+        ("a IN (1, 2) AND ARRAY[3]", 8, 4),
+        ("VALUES (f(1, 2), $1)", 1, 10),
+        ("a IN (SELECT 1, 2)", 1, 7),
+        ("SELECT 1, 2", 0, 4),
+    ] {
+        let counts = count_tokens(text, Options::default(), usize::MAX).unwrap();
+        assert_eq!(counts, TokenCounts { data, syntax }, "{text}");
     }
 }
 

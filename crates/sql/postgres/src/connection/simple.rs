@@ -9,6 +9,9 @@ use super::upcoming::RestOfQuery;
 use crate::channel::is_commit;
 use crate::stop::Stop;
 
+/// A statement keeps its plan, so those of a long script are freed in parts of this length.
+const PART_STATEMENTS: usize = 1_024;
+
 impl Connection {
     /// Runs the statements of a text, and returns the tag of the last one. It is sent only after
     /// the commit, which may fail.
@@ -26,22 +29,31 @@ impl Connection {
             self.channel.session.begin_implicit_block();
         }
         let mut last = None;
-        let mut shared: Option<Arc<[Arc<Statement>]>> = None;
         statements.retain(|statement| !statement.is_empty());
-        for (position, statement) in statements.iter().enumerate() {
-            if let Some(tag) = last.take() {
-                self.channel.complete(tag);
+        let mut later = statements
+            .split_off(statements.len().min(PART_STATEMENTS))
+            .into_iter();
+        loop {
+            let mut shared: Option<Arc<[Arc<Statement>]>> = None;
+            for (position, statement) in statements.iter().enumerate() {
+                if let Some(tag) = last.take() {
+                    self.channel.complete(tag);
+                }
+                let next = statements.get(position + 1);
+                if next.is_some_and(|next| next.kind == StatementKind::Other)
+                    && self.channel.session.wants_upcoming(statement)
+                {
+                    self.channel.session.expect_upcoming(Box::new(RestOfQuery {
+                        statements: shared.get_or_insert_with(|| statements.as_slice().into()).clone(),
+                        position: position + 1,
+                    }));
+                }
+                last = Some(self.run_statement(statement).await?);
             }
-            let next = statements.get(position + 1);
-            if next.is_some_and(|next| next.kind == StatementKind::Other)
-                && self.channel.session.wants_upcoming(statement)
-            {
-                self.channel.session.expect_upcoming(Box::new(RestOfQuery {
-                    statements: shared.get_or_insert_with(|| statements.as_slice().into()).clone(),
-                    position: position + 1,
-                }));
+            if later.as_slice().is_empty() {
+                break;
             }
-            last = Some(self.run_statement(statement).await?);
+            statements = later.by_ref().take(PART_STATEMENTS).collect();
         }
         self.end_transaction().await?;
         Ok(last.unwrap_or_default())

@@ -4,6 +4,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::command::args::ProgramsArgs;
 use crate::command::balance::{self, BalanceArgs};
+use crate::command::bulk::{self, BulkArgs};
 use crate::command::compare::{self, CompareArgs, RunArgs};
 use crate::command::faults::{self, FaultsArgs};
 use crate::command::minimum::{self, MinimumArgs};
@@ -37,6 +38,8 @@ pub enum Action {
     Compare(CompareArgs),
     /// Run the same SQL statements on Meridian and PostgreSQL, in turns.
     Sql(SqlArgs),
+    /// Measure large tables and large statements on one node of Meridian and of PostgreSQL.
+    Bulk(BulkArgs),
     /// Measure how soon watchers get a put, and how much they slow puts down, compared with etcd.
     Watch(WatchArgs),
     /// Offer a system up to ten times its peak load, and measure how it recovers.
@@ -95,6 +98,7 @@ async fn run_action(action: Action) -> Result<()> {
         Action::Run(args) => compare::run(&[args.system], &args.load, &args.common).await,
         Action::Compare(args) => compare::run(&args.systems, &args.load, &args.common).await,
         Action::Sql(args) => sql::run(&args).await,
+        Action::Bulk(args) => bulk::run(&args).await,
         Action::Watch(args) => watch::run(&args).await,
         Action::Overload(args) => overload::run(&args).await,
         Action::Floors(args) => minimum::run(&args).await,

@@ -83,7 +83,7 @@ pub fn disk_read_bytes(pids: &[u32]) -> Option<u64> {
 }
 
 /// These processes and all their descendants.
-fn with_descendants(roots: &[u32]) -> Vec<u32> {
+pub fn with_descendants(roots: &[u32]) -> Vec<u32> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {

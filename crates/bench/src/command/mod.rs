@@ -2,6 +2,7 @@
 
 pub mod args;
 pub mod balance;
+pub mod bulk;
 pub mod compare;
 pub mod faults;
 pub mod minimum;

@@ -87,7 +87,7 @@ async fn keep_writing(mut writer: SqlClient) -> Failure {
     }
 }
 
-async fn connect_with(address: SocketAddr, isolation: Isolation) -> Result<SqlSession> {
+pub(crate) async fn connect_with(address: SocketAddr, isolation: Isolation) -> Result<SqlSession> {
     let session = SqlSession::connect(address).await?;
     if isolation == Isolation::ReadCommitted {
         // PostgreSQL accepts any setting whose name has a dot.

@@ -166,6 +166,24 @@ impl Servers {
     }
 }
 
+/// Creates a cluster of one node that serves SQL at this address. Returns the command that runs it.
+pub(super) async fn create_single(options: &StartOptions, sql: SocketAddr) -> Result<Command> {
+    let addresses = Addresses {
+        nodes: BTreeMap::from([(Region::A, free_address()?)]),
+        sql: BTreeMap::from([(Region::A, sql)]),
+    };
+    let meridian = MeridianOptions {
+        is_one_region: true,
+        ..options.meridian.clone()
+    };
+    let (program, config) = (options.programs.meridian()?, options.dir.join(CONFIG));
+    write(&config, &configuration(&options.regions, &meridian, &addresses))?;
+    output_of(command(&program, "init", &config)).await?;
+    let mut serve = command(&program, "serve", &config);
+    serve.args(["--node", Region::A.node(), "--log", "warn"]);
+    Ok(serve)
+}
+
 /// A command of the program `meridian`.
 pub(crate) fn command(program: &Path, what: &str, config: &Path) -> Command {
     let mut command = Command::new(program);

@@ -1,5 +1,5 @@
 //! The systems that are compared, behind one small interface ([`System`] and [`Client`]). Each runs
-//! with three nodes, except `dev`. Nothing here knows the workloads.
+//! with three nodes, except `dev` and single servers. Nothing here knows the workloads.
 
 mod api;
 pub(crate) mod conflicts;
@@ -17,6 +17,7 @@ mod programs;
 mod proxy;
 mod region;
 mod routes;
+mod single;
 mod sockets;
 mod sql_session;
 
@@ -33,6 +34,7 @@ pub use process::{Process, output_of, wait_until_ready};
 pub use programs::{Programs, default_dir};
 pub use region::{Region, Regions};
 pub use routes::free_addresses;
+pub(crate) use single::{Cgroup, SingleServer};
 pub use sql_session::{SqlSession, message_of};
 
 use crate::error::{Error, Result};

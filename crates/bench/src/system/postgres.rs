@@ -86,6 +86,14 @@ impl Postgres {
     }
 }
 
+/// Starts a primary without standbys.
+pub(super) async fn start_single(options: &StartOptions, port: u16) -> Result<Process> {
+    let installation = Installation::new(options.programs.postgres()?, options.dir.clone())?;
+    let settings = server::settings(options.max_clients + OTHER_CONNECTIONS);
+    installation.create_primary(&settings).await?;
+    installation.serve(Region::A, port)
+}
+
 /// A connection of an administrator, to the primary.
 async fn admin(routes: &Routes) -> Result<SqlSession> {
     SqlSession::connect(routes.address(Region::A, Region::A)?).await

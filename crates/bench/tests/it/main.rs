@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use kv_bench::cli::{Action, Cli};
+use kv_bench::command::bulk::SharedTable;
 use kv_bench::command::compare::{RunArgs, measure_all};
 use kv_bench::command::overload::{OverloadArgs, overload};
 use kv_bench::command::running::RunningSystems;
@@ -11,7 +12,7 @@ use kv_bench::command::{sql, watch};
 use kv_bench::measure::sql::scripts::connect;
 use kv_bench::system::SystemKind;
 use kv_bench::workload::Workload;
-use kv_bench::workload::sql::SqlWorkload;
+use kv_bench::workload::sql::{Isolation, SqlWorkload};
 
 fn parsed(line: &str, dir: &std::path::Path) -> Action {
     let words = line.split_whitespace().map(str::to_owned);
@@ -259,5 +260,30 @@ async fn tpcc_stays_consistent_and_its_checks_find_a_lost_line() {
         "{error}"
     );
     drop(session);
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_statements_leave_the_rows_of_the_writers_beside_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let Action::Sql(args) = parsed(
+        "kv-bench sql --systems dev --workload in-list --keys 500",
+        dir.path(),
+    ) else {
+        panic!("another subcommand");
+    };
+    let running = sql::start(&args).await.unwrap();
+    let system = running.systems[0].as_ref();
+    let address = system.sql_addresses(None).unwrap()[0];
+    let table = SharedTable::create(address, Isolation::Default, 200)
+        .await
+        .unwrap();
+    for (_, statement) in table.statements() {
+        table.measure(&statement, Duration::ZERO).await.unwrap();
+    }
+    let session = connect(system, "public").await.unwrap();
+    let left = session.query_first("SELECT count(*) = 100 AND sum(amount) >= 12 FROM events");
+    assert_eq!(left.await.unwrap(), "t");
+    drop((table, session));
     running.stop().await;
 }

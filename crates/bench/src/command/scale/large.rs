@@ -1,8 +1,7 @@
 //! Measures a store that does not fit into memory: loading it in random order, reading it, and
 //! restarting its nodes.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use crate::data::load_users;
 use crate::error::{Error, Result};
 use crate::measure::{LoadOptions, measure};
 use crate::output::note;
+use crate::system::Cgroup;
 use crate::workload::{DataSize, Workload, keys};
 
 /// The loading rate is reported for this many parts.
@@ -76,26 +76,12 @@ pub(super) async fn reuse(dir: &Path, args: &ScaleArgs) -> Result<Cluster> {
     }
 }
 
-/// Opens the list of processes of `--cgroup`. Writing an id there moves that process.
-pub(super) fn open_cgroup(args: &ScaleArgs) -> Result<Option<File>> {
-    let Some(dir) = &args.cgroup else {
-        return Ok(None);
-    };
-    let opened = File::options().write(true).open(dir.join("cgroup.procs"));
-    opened.map(Some).map_err(|error| {
-        let dir = dir.display();
-        Error::Usage(format!(
-            "--cgroup {dir}: {error}: name a directory below /sys/fs/cgroup that you may write"
-        ))
-    })
-}
-
 /// Reads random keys with all files in the page cache, with none, and with as much as `cgroup`
 /// allows. Then reads random blocks of the same files.
 pub(super) async fn measure_reads(
     cluster: &Cluster,
     args: &ScaleArgs,
-    cgroup: Option<File>,
+    cgroup: Option<Cgroup>,
 ) -> Result<Vec<Measurement>> {
     let dirs = cluster.dirs(&[Role::Storage]);
     let mut results = Vec::new();
@@ -116,13 +102,9 @@ pub(super) async fn measure_reads(
             read = read_keys(cluster, args, "get, from the disk", clients, number) => results.push(read?),
         }
     }
-    if let Some(mut cgroup) = cgroup {
+    if let Some(cgroup) = cgroup {
         for pid in cluster.pids_of(Role::Storage) {
-            let moved = cgroup.write_all(pid.to_string().as_bytes());
-            moved.map_err(Error::system(
-                "meridian",
-                "cannot move storage into the control group",
-            ))?;
+            cgroup.add(pid)?;
         }
         // Pages that are cached already would not count towards the limit.
         evict(&dirs)?;

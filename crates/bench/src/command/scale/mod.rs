@@ -38,6 +38,7 @@ use self::result::Measurement;
 use crate::error::Result;
 use crate::output::{note, print};
 use crate::report::json_line;
+use crate::system::Cgroup;
 
 /// Measures the chosen parts. Prints the results of each part when it is complete.
 ///
@@ -46,7 +47,7 @@ use crate::report::json_line;
 pub async fn run(args: &ScaleArgs) -> Result<()> {
     args.check()?;
     // Opened first, so that a wrong one is reported before the long loading.
-    let cgroup = large::open_cgroup(args)?;
+    let cgroup = args.cgroup.as_deref().map(Cgroup::open).transpose()?;
     note_load_average();
     let files = args.files.create_dir()?;
     if args.has(Part::Growth) || args.has(Part::Idle) {

@@ -65,7 +65,7 @@ start() {
 create_tables() {
     await "the cluster" sql "$url" -c 'CREATE TABLE IF NOT EXISTS big (v text)'
     sql "$url" -c 'CREATE TABLE kept AS SELECT generate_series(1, 100) AS n' -c 'CREATE TABLE probe (n int)' \
-        -c "CREATE TABLE noise AS SELECT string_agg(md5(g::text), '') AS v FROM generate_series(1, 300) g"
+        -c "CREATE TABLE noise AS SELECT string_agg(md5(g::text), '') AS v FROM generate_series(0, 29999) g GROUP BY g / 300"
 }
 
 admin() {
@@ -84,7 +84,7 @@ refuses() {
     prints "53100: disk full: .* nodes? $1" sql "$url" --set VERBOSITY=verbose -c "$2"
 }
 
-megabyte='INSERT INTO big SELECT v FROM noise, kept'
+megabyte='INSERT INTO big SELECT v FROM noise'
 row='INSERT INTO probe VALUES (1)'
 
 # Inserts until the refusal lasts, and checks that exactly the acknowledged rows exist: fill NODES

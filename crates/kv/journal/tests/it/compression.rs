@@ -6,8 +6,9 @@ use std::time::Duration;
 use meridian_journal::files::MemoryFiles;
 use meridian_journal::wal::BASE_FILE;
 use meridian_journal::{Config, kept};
+use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::entry::Kind;
-use meridian_rpc::internal::{CheckpointedRequest, CommittedPosition, Entry, ReadRequest};
+use meridian_rpc::internal::{CheckpointedRequest, CommittedPosition, Entry, ReadRequest, SlotHoldRequest};
 use meridian_types::ClusterVersion;
 
 use crate::support::*;
@@ -115,6 +116,12 @@ async fn a_trimming_copies_entries_without_expanding_them() {
         ..CheckpointedRequest::default()
     };
     world.client("j1").checkpointed(request).await.unwrap();
+    let no_slots = SlotHoldRequest {
+        snapshot: NOW,
+        ..SlotHoldRequest::default()
+    };
+    let mut client = CommitLogClient::new(world.env("q1").network.transport(&"j1".into()));
+    client.hold_for_slots(no_slots).await.unwrap();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(files.content(BASE_FILE).unwrap().len() < PAYLOAD_BYTES);
     node.stop().await;

@@ -253,9 +253,12 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::ChangedDeletions => "storage reports no deletion as a change since a snapshot",
         Rule::OldChecks => "SQL: a large or old transaction commits without validation by storage",
         Rule::LayerRead => "SQL: readers miss the rows of a layer that is not folded yet",
-        Rule::LayerFence => "SQL: writers commit while their table has a layer",
+        Rule::LayerFence => "SQL: writers disregard the layer of their table",
         Rule::LayerSpan => "SQL: a write between the validation and the publication of a layer is lost",
         Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
+        Rule::LayerBlocks => "SQL: a commit passes a block of a layer that has its key",
+        Rule::LayerRevoked => "SQL: a layer stays announced after a write of one of its keys",
+        Rule::FoldTime => "SQL: a write after the fold of its key is taken for the fold",
         Rule::ReadHorizon => "R6: reads below the horizon are answered",
         Rule::SweepVisible => {
             "storage: garbage collection removes the values that are visible at the horizon"

@@ -230,12 +230,17 @@ impl Mutation {
             Self::Rule(Rule::AdditionLatest | Rule::AdditionBounds | Rule::AdditionReads) => {
                 ("clients that add, no faults", sql::adding)
             }
-            Self::Rule(Rule::ChangedDeletions | Rule::OldChecks) => {
+            Self::Rule(Rule::ChangedDeletions | Rule::OldChecks | Rule::LayerRevoked) => {
                 ("SQL transactions that storage validates", sql::validated)
             }
-            Self::Rule(Rule::PinnedHorizon | Rule::LayerRead | Rule::LayerFence | Rule::LayerSpan) => {
-                ("large and long SQL transactions, lost locks", sql::large)
-            }
+            Self::Rule(
+                Rule::PinnedHorizon
+                | Rule::LayerRead
+                | Rule::LayerFence
+                | Rule::LayerSpan
+                | Rule::LayerBlocks
+                | Rule::FoldTime,
+            ) => ("large and long SQL transactions, lost locks", sql::large),
             Self::Rule(Rule::LayerLease) => (
                 "large SQL transactions whose leases end at once",
                 sql::short_leases,

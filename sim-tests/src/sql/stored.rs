@@ -56,6 +56,9 @@ impl Inspector {
         if let Some((number, _)) = meridian_sql::transaction::listed_layers(layers.as_ref())?.first() {
             return Ok(Some(format!("layer {number} is not folded")));
         }
+        if !meridian_sql::transaction::has_no_layers(layers.as_ref()) {
+            return Ok(Some("a layer is still announced".to_owned()));
+        }
         let catalog = read_catalog(client).await?;
         let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).1));
         let rows = client

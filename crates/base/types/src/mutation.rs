@@ -262,12 +262,18 @@ pub enum Rule {
     OldChecks,
     /// SQL: readers merge a published layer over its tables.
     LayerRead,
-    /// SQL: no transaction that writes or checks a table commits while the table has a layer.
+    /// SQL: a transaction that writes or checks a table heeds its fence and its layer.
     LayerFence,
     /// SQL: the commit that publishes a layer checks its tables from their validation on.
     LayerSpan,
     /// SQL: keys whose lease has ended are never published.
     LayerLease,
+    /// SQL: a commit first folds the blocks of a layer that have its keys.
+    LayerBlocks,
+    /// SQL: the writer of a staged key revokes the announcement of its layer.
+    LayerRevoked,
+    /// SQL: a key that was read from a layer is checked from the fold of its block.
+    FoldTime,
     /// R6: a read below the horizon is refused.
     ReadHorizon,
     /// R6: garbage collection keeps the value of each key that is visible at the horizon.
@@ -346,7 +352,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 151] = [
+    pub const ALL: [Self; 154] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -461,6 +467,9 @@ impl Rule {
         Self::LayerFence,
         Self::LayerSpan,
         Self::LayerLease,
+        Self::LayerBlocks,
+        Self::LayerRevoked,
+        Self::FoldTime,
         Self::ReadHorizon,
         Self::SweepVisible,
         Self::SweepPurge,
@@ -617,6 +626,9 @@ impl Rule {
             Self::LayerFence => "layer-fence",
             Self::LayerSpan => "layer-span",
             Self::LayerLease => "layer-lease",
+            Self::LayerBlocks => "layer-blocks",
+            Self::LayerRevoked => "layer-revoked",
+            Self::FoldTime => "fold-time",
             Self::ReadHorizon => "read-horizon",
             Self::SweepVisible => "sweep-visible",
             Self::SweepPurge => "sweep-purge",

@@ -6,13 +6,15 @@
 //! | it advances because | and also |
 //! |---|---|
 //! | it is too large | has staged a [layer](crate::layer), and locks the fences of its tables |
-//! | one of its tables has a layer | waits for the fold |
+//! | a layer has one of its keys | [folds](passing) the blocks with them |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 
+mod announcement;
 mod outbox;
 mod partition;
+mod passing;
 mod progress;
 mod publications;
 mod validate;
@@ -31,8 +33,9 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
 
+use self::announcement::Announcement;
 pub(crate) use self::outbox::OUTBOX;
-use self::partition::PartitionedWrites;
+use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
 use self::validate::{Footprint, Horizon};
@@ -40,7 +43,7 @@ use self::waits::Waits;
 use crate::Workspace;
 use crate::before_layers::send_plain_checks;
 use crate::checks::Checked;
-use crate::layer::{Layer, encode_list, fence_value, folded_by};
+use crate::layer::{Layer, fence_value};
 use crate::lease::check_mark;
 use crate::pipeline::{commit, write};
 use crate::retry::Refusals;
@@ -83,6 +86,11 @@ struct Commit {
     has_advanced: bool,
     /// The owners cannot check its keys from their own snapshots.
     needs_storage: bool,
+    announcement: Announcement,
+    /// How often it has announced its layer.
+    announcements: usize,
+    /// Others have written the tables of its layer.
+    has_met_writers: bool,
     waits: Waits,
     refusals: Refusals,
     /// The backoff before the next attempt.
@@ -133,6 +141,7 @@ impl Submission {
     pub async fn withdraw(self) {
         if let Some(mut commit) = self.0 {
             commit.waits.end().await;
+            Box::pin(commit.withdraw_announcement()).await;
         }
     }
 }
@@ -169,7 +178,8 @@ impl Commit {
             return Ok(None);
         }
         let state = &mut *workspace.state();
-        if state.snapshot.timestamp.is_none() && !state.snapshot.layers.is_empty() {
+        let has_listed = !state.snapshot.layers.is_empty() || !state.snapshot.announced.is_empty();
+        if state.snapshot.timestamp.is_none() && has_listed {
             return Err(Refusal::UnknownVersion.error());
         }
         let checks: Vec<_> = state
@@ -194,6 +204,9 @@ impl Commit {
             snapshot: state.snapshot.clone(),
             has_advanced: false,
             needs_storage: false,
+            announcement: Announcement::Absent,
+            announcements: 0,
+            has_met_writers: false,
             waits: Waits::default(),
             refusals: Refusals::default(),
             pause_ms: None,
@@ -208,6 +221,8 @@ impl Commit {
         let mut committed = Ok(());
         if self.refusals.total > 0 || self.must_advance() {
             committed = Box::pin(self.advance_snapshot()).await;
+        } else if self.meets_layer() {
+            committed = Box::pin(self.pass_layers()).await;
         }
         if committed.is_ok()
             && let Some(known) = &self.settings.catalog
@@ -237,6 +252,10 @@ impl Commit {
             return committed;
         }
         self.waits.end().await;
+        // After other errors, the cluster may not answer.
+        if self.announcements > 0 && committed.as_ref().is_err_and(SqlError::is_refusal) {
+            Box::pin(self.withdraw_announcement()).await;
+        }
         committed?;
         if is_broken(Rule::RowsFirst) {
             Box::pin(self.workspace.flush_loads()).await?;
@@ -247,13 +266,24 @@ impl Commit {
         Ok(())
     }
 
+    fn own_layer(&self) -> Option<&Layer> {
+        self.partitioned.staged.as_ref().map(|staged| &staged.layer)
+    }
+
+    /// Its layer, unless the announcement vouches for the staged keys.
+    fn unguarded_layer(&self) -> Option<&Staged> {
+        self.partitioned
+            .staged
+            .as_ref()
+            .filter(|_| self.announcement != Announcement::Validated)
+    }
+
     fn must_advance(&self) -> bool {
         let state = self.workspace.state();
         let is_elsewhere = |txn: &Arc<dyn Transaction>| !Arc::ptr_eq(txn, &self.snapshot.txn);
         self.snapshot.timestamp.is_some()
             && (self.partitioned.staged.is_some()
                 || self.partitioned.leases.iter().any(|lease| lease.is_renewed)
-                || state.seen.iter().any(|(layer, _)| self.footprint.meets(layer))
                 || state.committer.as_ref().is_some_and(is_elsewhere)
                 || self.workspace.begin.at.is_some()
                 || self.workspace.begin.read_only
@@ -296,12 +326,13 @@ impl Commit {
         // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
         let is_coarse =
             |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
+        if written_at.is_some() && self.own_layer().is_some_and(is_coarse) {
+            (self.needs_storage, self.has_met_writers) = (true, true);
+            return true;
+        }
         if written_at.is_some()
-            && self
-                .partitioned
-                .staged
-                .as_ref()
-                .is_some_and(|staged| is_coarse(&staged.layer))
+            && is_row_key(key)
+            && storage.is_some_and(|at| self.may_conflict_with_fold(at))
         {
             self.needs_storage = true;
             return true;
@@ -310,26 +341,29 @@ impl Commit {
         is_recent && (*key == keys::layers() || keys::garbage_storage(key).is_some_and(is_mark))
     }
 
-    /// Takes a snapshot in which none of its tables has a layer, and validates up to there.
+    /// Takes a snapshot in which no layer has one of its keys, and validates up to there.
     async fn advance_snapshot(&mut self) -> SqlResult<()> {
         loop {
-            self.lock_fences().await?;
+            let is_unfenced = self.needs_storage && self.announcement != Announcement::Absent;
+            match is_unfenced {
+                true => self.waits.admit_writers().await,
+                false => self.lock_fences().await?,
+            }
             self.snapshot = self.next_snapshot().await?;
             self.has_advanced = true;
-            let blocking = self
-                .snapshot
-                .layers
-                .iter()
-                .find(|layer| self.footprint.meets(layer));
-            if let Some(layer) = blocking.cloned() {
-                self.wait_for_fold(&layer).await?;
+            self.note_revocation();
+            if let Some(obstacle) = self.obstacle().await? {
+                self.fold(obstacle).await?;
                 continue;
             }
-            self.read_marks_and_fences().await?;
+            self.check_leases().await?;
             self.needs_storage |= self.is_old();
+            if self.needs_storage && self.announce().await? {
+                continue;
+            }
             if std::mem::take(&mut self.needs_storage) && self.snapshot.has_layers {
                 self.validate().await?;
-                if self.snapshot.is_suspended() {
+                if is_unfenced || self.snapshot.is_suspended() {
                     // The owners check the time that the validation has taken.
                     continue;
                 }
@@ -364,38 +398,25 @@ impl Commit {
         }
     }
 
-    /// Sees that its leases hold, and learns which writes of its tables were only those of folds.
-    async fn read_marks_and_fences(&mut self) -> SqlResult<()> {
+    async fn check_leases(&self) -> SqlResult<()> {
         let txn = &*self.snapshot.txn;
         let renewed = self.partitioned.leases.iter().filter(|lease| lease.is_renewed);
         let marks: Vec<Bytes> = renewed.map(|lease| keys::garbage(lease.number)).collect();
         if !marks.is_empty() && !is_broken(Rule::LayerLease) {
             (txn.get(marks, false).await?.iter()).try_for_each(|mark| check_mark(mark.as_ref()))?;
         }
-        let seen = self.workspace.state().seen.clone();
-        for (layer, from) in seen.into_iter().filter(|(layer, _)| self.footprint.meets(layer)) {
-            let fences = txn
-                .get(layer.tables.iter().copied().map(keys::fence).collect(), false)
-                .await?;
-            for (storage, fence) in layer.tables.iter().zip(fences) {
-                if let Some(to) = folded_by(fence.as_ref(), layer.number) {
-                    self.horizon.folds.insert(*storage, from..to);
-                }
-            }
-        }
         Ok(())
     }
 
     async fn send(&mut self) -> SqlResult<()> {
-        let meets_layer = self
-            .snapshot
-            .layers
-            .iter()
-            .any(|layer| self.footprint.meets(layer));
-        assert!(!meets_layer, "the owners cannot check the keys of a layer (R29)");
+        if !self.snapshot.layers.is_empty() {
+            self.workspace.shared.folds.commits_beside.fetch_add(1, Relaxed);
+        }
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());
         let mut writes = self.writes()?;
+        let may_change_list = self.partitioned.staged.is_some() || !self.snapshot.announced.is_empty();
+        let changes_list = may_change_list && Box::pin(self.write_list(&mut writes)).await?;
         if !self.touched.is_empty() {
             Box::pin(self.touch_fences(&mut writes)).await?;
         }
@@ -408,7 +429,7 @@ impl Commit {
             }
         };
         if let Some(validation) = txn.validation() {
-            validation.set_commit_options(self.commit_options());
+            validation.set_commit_options(self.commit_options(changes_list));
         }
         let on_commit = || self.set_may_be_committed(true);
         let committed = commit(&*txn, writes, checks, &on_commit).await;
@@ -434,7 +455,7 @@ impl Commit {
             .for_each(|flag| flag.store(may_be, Relaxed));
     }
 
-    fn commit_options(&mut self) -> CommitOptions {
+    fn commit_options(&mut self, changes_list: bool) -> CommitOptions {
         // Only the first attempt has the snapshot from which the additions were computed.
         let additions = std::mem::take(&mut self.options.additions);
         let addition_reads = std::mem::take(&mut self.options.addition_reads);
@@ -447,7 +468,7 @@ impl Commit {
         let growth = self.workspace.state().sizes.growth;
         CommitOptions {
             // The store recognizes other deletions by their writes.
-            is_deletion: growth == Growth::ByDeletion || (growth == Growth::None && staged.is_some()),
+            is_deletion: growth == Growth::ByDeletion || (growth == Growth::None && changes_list),
             deferred_bytes: staged.map_or(0, |staged| staged.bytes),
             locker: self.named_locker(),
             // The holder of that lock may be waiting for its fences.
@@ -467,7 +488,7 @@ impl Commit {
         self.options.locker.clone().or_else(|| self.waits.locker.clone())
     }
 
-    /// Its own writes, and those that keep its leased keys and show its layer to all.
+    /// Its own writes, and those that keep its leased keys and fence the tables of its layer.
     fn writes(&self) -> SqlResult<Vec<Write>> {
         let own = self.partitioned.writes.iter();
         let mut writes: Vec<_> = own
@@ -485,8 +506,6 @@ impl Commit {
                 leases.iter().any(|lease| lease.number == staged.layer.number),
                 "a published layer stays marked as garbage"
             );
-            let layers = [&self.snapshot.layers[..], std::slice::from_ref(&staged.layer)].concat();
-            writes.push(write(keys::layers(), Some(encode_list(&layers))));
             let fence = fence_value(staged.layer.number, None);
             for storage in &staged.layer.tables {
                 writes.push(write(keys::fence(*storage), Some(fence.clone())));
@@ -513,7 +532,11 @@ impl Commit {
         for (checked, since) in &self.checks {
             add(checked.clone(), self.horizon.of_check(checked, *since));
         }
-        for (checked, since) in self.partitioned.staged.iter().flat_map(|staged| &staged.spans) {
+        for (checked, since) in self
+            .unguarded_layer()
+            .into_iter()
+            .flat_map(|staged| &staged.spans)
+        {
             if !is_broken(Rule::LayerSpan) {
                 add(checked.clone(), self.horizon.of_check(checked, *since));
             }

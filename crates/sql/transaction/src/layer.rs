@@ -10,12 +10,12 @@
 //!
 //! Readers merge the layers of their snapshot over the tables, so a fold changes no result. Every
 //! transaction that writes or checks a table checks its fence, and does not commit from a snapshot
-//! in which the table has a layer. So a table has one layer at most, and only the fold writes it.
+//! in which a block has one of its keys. A table has one layer at most.
 //! Many keys are staged in one block, so that the store handles each key only once, in the fold.
 //!
 //! | key | value |
 //! |---|---|
-//! | [`keys::layers`] | the format (1); for each layer its number, its pages, how many tables, their storage |
+//! | [`keys::layers`] | the format (1); in format 2, how many of the first layers are only announced; for each layer its number, its pages, how many tables, their storage |
 //! | [`keys::fence`] | the number of the table's last layer; once that is removed, a timestamp (8) after its fold |
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
@@ -23,6 +23,7 @@
 //! Other numbers have four bytes, big-endian.
 
 mod fold;
+mod list;
 mod stage;
 
 use std::collections::BTreeMap;
@@ -31,15 +32,14 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_types::error::state;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
-pub(crate) use self::fold::{Fold, Folds, fold_all};
+pub(crate) use self::fold::{Fold, Folds, fold_all, fold_blocks};
+pub(crate) use self::list::{List, announce, revoke};
 pub(crate) use self::stage::Stager;
 use crate::block::{BlockInfo, damaged};
 
-const FORMAT: u8 = 1;
 const BLOCKS: u32 = 1;
 const PAGES: u32 = 2;
 /// A block with a value of the largest size exceeds that size.
@@ -47,7 +47,7 @@ const PART_BYTES: usize = 768 << 10;
 /// A process caches the directories of so many layers.
 const KEPT_DIRECTORIES: usize = 4;
 
-/// A published layer.
+/// A staged or published layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layer {
     pub(crate) number: u32,
@@ -62,54 +62,24 @@ impl Layer {
         self.tables.binary_search(&storage).is_ok()
     }
 
+    pub(crate) fn shares_table_with(&self, other: &Self) -> bool {
+        self.tables.iter().any(|storage| other.covers(*storage))
+    }
+
     fn page_keys(&self) -> impl Iterator<Item = Bytes> {
         (0..self.pages).map(|page| page_key(self.number, page))
     }
 }
 
-pub(crate) fn encode_list(layers: &[Layer]) -> Bytes {
-    let mut out = vec![FORMAT];
-    for layer in layers {
-        let header = [layer.number, layer.pages, layer.tables.len() as u32];
-        header
-            .iter()
-            .chain(&layer.tables)
-            .for_each(|number| out.put_u32(*number));
-    }
-    out.into()
+/// Whether no layer is published or announced. `record`: the value of [`keys::layers`].
+pub fn has_no_layers(record: Option<&Bytes>) -> bool {
+    List::decode(record).is_ok_and(|list| list == List::default())
 }
 
-pub(crate) fn decode_list(record: Option<&Bytes>) -> SqlResult<Vec<Layer>> {
-    let Some((format, mut rest)) = record.and_then(|record| record.split_first()) else {
-        return Ok(Vec::new());
-    };
-    if *format != FORMAT {
-        let what =
-            format!("the layers of this cluster have format {format}, and this program knows {FORMAT}");
-        return Err(SqlError::new(state::OBJECT_NOT_IN_PREREQUISITE_STATE, what)
-            .hint("Use the version of Meridian that has written them, or a later one."));
-    }
-    let mut layers = Vec::new();
-    while !rest.is_empty() {
-        let mut next = || {
-            rest.try_get_u32()
-                .map_err(|_| damaged("the list of layers is cut short"))
-        };
-        let (number, pages, count) = (next()?, next()?, next()?);
-        let tables = (0..count).map(|_| next()).collect::<SqlResult<_>>()?;
-        layers.push(Layer {
-            number,
-            pages,
-            tables,
-        });
-    }
-    Ok(layers)
-}
-
-/// The number of each layer, and the storage of its tables. `record`: the value of
+/// The number of each published layer, and the storage of its tables. `record`: the value of
 /// [`keys::layers`].
 pub fn listed_layers(record: Option<&Bytes>) -> SqlResult<Vec<(u32, Vec<u32>)>> {
-    let layers = decode_list(record)?.into_iter();
+    let layers = List::decode(record)?.published.into_iter();
     Ok(layers.map(|layer| (layer.number, layer.tables)).collect())
 }
 
@@ -122,20 +92,14 @@ pub fn covers_any(record: Option<&Bytes>, read: impl Fn() -> Vec<Bytes>) -> bool
             .filter_map(|key| keys::storage(key))
             .any(|at| layer.covers(at))
     };
-    decode_list(record).map_or(true, |layers| layers.iter().any(is_covered))
+    List::decode(record).map_or(true, |list| list.published.iter().any(is_covered))
 }
 
+/// Releases up to 0.1.27 read `folded_by`.
 pub(crate) fn fence_value(number: u32, folded_by: Option<u64>) -> Bytes {
     let mut value = number.to_be_bytes().to_vec();
     value.extend(folded_by.iter().flat_map(|timestamp| timestamp.to_be_bytes()));
     value.into()
-}
-
-/// A timestamp after all writes of the fold of a layer, and before all others since its
-/// publication, if the fence still knows it.
-pub(crate) fn folded_by(fence: Option<&Bytes>, number: u32) -> Option<u64> {
-    let timestamp = fence?.strip_prefix(&number.to_be_bytes())?;
-    Some(u64::from_be_bytes(timestamp.try_into().ok()?))
 }
 
 /// The keys of the parts of a block.
@@ -225,18 +189,18 @@ mod tests {
     #[test]
     fn stored_records_stay_readable() {
         let list = Bytes::from_static(b"\x01\x80\0\0\x05\0\0\0\x01\0\0\0\x02\0\0\x40\0\0\0\x40\x07");
-        let layers = decode_list(Some(&list)).unwrap();
+        let layers = List::decode(Some(&list)).unwrap();
         let (number, pages, tables) = (0x8000_0005, 1, vec![0x4000, 0x4007]);
         assert_eq!(
-            layers,
+            layers.published,
             [Layer {
                 number,
                 pages,
                 tables
             }]
         );
-        assert_eq!(encode_list(&layers), list);
-        assert!(decode_list(Some(&list.slice(..list.len() - 1))).is_err());
+        assert_eq!(layers.to_write().value.unwrap(), list);
+        assert!(List::decode(Some(&list.slice(..list.len() - 1))).is_err());
 
         let page = Bytes::from_static(b"\0\0\0\x02\0\0\0\x10\0\x10\0\0\0\0\0\x01a\0\0\0\x02bc");
         let info = decode_info(&mut page.clone()).unwrap();
@@ -249,9 +213,17 @@ mod tests {
 
         let fence = Bytes::from_static(b"\x80\0\0\x05\0\0\0\0\0\0\x01\0");
         assert_eq!(fence_value(number, Some(256)), fence);
-        assert_eq!(
-            [number, 1].map(|number| folded_by(Some(&fence), number)),
-            [Some(256), None]
+    }
+
+    /// Cluster version 14 writes this.
+    #[test]
+    fn a_list_with_an_announcement_stays_readable() {
+        let record = Bytes::from_static(
+            b"\x02\0\0\0\x01\0\0\0\x06\0\0\0\x01\0\0\0\x01\0\0\0\x07\0\0\0\x05\0\0\0\x01\0\0\0\x01\0\0\0\x09",
         );
+        let list = List::decode(Some(&record)).unwrap();
+        assert!(matches!(&list.announced[..], [layer] if layer.number == 6 && layer.tables == [7]));
+        assert_eq!(listed_layers(Some(&record)).unwrap(), [(5, vec![9])]);
+        assert_eq!(list.to_write().value.unwrap(), record);
     }
 }

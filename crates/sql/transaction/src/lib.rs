@@ -58,7 +58,7 @@ use meridian_sql_types::memory::Budget;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
 pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
-pub use self::layer::{covers_any, listed_layers};
+pub use self::layer::{covers_any, has_no_layers, listed_layers};
 pub use self::workspace::{Usage, Workspace};
 
 /// The first key, and the end, which is exclusive.

@@ -1,6 +1,7 @@
 //! Sorted runs: immutable sequences of blocks, in memory, in a temporary file or in the store.
 
 use std::hash::BuildHasher;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use meridian_sql_types::memory::Budget;
 use parking_lot::Mutex;
 
 use crate::block::{Block, BlockInfo, BlockWriter, Version};
-use crate::layer;
+use crate::{Span, layer};
 
 /// The memory of an entry of a directory, besides its keys.
 const INFO_BYTES: usize = 128;
@@ -97,6 +98,19 @@ impl Run {
         (info.first < end && info.last >= start && start < end).then_some(index)
     }
 
+    /// All blocks that may have a key of this range.
+    pub(crate) fn blocks_within(&self, (start, end): &Span) -> Range<usize> {
+        let bounds = self.find(start, end, false).zip(self.find(start, end, true));
+        bounds.map_or(0..0, |(first, last)| first..last + 1)
+    }
+
+    /// A block, and the positions of its keys in this range.
+    pub(crate) async fn positions(&self, index: usize, span: &Span) -> SqlResult<(Arc<Block>, Range<usize>)> {
+        let block = self.block(index).await?;
+        let positions = block.position(&span.0)..block.position(&span.1);
+        Ok((block, positions))
+    }
+
     /// The block that may have this key, whose [`hash`] is given.
     pub(crate) fn find_key(&self, key: &[u8], hash: u64) -> Option<usize> {
         if self.directory.last().is_none_or(|info| info.last < key)
@@ -129,7 +143,7 @@ impl Run {
                 layer::joined(txn.get(parts, false).await?)
             }
         };
-        // A block that the layer no longer has is folded, so its table has the same keys.
+        // A block that the layer no longer has is folded, so its keys are in their tables.
         let block = Arc::new(stored.map_or(Ok(Block::default()), |stored| Block::decode(stored, info))?);
         *self.recent.lock() = Some((index, block.clone()));
         Ok(block)

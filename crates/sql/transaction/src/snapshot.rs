@@ -16,7 +16,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
 use crate::gaps::Gaps;
-use crate::layer::{Layer, decode_list};
+use crate::layer::{Layer, List};
 use crate::run::{Run, hash};
 use crate::{Transactions, successor};
 
@@ -36,6 +36,8 @@ pub(crate) struct Snapshot {
     /// transaction reports a later version for the same snapshot.
     pub(crate) has_catalog_guard: bool,
     pub(crate) layers: Vec<Layer>,
+    /// Staged layers, which concern only commits.
+    pub(crate) announced: Vec<Layer>,
     /// The keys to prefetch in the snapshot that follows this one.
     pub(crate) expected_next: Mutex<Vec<Bytes>>,
     /// Those of the layers that were read.
@@ -92,7 +94,7 @@ impl Snapshot {
             Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => txn.get(own.into(), false).await?,
             found => found?,
         };
-        let layers = decode_list(found.get(1).and_then(Option::as_ref))?;
+        let list = List::decode(found.get(1).and_then(Option::as_ref))?;
         let mut cache = Cache::default();
         cache.note(expected, &found);
         let validation = txn.validation();
@@ -102,7 +104,8 @@ impl Snapshot {
             has_catalog_guard: Feature::CatalogGuard.is_enabled(&*txn),
             txn,
             timestamp,
-            layers,
+            layers: list.published,
+            announced: list.announced,
             expected_next: Mutex::default(),
             runs: Mutex::default(),
             cache: Mutex::new(cache),
@@ -141,18 +144,23 @@ impl Snapshot {
         else {
             return Ok(None);
         };
+        self.run_of(shared, layer).await.map(Some)
+    }
+
+    /// The blocks that a published or announced layer has in this snapshot.
+    pub(crate) async fn run_of(&self, shared: &Transactions, layer: &Layer) -> SqlResult<Arc<Run>> {
         if let Some((_, run)) = self
             .runs
             .lock()
             .iter()
             .find(|(number, _)| *number == layer.number)
         {
-            return Ok(Some(run.clone()));
+            return Ok(run.clone());
         }
         let directory = Box::pin(shared.directories.of(layer, &*self.txn)).await?;
         let run = Arc::new(Run::of_layer(directory, self.txn.clone(), layer.number));
         self.runs.lock().push((layer.number, run.clone()));
-        Ok(Some(run))
+        Ok(run)
     }
 
     /// The committed values of keys.

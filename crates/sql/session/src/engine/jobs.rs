@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, join_all};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_jobs::{Job, Jobs, Kind};
-use meridian_sql_transaction::listed_layers;
+use meridian_sql_transaction::has_no_layers;
 use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
@@ -141,7 +141,7 @@ impl Engines {
                 self.jobs().wake_for_roles();
             }
             // A damaged list is for the fold to report.
-            if !listed_layers(found.next().flatten().as_ref()).is_ok_and(|layers| layers.is_empty()) {
+            if !has_no_layers(found.next().flatten().as_ref()) {
                 engine.jobs.layers.wake();
             }
         }

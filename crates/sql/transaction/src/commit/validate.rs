@@ -1,7 +1,6 @@
 //! From which snapshot each key of a commit is checked, and the validation by storage (R28).
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -14,12 +13,14 @@ use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
 
+use super::announcement::Announcement;
 use super::partition::PartitionedWrites;
+use super::passing::{ReadLayer, span_of};
 use super::{Commit, CommitPhase, validation};
-use crate::Span;
 use crate::checks::Checked;
 use crate::layer::Layer;
 use crate::workspace::is_row_key;
+use crate::{Span, successor};
 
 /// With more tables, a commit checks the list of layers instead of their fences.
 const MAX_FENCES: usize = 1_000;
@@ -96,8 +97,6 @@ pub(super) struct Horizon {
     last: u64,
     floors: BTreeMap<Bytes, u64>,
     pub(super) catalog: Option<Arc<Catalog>>,
-    /// For a table: from a snapshot with its layer to the end of the fold, nothing else wrote it.
-    pub(super) folds: BTreeMap<u32, Range<u64>>,
     /// Storage has validated all keys up to here.
     validated: u64,
     /// The last index that was looked up, and whether it is derived.
@@ -110,7 +109,6 @@ impl Horizon {
             last: last.unwrap_or_default(),
             floors,
             catalog: None,
-            folds: BTreeMap::new(),
             validated: 0,
             known_index: Mutex::default(),
         }
@@ -138,7 +136,7 @@ impl Horizon {
     pub(super) fn of_check(&self, checked: &Checked, since: u64) -> u64 {
         match checked {
             (key, None) => self.of_key(key, since),
-            _ => self.in_table(table_of(checked), since.min(self.last)),
+            _ => since.min(self.last).max(self.validated),
         }
     }
 
@@ -150,14 +148,11 @@ impl Horizon {
             since.min(self.last)
         };
         let floor = self.floors.get(key).copied().unwrap_or_default();
-        self.in_table(keys::storage(key).filter(|_| is_row_key(key)), since.max(floor))
+        since.max(floor).max(self.validated)
     }
 
-    fn in_table(&self, storage: Option<u32>, since: u64) -> u64 {
-        let fold = storage
-            .and_then(|storage| self.folds.get(&storage))
-            .filter(|fold| fold.contains(&since));
-        fold.map_or(since, |fold| fold.end).max(self.validated)
+    pub(super) fn is_validated(&self) -> bool {
+        self.validated > 0
     }
 }
 
@@ -166,10 +161,48 @@ impl Horizon {
 struct Batch {
     items: Vec<(u64, Checked)>,
     bytes: usize,
+    /// The oldest first.
+    read_layers: Vec<Arc<ReadLayer>>,
 }
 
 impl Batch {
+    /// The keys that the snapshot had in a layer count from their fold, and all others from
+    /// `since`.
     async fn add(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
+        let Some(read) = self.layer_in(&checked, since) else {
+            return self.push(storage, checked, since).await;
+        };
+        let mut rest = span_of(&checked);
+        for index in read.run.blocks_within(&rest) {
+            let (block, positions) = read.run.positions(index, &rest).await?;
+            for position in positions {
+                // A slice would keep its whole block in memory.
+                let key = Bytes::copy_from_slice(&block.entry(position).0);
+                let gap = std::mem::replace(&mut rest.0, successor(&key));
+                if gap < key {
+                    self.push(storage, (gap, Some(key.clone())), since).await?;
+                }
+                let folded_at = read.folded_at(storage, index).await?;
+                if Some(folded_at) != storage.snapshot() {
+                    self.push(storage, (key, None), since.max(folded_at)).await?;
+                }
+            }
+        }
+        match rest.0 < rest.1 {
+            true => self.push(storage, (rest.0, checked.1), since).await,
+            false => Ok(()),
+        }
+    }
+
+    /// The last layer of the keys' table that was published up to their snapshot.
+    fn layer_in(&self, checked: &Checked, since: u64) -> Option<Arc<ReadLayer>> {
+        let mut earlier = self.read_layers.iter().filter(|read| read.at <= since);
+        earlier
+            .rfind(|read| table_of(checked).is_some_and(|storage| read.layer.covers(storage)))
+            .cloned()
+    }
+
+    async fn push(&mut self, storage: &dyn Validation, checked: Checked, since: u64) -> SqlResult<()> {
         self.bytes += checked.0.len() + checked.1.as_ref().map_or(0, Bytes::len);
         self.items.push((since, checked));
         match self.items.len() >= BATCH_KEYS || self.bytes >= BATCH_BYTES {
@@ -181,7 +214,8 @@ impl Batch {
     /// Fails if a key has changed. It asks from the earliest snapshot for all, and bisects the
     /// snapshots only if the answer may be too early for its key.
     async fn ask(&mut self, storage: &dyn Validation) -> SqlResult<()> {
-        let Self { mut items, .. } = std::mem::take(self);
+        let mut items = std::mem::take(&mut self.items);
+        self.bytes = 0;
         items.sort();
         let mut parts = vec![&items[..]];
         while let Some(part) = parts.pop() {
@@ -228,25 +262,24 @@ impl Commit {
         let Some(now) = self
             .snapshot
             .timestamp
-            .filter(|_| self.snapshot.has_layers && self.horizon.validated == 0)
+            .filter(|_| self.snapshot.has_layers && !self.horizon.is_validated())
         else {
             return false;
         };
-        let writes = self
-            .partitioned
-            .writes
-            .iter()
-            .map(|(key, version)| (key.len(), version.since));
-        let spans = self.partitioned.staged.iter().flat_map(|staged| &staged.spans);
-        let checks = self.checks.iter().chain(spans).map(|(_, since)| (0, *since));
-        let (mut earliest, mut bytes) = (now, 0);
-        for (key_bytes, since) in writes.chain(checks) {
-            let since = since.min(self.horizon.last);
-            earliest = earliest.min(since);
-            bytes += if since < now { key_bytes } else { 0 };
-        }
+        let writes = self.partitioned.writes.iter();
+        let earlier = writes.filter(|(_, version)| version.since.min(self.horizon.last) < now);
+        let bytes: usize = earlier.map(|(key, _)| key.len()).sum();
         let window_ms = self.workspace.shared.resources.thresholds.owner_window_ms;
-        (now - earliest) / 1_000_000 > window_ms || bytes > MAX_TXN_READ_BYTES / 4
+        let age = now.saturating_sub(self.earliest_snapshot());
+        age / 1_000_000 > window_ms || bytes > MAX_TXN_READ_BYTES / 4
+    }
+
+    /// No key is checked from an earlier snapshot.
+    pub(super) fn earliest_snapshot(&self) -> u64 {
+        let writes = self.partitioned.writes.iter().map(|(_, version)| version.since);
+        let spans = self.partitioned.staged.iter().flat_map(|staged| &staged.spans);
+        let checks = self.checks.iter().chain(spans).map(|(_, since)| *since);
+        writes.chain(checks).fold(self.horizon.last, u64::min)
     }
 
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
@@ -255,11 +288,15 @@ impl Commit {
             self.ask_storage().await?;
         }
         self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
+        if self.announcement == Announcement::Listed {
+            self.announcement = Announcement::Validated;
+        }
         Ok(())
     }
 
     async fn ask_storage(&self) -> SqlResult<()> {
         let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
+        batch.read_layers = self.read_layers().await?;
         let now = self.snapshot.timestamp.unwrap_or_default();
         for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {
@@ -273,7 +310,7 @@ impl Commit {
             }
         }
         batch.ask(storage).await?;
-        let Some(staged) = &self.partitioned.staged else {
+        let Some(staged) = self.unguarded_layer() else {
             return Ok(());
         };
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());

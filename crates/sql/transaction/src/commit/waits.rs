@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
@@ -56,6 +57,14 @@ impl Waits {
         let fences = std::mem::take(&mut self.fences);
         if let Some(locker) = self.locker.as_ref().filter(|_| !fences.is_empty()) {
             locker.unlock(fences).await;
+        }
+    }
+
+    /// Releases what stops the writers of other rows, unless holders of its rows would starve it.
+    pub(super) async fn admit_writers(&mut self) {
+        match self.has_tables && self.row_lock_rounds < ROW_LOCK_ROUNDS {
+            true => self.end().await,
+            false => self.unlock_fences().await,
         }
     }
 
@@ -184,9 +193,10 @@ impl Commit {
     pub(super) async fn fold_own(&self) {
         if let Some(staged) = &self.partitioned.staged {
             let fold = Fold::of(&self.workspace.shared, &staged.layer);
+            fold.is_contended.store(self.has_met_writers, Relaxed);
             self.workspace
                 .enter(CommitPhase::Folding, &fold.done, staged.keys);
-            // The next writer or a background task goes on with it.
+            // A background task goes on with it.
             logged(fold.ended.await, "fold a committed layer");
         }
     }

@@ -1,30 +1,36 @@
 //! Moves the keys of a published layer into their tables, and removes the layer.
 //!
 //! Any process can do so, also after another has died halfway: the blocks that remain are the work
-//! that remains. Two that fold the same block conflict, because both delete it. The locks on the
-//! fences only spare them that, and let writers wait in a queue.
+//! that remains. Two that fold the same block conflict, because both delete it. The fold's lock
+//! only spares them that. A commit folds the blocks that it needs without that lock.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, CommitOptions, Transaction, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
-use super::{Layer, block_keys, decode_list, encode_list, fence_value, joined};
+use super::{Layer, List, block_keys, fence_value, joined, revoke};
 use crate::block::{Block, BlockInfo};
+use crate::lease::check_mark;
 use crate::pipeline::{Pipeline, persist, write};
 use crate::{CHUNK_BYTES, Transactions, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
 const IN_FLIGHT: usize = 3;
+/// After each commit of a client, so many commits of a fold give way: each takes one block, and
+/// follows a pause.
+const YIELDING_COMMITS: usize = 32;
+/// The pause has a millisecond for so many keys.
+const KEYS_PER_PAUSE_MS: usize = 200;
 
 /// A fold that this process runs. It goes on if no one waits for it.
 #[derive(Clone)]
@@ -32,66 +38,87 @@ pub(crate) struct Fold {
     pub(crate) ended: Shared<BoxFuture<'static, SqlResult<()>>>,
     /// How many keys are in their tables.
     pub(crate) done: Arc<AtomicU64>,
+    /// Its tables have other writers, perhaps in other processes, so it gives way until its end.
+    pub(crate) is_contended: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
-pub(crate) struct Folds(Mutex<BTreeMap<u32, Fold>>);
+pub(crate) struct Folds {
+    running: Mutex<BTreeMap<u32, Fold>>,
+    /// Counts the commits of this process from snapshots with a layer.
+    pub(crate) commits_beside: AtomicU64,
+}
 
 impl Fold {
     /// The fold of a layer, which begins now unless it is running.
     pub(crate) fn of(shared: &Arc<Transactions>, layer: &Layer) -> Self {
         let begin = || {
-            let (done, owner, layer) = (Arc::<AtomicU64>::default(), shared.clone(), layer.clone());
-            let counter = done.clone();
+            let (done, is_contended) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
+            let (owner, layer, counter, flag) =
+                (shared.clone(), layer.clone(), done.clone(), is_contended.clone());
             let work = async move {
-                let result = fold(&owner, &layer, &counter).await;
-                owner.folds.0.lock().remove(&layer.number);
+                let result = fold(&owner, &layer, &counter, &flag).await;
+                owner.folds.running.lock().remove(&layer.number);
                 result
             };
             let ended = shared.store().spawn(work.boxed()).shared();
-            Self { ended, done }
+            Self {
+                ended,
+                done,
+                is_contended,
+            }
         };
-        shared
-            .folds
-            .0
-            .lock()
-            .entry(layer.number)
-            .or_insert_with(begin)
-            .clone()
+        let mut running = shared.folds.running.lock();
+        running.entry(layer.number).or_insert_with(begin).clone()
     }
-}
-
-async fn published(txn: &dyn Transaction) -> SqlResult<Vec<Layer>> {
-    decode_list(
-        txn.get(vec![keys::layers()], false)
-            .await?
-            .pop()
-            .flatten()
-            .as_ref(),
-    )
 }
 
 async fn reader(shared: &Transactions) -> SqlResult<Box<dyn Transaction>> {
     shared.store().begin(Begin::only_reading()).await
 }
 
+/// Folds all published layers, and revokes the announcements of those whose lease has ended.
 pub(crate) async fn fold_all(shared: &Arc<Transactions>) -> SqlResult<()> {
-    let layers = published(&*reader(shared).await?).await?;
-    let folds = layers.iter().map(|layer| Fold::of(shared, layer).ended);
+    let txn = reader(shared).await?;
+    let list = List::read(&*txn).await?;
+    for layer in &list.announced {
+        let mark = txn
+            .get(vec![keys::garbage(layer.number)], false)
+            .await?
+            .pop()
+            .flatten();
+        if check_mark(mark.as_ref()).is_err() {
+            revoke(shared, &[layer.number]).await?;
+        }
+    }
+    drop(txn);
+    let folds = list.published.iter().map(|layer| Fold::of(shared, layer).ended);
     futures::future::join_all(folds).await.into_iter().collect()
 }
 
-async fn fold(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<AtomicU64>) -> SqlResult<()> {
+async fn fold(
+    shared: &Transactions,
+    layer: &Layer,
+    done: &Arc<AtomicU64>,
+    is_contended: &AtomicBool,
+) -> SqlResult<()> {
+    let admits_writers = {
+        let txn = reader(shared).await?;
+        if !List::read(&*txn).await?.published.contains(layer) {
+            return Ok(());
+        }
+        Feature::LargeData.is_enabled(&*txn)
+    };
     let (session, scope) = (identifier().max(1), 0);
     let locker = shared.store().locker(LockerId { session, scope });
-    let fence = |storage: &u32| Lock {
-        key: Key(keys::fence(*storage)),
-        mode: LockMode::Exclusive,
-    };
     if let Some(locker) = &locker {
+        // Writers that cannot pass queue for a table's fence. Holding several could deadlock.
+        let table = layer.tables.first().copied().filter(|_| !admits_writers);
         let request = LockRequest {
-            // One is enough to queue for, and holding several could deadlock.
-            locks: layer.tables.iter().take(1).map(fence).collect(),
+            locks: vec![Lock {
+                key: Key(keys::fence(table.unwrap_or(layer.number))),
+                mode: LockMode::Exclusive,
+            }],
             watched: Vec::new(),
             wait: LockWait::Patiently,
             is_firm: true,
@@ -99,40 +126,37 @@ async fn fold(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<AtomicU64>) 
         // The fold is right without it.
         logged(locker.lock(request).await, "lock the fence of a fold");
     }
-    let folded = fold_blocks(shared, layer, done).await;
+    let (mut commits, mut yielding) = (shared.folds.commits_beside.load(Relaxed), 0_usize);
+    let gives_way = move || {
+        let before = std::mem::replace(&mut commits, shared.folds.commits_beside.load(Relaxed));
+        yielding = match before == commits {
+            true => yielding.saturating_sub(1),
+            false => YIELDING_COMMITS,
+        };
+        admits_writers && (yielding > 0 || is_contended.load(Relaxed))
+    };
+    let folded = fold_and_remove(shared, layer, done, gives_way).await;
     if let Some(locker) = locker {
         locker.unlock_all().await;
     }
     folded
 }
 
-async fn fold_blocks(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<AtomicU64>) -> SqlResult<()> {
+async fn fold_and_remove(
+    shared: &Transactions,
+    layer: &Layer,
+    done: &Arc<AtomicU64>,
+    gives_way: impl FnMut() -> bool,
+) -> SqlResult<()> {
     let directory = {
         let txn = reader(shared).await?;
-        if !published(&*txn).await?.contains(layer) {
+        if !List::read(&*txn).await?.published.contains(layer) {
             return Ok(());
         }
         shared.directories.of(layer, &*txn).await?
     };
-    let mut pipeline = Pipeline::new(shared.store().clone(), IN_FLIGHT);
-    for blocks in chunks(&directory, shared.resources.thresholds.chunk_keys()) {
-        pipeline.make_room().await?;
-        let (store, directory, done, number) = (
-            shared.store().clone(),
-            directory.clone(),
-            done.clone(),
-            layer.number,
-        );
-        pipeline.start(async move {
-            persist(&*store, |txn| fold_chunk(txn, number, &directory, blocks.clone())).await?;
-            done.fetch_add(
-                directory[blocks].iter().map(|info| info.keys as u64).sum(),
-                Relaxed,
-            );
-            Ok(())
-        });
-    }
-    pipeline.finish().await?;
+    let blocks = Vec::from_iter(0..directory.len());
+    fold_in_chunks(shared, layer.number, &directory, &blocks, done, gives_way).await?;
     let total: u64 = directory.iter().map(|info| info.keys as u64).sum();
     assert_eq!(
         done.load(Relaxed),
@@ -142,23 +166,58 @@ async fn fold_blocks(shared: &Arc<Transactions>, layer: &Layer, done: &Arc<Atomi
     persist(&**shared.store(), |txn| remove(txn, layer)).await
 }
 
-/// Divides blocks among transactions.
-fn chunks(directory: &[BlockInfo], most_keys: usize) -> Vec<Range<usize>> {
-    let (mut chunks, mut keys, mut bytes) = (Vec::<Range<usize>>::new(), 0, 0);
-    for (index, info) in directory.iter().enumerate() {
-        (keys, bytes) = (keys + info.keys, bytes + info.raw_bytes);
-        match chunks
-            .last_mut()
-            .filter(|_| keys <= most_keys && bytes <= CHUNK_BYTES)
-        {
-            Some(last) => last.end = index + 1,
-            None => {
-                chunks.push(index..index + 1);
-                (keys, bytes) = (info.keys, info.raw_bytes);
-            }
+/// Folds the blocks at these positions of the directory, for a commit that waits for them.
+pub(crate) async fn fold_blocks(
+    shared: &Transactions,
+    number: u32,
+    directory: &Arc<[BlockInfo]>,
+    blocks: &[usize],
+) -> SqlResult<()> {
+    fold_in_chunks(shared, number, directory, blocks, &Arc::default(), || false).await
+}
+
+async fn fold_in_chunks(
+    shared: &Transactions,
+    number: u32,
+    directory: &Arc<[BlockInfo]>,
+    mut blocks: &[usize],
+    done: &Arc<AtomicU64>,
+    mut gives_way: impl FnMut() -> bool,
+) -> SqlResult<()> {
+    let mut pipeline = Pipeline::new(shared.store().clone(), IN_FLIGHT);
+    while let Some(first) = blocks.first() {
+        pipeline.make_room().await?;
+        let (length, pause_ms) = match gives_way() {
+            true => (1, directory[*first].keys / KEYS_PER_PAUSE_MS),
+            false => (
+                chunk_length(directory, blocks, shared.resources.thresholds.chunk_keys()),
+                0,
+            ),
+        };
+        if pause_ms > 0 {
+            shared.store().sleep(pause_ms as u64).await;
         }
+        let chunk = blocks[..length].to_vec();
+        blocks = &blocks[length..];
+        let keys: usize = chunk.iter().map(|index| directory[*index].keys).sum();
+        let (store, directory, done) = (shared.store().clone(), directory.clone(), done.clone());
+        pipeline.start(async move {
+            persist(&*store, |txn| fold_chunk(txn, number, &directory, &chunk)).await?;
+            done.fetch_add(keys as u64, Relaxed);
+            Ok(())
+        });
     }
-    chunks
+    pipeline.finish().await
+}
+
+/// How many of the first blocks one transaction takes.
+fn chunk_length(directory: &[BlockInfo], blocks: &[usize], most_keys: usize) -> usize {
+    let (mut keys, mut bytes) = (0, 0);
+    let fitting = blocks.iter().map(|index| &directory[*index]).take_while(|info| {
+        (keys, bytes) = (keys + info.keys, bytes + info.raw_bytes);
+        keys <= most_keys && bytes <= CHUNK_BYTES
+    });
+    fitting.count().max(1)
 }
 
 /// A session may have locked a row, and wait at its commit for the end of this fold.
@@ -175,13 +234,14 @@ async fn fold_chunk(
     txn: Arc<dyn Transaction>,
     number: u32,
     directory: &[BlockInfo],
-    blocks: Range<usize>,
+    blocks: &[usize],
 ) -> SqlResult<((), Vec<Write>)> {
     let keys_of = |index: usize| block_keys(number, index, &directory[index]);
+    let wanted = blocks.iter().copied().flat_map(keys_of).collect();
     // The read also waits for a storage node that lags.
-    let parts = txn.get(blocks.clone().flat_map(keys_of).collect(), false).await?;
+    let parts = txn.get(wanted, false).await?;
     let (mut parts, mut writes) = (parts.into_iter(), Vec::new());
-    for index in blocks {
+    for &index in blocks {
         let Some(stored) = joined(parts.by_ref().take(keys_of(index).count()).collect::<Vec<_>>()) else {
             continue;
         };
@@ -198,12 +258,12 @@ async fn fold_chunk(
 }
 
 async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<Write>)> {
-    let mut layers = published(&*txn).await?;
-    if !layers.contains(layer) {
+    let mut list = List::read(&*txn).await?;
+    if !list.published.contains(layer) {
         return Ok(((), Vec::new()));
     }
-    layers.retain(|other| other != layer);
-    let mut writes = vec![write(keys::layers(), Some(encode_list(&layers)))];
+    list.published.retain(|other| other != layer);
+    let mut writes = vec![list.to_write()];
     let fence = fence_value(layer.number, txn.validation().and_then(Validation::snapshot));
     for storage in &layer.tables {
         writes.push(write(keys::fence(*storage), Some(fence.clone())));

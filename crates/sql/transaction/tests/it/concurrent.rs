@@ -76,8 +76,9 @@ async fn client(seed: u64, store: &TestStore, transactions: Arc<Transactions>, l
 #[tokio::test(start_paused = true)]
 async fn every_snapshot_has_the_same_total() {
     let large = AtomicUsize::new(0);
-    for seed in 0..12 {
+    for seed in 0..24 {
         let (store, space) = (TestStore::default(), TempSpace::in_memory(u64::MAX));
+        store.state().has_large_data = seed >= 12;
         let txn = begin(&process(&store, &space)).await;
         for table in TABLES {
             fill(&*txn, table, 0..ACCOUNTS, 0).await;
@@ -92,5 +93,5 @@ async fn every_snapshot_has_the_same_total() {
             "seed {seed}"
         );
     }
-    assert!(large.load(Relaxed) > 30, "{large:?}");
+    assert!(large.load(Relaxed) > 45, "{large:?}");
 }

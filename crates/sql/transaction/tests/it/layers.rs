@@ -30,18 +30,18 @@ async fn large(transactions: &Arc<Transactions>) -> Arc<Workspace> {
     txn
 }
 
-async fn small(transactions: &Arc<Transactions>, id: u16) -> Arc<Workspace> {
+pub async fn small(transactions: &Arc<Transactions>, id: u16) -> Arc<Workspace> {
     let txn = begin(transactions).await;
     txn.put(row(7, id), number(100)).await.unwrap();
     txn
 }
 
-async fn sum(transactions: &Arc<Transactions>) -> i64 {
+pub async fn sum(transactions: &Arc<Transactions>) -> i64 {
     values(&*begin(transactions).await, 7).await.iter().sum()
 }
 
 /// The row that a refusal names.
-fn lost_on(committed: SqlResult<()>) -> Option<bytes::Bytes> {
+pub fn lost_on(committed: SqlResult<()>) -> Option<bytes::Bytes> {
     let error = committed.unwrap_err();
     assert_eq!(error.code, state::SERIALIZATION_FAILURE);
     error.refusal()?.key().cloned()

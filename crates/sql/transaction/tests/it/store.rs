@@ -47,6 +47,7 @@ pub struct State {
     pub has_old_version: bool,
     pub has_liveness: bool,
     pub has_catalog_guard: bool,
+    pub has_large_data: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
 }
@@ -96,8 +97,9 @@ impl TestStore {
 }
 
 impl Store for TestStore {
-    fn begin(&self, _: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
-        let (store, own) = (self.clone(), Mutex::default());
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        let (store, own) = (self.clone(), Mutex::<Own>::default());
+        own.lock().snapshot = begin.at;
         ready(Ok(Box::new(Txn { store, own }) as _)).boxed()
     }
 
@@ -353,6 +355,7 @@ impl Validation for Txn {
         let state = self.store.state();
         match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_large_data => ClusterVersion::LARGE_DATA,
             false if state.has_catalog_guard => ClusterVersion::CATALOG_GUARD,
             false if state.has_liveness => ClusterVersion::NODE_LIVENESS,
             false => ClusterVersion::LARGE_TRANSACTIONS,

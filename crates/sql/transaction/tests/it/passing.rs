@@ -1,0 +1,190 @@
+//! Commits beside announced and published layers, from cluster version 14 on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::poll;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::temp::TempSpace;
+use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers};
+use tokio::task::yield_now;
+
+use crate::layers::{lost_on, small, sum};
+use crate::store::TestStore;
+use crate::{begin, cluster, number, process, row};
+
+fn current_cluster() -> (TestStore, Arc<Transactions>) {
+    let (store, transactions) = cluster();
+    store.state().has_large_data = true;
+    (store, transactions)
+}
+
+/// Sets so many even rows to 1, in another process. Each block has two of them.
+async fn even_rows(store: &TestStore, rows: u16) -> Arc<Workspace> {
+    let txn = begin(&process(store, &TempSpace::in_memory(u64::MAX))).await;
+    for id in 0..rows {
+        txn.put(row(7, 2 * id), number(1)).await.unwrap();
+    }
+    txn
+}
+
+async fn is_listed(store: &TestStore) -> bool {
+    let txn = store.begin(Begin::default()).await.unwrap();
+    !has_no_layers(txn.get(vec![keys::layers()], false).await.unwrap()[0].as_ref())
+}
+
+/// Publishes the even rows, and folds none.
+async fn publish(store: &TestStore, rows: u16) {
+    let txn = even_rows(store, rows).await;
+    let mut commit = txn.commit();
+    while !store.keys().contains(&keys::layers()) {
+        assert!(poll!(&mut commit).is_pending());
+        yield_now().await;
+    }
+}
+
+/// How many commits of the store the commit of a transaction takes.
+async fn commits_of(store: &TestStore, txn: &Workspace) -> usize {
+    let before = store.state().commits;
+    txn.commit().await.unwrap();
+    store.state().commits - before
+}
+
+fn is_validating(txn: &Workspace) -> bool {
+    txn.progress()
+        .is_some_and(|progress| progress.phase == CommitPhase::Validating)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_folds_only_the_block_with_its_key_whatever_the_size_of_the_layer() {
+    for rows in [20, 200] {
+        let (store, transactions) = current_cluster();
+        let older = small(&transactions, 5).await;
+        publish(&store, rows).await;
+        assert_eq!(commits_of(&store, &older).await, 1);
+        for (id, commits) in [(1, 1), (2, 2), (0, 1)] {
+            let txn = small(&transactions, id).await;
+            assert_eq!(commits_of(&store, &txn).await, commits, "{id}");
+        }
+        assert_eq!(sum(&transactions).await, i64::from(rows) + 398);
+        transactions.fold_layers().await.unwrap();
+        assert_eq!(sum(&transactions).await, i64::from(rows) + 398);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_snapshot_conflicts_with_a_block_that_is_not_folded() {
+    let (store, transactions) = current_cluster();
+    let (writer, reader) = (small(&transactions, 4).await, small(&transactions, 99).await);
+    reader.check_ranges(vec![(row(7, 9), row(7, 11))]).await.unwrap();
+    publish(&store, 20).await;
+    assert_eq!(lost_on(writer.commit().await), Some(row(7, 4)));
+    assert_eq!(lost_on(reader.commit().await), Some(row(7, 10)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_from_a_layer_conflicts_with_its_writers_but_not_with_the_fold() {
+    for (written, is_conflict) in [(5, true), (6, true), (2, false), (13, false)] {
+        for is_removed in [false, true] {
+            let (store, transactions) = current_cluster();
+            publish(&store, 20).await;
+            let reader = small(&transactions, 99).await;
+            reader.check_ranges(vec![(row(7, 3), row(7, 13))]).await.unwrap();
+            small(&transactions, written).await.commit().await.unwrap();
+            if is_removed {
+                transactions.fold_layers().await.unwrap();
+            }
+            match is_conflict {
+                true => assert_eq!(lost_on(reader.commit().await), Some(row(7, written))),
+                false => reader.commit().await.unwrap(),
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_not_heard_of_the_raise_sees_the_writers_that_have_passed() {
+    let (store, transactions) = cluster();
+    publish(&store, 20).await;
+    let late = small(&transactions, 4).await;
+    store.state().has_large_data = true;
+    small(&transactions, 4).await.commit().await.unwrap();
+    assert!(is_listed(&store).await);
+    store.state().has_large_data = false;
+    assert_eq!(lost_on(late.commit().await), Some(row(7, 4)));
+    assert!(!is_listed(&store).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schema_change_waits_for_the_whole_fold() {
+    let (store, transactions) = current_cluster();
+    publish(&store, 20).await;
+    let txn = begin(&transactions).await;
+    txn.put(keys::table_version(7), number(0)).await.unwrap();
+    txn.commit().await.unwrap();
+    assert!(!is_listed(&store).await);
+}
+
+/// The store has no locks, so nothing stops these writers.
+#[tokio::test(start_paused = true)]
+async fn a_large_commit_succeeds_though_another_row_is_written_after_each_of_its_steps() {
+    let (store, transactions) = current_cluster();
+    let txn = even_rows(&store, 20).await;
+    let mut commit = txn.commit();
+    let writers = async {
+        loop {
+            let writer = small(&transactions, 5).await;
+            writer.commit().await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if let std::task::Poll::Ready(committed) = poll!(&mut commit) {
+                return committed;
+            }
+        }
+    };
+    writers.await.unwrap();
+    assert_eq!(sum(&transactions).await, 120);
+    assert!(!is_listed(&store).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_writer_of_a_staged_key_revokes_an_announcement() {
+    for (id, is_staged) in [(5, false), (6, true)] {
+        let (store, transactions) = current_cluster();
+        let (txn, older) = (even_rows(&store, 20).await, small(&transactions, id).await);
+        small(&transactions, 1).await.commit().await.unwrap();
+        let mut commit = txn.commit();
+        while !is_validating(&txn) {
+            assert!(poll!(&mut commit).is_pending());
+            yield_now().await;
+        }
+        assert_eq!(commits_of(&store, &older).await, 1);
+        assert_eq!(
+            (sum(&transactions).await, is_listed(&store).await),
+            (200, !is_staged)
+        );
+        match is_staged {
+            true => assert_eq!(lost_on(commit.await), Some(row(7, id))),
+            false => commit.await.unwrap(),
+        }
+        assert!(!is_listed(&store).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_announcement_of_a_cancelled_commit_ends_with_its_lease() {
+    let (store, transactions) = current_cluster();
+    let txn = even_rows(&store, 20).await;
+    small(&transactions, 1).await.commit().await.unwrap();
+    let mut commit = txn.commit();
+    while !is_validating(&txn) {
+        assert!(poll!(&mut commit).is_pending());
+        yield_now().await;
+    }
+    transactions.fold_layers().await.unwrap();
+    assert!(is_listed(&store).await);
+    drop(commit);
+    txn.rollback().await;
+    transactions.fold_layers().await.unwrap();
+    assert_eq!((sum(&transactions).await, is_listed(&store).await), (100, false));
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notification;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -15,8 +16,10 @@ use crate::waiting::{WaitingFunction, declare, void};
 /// The limits of PostgreSQL.
 const MAX_CHANNEL_BYTES: usize = 63;
 const MAX_PAYLOAD_BYTES: usize = 7_999;
-/// The notifications of a transaction must fit into one commit of the store.
-const MAX_BYTES: usize = 8 << 20;
+/// So much fits into one commit of the store. More is staged, and counts as memory.
+const INLINE_BYTES: usize = 8 << 20;
+/// The memory of a request besides its texts: its allocations, and its places in the list and set.
+const SIGNAL_BYTES: usize = 192;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -45,6 +48,8 @@ pub struct Signals {
     all: Vec<Signal>,
     notified: HashSet<Arc<Notification>>,
     bytes: usize,
+    /// Their memory, once they have exceeded [`INLINE_BYTES`].
+    held: Option<Box<Held>>,
 }
 
 impl Signals {
@@ -62,25 +67,36 @@ impl Signals {
     pub fn truncate(&mut self, mark: usize) {
         for signal in self.all.drain(mark.min(self.all.len())..) {
             self.bytes -= signal.bytes();
+            if let Some(held) = &mut self.held {
+                held.release(signal.bytes() + SIGNAL_BYTES);
+            }
             if let Signal::Notify(notification) = signal {
                 self.notified.remove(&notification);
             }
         }
     }
 
-    fn add(&mut self, signal: Signal) -> SqlResult<()> {
+    fn add(&mut self, signal: Signal, run: &ExecutionContext) -> SqlResult<()> {
         if matches!(&signal, Signal::Notify(notification) if self.notified.contains(notification)) {
             return Ok(());
         }
-        if self.bytes + signal.bytes() > MAX_BYTES {
-            let what = format!("a transaction can send {} MiB of notifications", MAX_BYTES >> 20);
-            return Err(SqlError::over_limit(what)
-                .hint("Notify once for many rows, and let the listeners read them from their table."));
+        let bytes = self.bytes + signal.bytes();
+        if bytes > INLINE_BYTES {
+            if !Feature::LargeData.is_enabled(&*run.txn) {
+                let what = format!(
+                    "a transaction can send {} MiB of notifications",
+                    INLINE_BYTES >> 20
+                );
+                return Err(SqlError::over_limit(what)
+                    .hint("To lift this limit, upgrade all nodes, then run kv-cli raise-version."));
+            }
+            let held = self.held.get_or_insert_with(|| Box::new(run.memory.hold()));
+            held.set(bytes + (self.all.len() + 1) * SIGNAL_BYTES)?;
         }
         if let Signal::Notify(notification) = &signal {
             self.notified.insert(notification.clone());
         }
-        self.bytes += signal.bytes();
+        self.bytes = bytes;
         self.all.push(signal);
         Ok(())
     }
@@ -93,7 +109,7 @@ impl ExecutionContext {
         self.transaction
             .signals
             .lock()
-            .add(Signal::Listen(channel.to_owned()))
+            .add(Signal::Listen(channel.to_owned()), self)
     }
 
     /// UNLISTEN
@@ -101,7 +117,7 @@ impl ExecutionContext {
         self.transaction
             .signals
             .lock()
-            .add(Signal::Unlisten(channel.map(str::to_owned)))
+            .add(Signal::Unlisten(channel.map(str::to_owned)), self)
     }
 
     /// NOTIFY
@@ -113,14 +129,14 @@ impl ExecutionContext {
             _ if payload.len() > MAX_PAYLOAD_BYTES => return invalid("payload string too long"),
             _ => self.require_feature(Feature::Notifications, "NOTIFY")?,
         }
-        self.transaction
-            .signals
-            .lock()
-            .add(Signal::Notify(Arc::new(Notification {
+        self.transaction.signals.lock().add(
+            Signal::Notify(Arc::new(Notification {
                 pid: backend_pid(context.session_id),
                 channel: channel.to_owned(),
                 payload: payload.to_owned(),
-            })))
+            })),
+            self,
+        )
     }
 }
 

@@ -30,6 +30,7 @@ use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};
 use crate::commit::{CommitProgress, CommitSettings, Progress};
 use crate::layer::Layer;
+use crate::lease::Lease;
 use crate::load::Chunks;
 use crate::snapshot::Snapshot;
 use crate::{Span, Transactions, logged};
@@ -76,6 +77,8 @@ pub(crate) struct State {
     has_other_reads: bool,
     pub(crate) sizes: Sizes,
     pub(crate) loads: BTreeMap<u32, Load>,
+    /// The lease of the parts that the present attempt to commit has staged.
+    pub(crate) parts: Option<Arc<Lease>>,
     pub(crate) options: CommitOptions,
     pub(crate) settings: CommitSettings,
     pub(crate) progress: Option<Progress>,
@@ -175,6 +178,7 @@ impl Workspace {
             has_other_reads: false,
             sizes: Sizes::default(),
             loads: BTreeMap::new(),
+            parts: None,
             options: CommitOptions::default(),
             settings: CommitSettings::default(),
             progress: None,
@@ -388,6 +392,7 @@ impl Workspace {
 
     fn end_attempt(&self, state: &mut State) {
         if let Some(mark) = state.committing.take() {
+            state.parts = None;
             self.buffer.roll_back(&mark);
             state.sizes.roll_back(mark.epoch);
             state.checks.roll_back(mark.epoch);
@@ -530,7 +535,8 @@ impl Workspace {
         self.buffer.clear();
         let has_leases = {
             let state = &mut *self.state();
-            let has_staged = state.progress.take().is_some();
+            let parts = state.parts.take();
+            let has_staged = state.progress.take().is_some() || parts.is_some();
             !std::mem::take(&mut state.loads).is_empty() || has_staged
         };
         if has_leases {

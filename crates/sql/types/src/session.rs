@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 pub use self::hop::Hop;
-pub use self::inbox::{INBOX_BYTES, Inbox, Notification};
+pub use self::inbox::{INBOX_BYTES, Inbox, Notification, NotificationParts};
 pub use self::named_statement::{NamedStatement, Reparse};
 pub use self::objects::{CursorDeclaration, CursorName, MAX_STATEMENTS, SessionObjects};
 pub use self::refusal::Refusal;

@@ -205,7 +205,11 @@ async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
     let send = |count| {
         format!("SELECT count(pg_notify('x', n || repeat('.', 7990))) FROM generate_series(1, {count}) n")
     };
-    assert_eq!(answer(&sender.client, &send(1_100)).await, "error 54000");
+    // These are more than one commit of the store takes.
+    sender.run(&send(1_400)).await;
+    for n in 1..=1_400 {
+        assert!(fast.next().await.starts_with(&format!("x:{n}.")));
+    }
     for _ in 0..5 {
         sender.run(&send(900)).await;
         for _ in 0..900 {
@@ -251,5 +255,57 @@ async fn old_notifications_are_deleted_and_a_node_that_has_missed_some_says_so()
 
     // As if they were deleted up to a snapshot that the listener's node has not reached.
     overwrite(&client, &Key(keys::notifications()), &[0xff; 8]).await;
+    assert_eq!(listener.next().await, "error 08006");
+}
+
+#[tokio::test]
+async fn staged_notifications_arrive_with_their_commit_and_in_order() {
+    let mut options = Options::default();
+    (
+        options.transactions.buffer_bytes,
+        options.transactions.commit_keys,
+    ) = (4 << 10, 20);
+    let (server, _engine) = Server::with_engine(options).await;
+    let mut listener = Session::open(&server.config()).await;
+    let sender = server.connect().await;
+    let setup = "CREATE TABLE t (n int PRIMARY KEY);
+        CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM pg_notify('x', NEW.n || repeat('.', 7000)), pg_notify('y', '');
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER tell AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION tell()";
+    rows(&sender, setup).await;
+    listener.run("LISTEN x; COMMIT; BEGIN").await;
+    for text in [
+        "NOTIFY x, '0'",
+        "BEGIN; INSERT INTO t VALUES (-1), (-2); ROLLBACK",
+        "INSERT INTO t SELECT generate_series(1, 50)",
+        "BEGIN READ ONLY; SELECT pg_notify('x', 51 || repeat('.', 7000)); COMMIT",
+        "NOTIFY x, '52'",
+    ] {
+        rows(&sender, text).await;
+    }
+    rows(&listener.client, "COMMIT").await;
+    for n in 0..=52 {
+        assert_eq!(listener.next().await.trim_end_matches('.'), format!("x:{n}"));
+    }
+}
+
+#[tokio::test]
+async fn the_stored_form_of_staged_notifications_stays() {
+    let (cluster, mut listener, _) = open().await;
+    let client = cluster.store();
+    listener.run("LISTEN x").await;
+    let entry = |lane: u8| Key([&keys::notifications()[..], &[lane; 16]].concat().into());
+    overwrite(
+        &client,
+        &Key(keys::staged_events(0x7000_0000, 0)),
+        b"\x01\0\0\0\x07x\0a\0",
+    )
+    .await;
+    overwrite(&client, &entry(1), b"\x02\x70\0\0\0\0\0\0\x01w\0x\0").await;
+    assert_eq!(listener.next().await, "x:a");
+    // This one lists no channels, and its part is deleted.
+    overwrite(&client, &entry(2), b"\x02\x70\0\0\x01\0\0\0\x01").await;
     assert_eq!(listener.next().await, "error 08006");
 }

@@ -4,10 +4,11 @@
 //! NOTIFY ─> signals of the transaction ─commit─> queue ─> hub of each process ─> inbox ─> client
 //! ```
 //!
-//! Only `queue` knows how notifications get from a commit to other processes.
+//! Only `queue` and `staged` know how notifications get from a commit to other processes.
 
 mod hub;
 mod queue;
+mod staged;
 
 use std::sync::Arc;
 
@@ -117,7 +118,8 @@ impl Engine {
         }
         // As in PostgreSQL, a read-only transaction can notify.
         open.workspace.allow_last_writes();
-        let written = Box::pin(self.queue.append(&*open.workspace, &notifications));
+        let inline_bytes = self.options.transactions.buffer_bytes;
+        let written = Box::pin(self.queue.append(&open.workspace, &notifications, inline_bytes));
         written.await.map(Some)
     }
 }

@@ -1,8 +1,11 @@
 //! Turns the [row events](meridian_sql_ir::events) of a write buffer into one key of the outbox.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::events::{PART_BYTES, outbox_value};
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
 
@@ -10,6 +13,7 @@ use super::partition::PartitionedWrites;
 use crate::Workspace;
 use crate::block::Version;
 use crate::layer::Stager;
+use crate::lease::Lease;
 use crate::overlay::Writes;
 use crate::workspace::{LAST, Size};
 
@@ -19,7 +23,37 @@ pub(crate) const OUTBOX: Size = Size {
     bytes: PART_BYTES + 1_024,
 };
 
+impl Workspace {
+    /// Stages values like the parts of row events, once in an attempt to commit. They are retained
+    /// like those if the attempt succeeds, and are garbage otherwise. Returns their number and
+    /// their count, for [`keys::staged_events`].
+    pub async fn stage_parts(
+        &self,
+        parts: &mut (impl Iterator<Item = Bytes> + Send),
+    ) -> SqlResult<(u32, u32)> {
+        let (mut stager, mut count) = (Stager::new(self).await?, 0);
+        for part in parts {
+            stager.add_events(count, part).await?;
+            count += 1;
+        }
+        let lease = stager.finish_events().await?;
+        let number = lease.number;
+        Transaction::put(self, keys::retained_events(number), Bytes::new()).await?;
+        // The commit deletes the lease's mark, so that must count in its size.
+        Transaction::delete(self, keys::garbage(number)).await?;
+        self.state().parts = Some(lease);
+        Ok((number, count))
+    }
+}
+
 impl PartitionedWrites {
+    /// Adds the lease of [`Workspace::stage_parts`], which stands for the deletion of its mark.
+    pub(super) fn add_parts(&mut self, lease: Arc<Lease>) {
+        let mark = keys::garbage(lease.number);
+        self.writes.retain(|(key, _)| *key != mark);
+        self.leases.push(lease);
+    }
+
     /// Replaces the events among its writes, and stages those that do not fit.
     pub(super) async fn pack_events(&mut self, workspace: &Workspace) -> SqlResult<()> {
         self.writes.retain(|(key, _)| !keys::is_event(key));

@@ -56,7 +56,11 @@ fn large_tables(tables: &[(u32, Size)], room: Size) -> Vec<u32> {
 
 impl PartitionedWrites {
     pub(super) async fn of(workspace: &Workspace) -> SqlResult<Self> {
-        let is_simple = !workspace.is_large() && workspace.state().loads.is_empty();
+        let has_leases = {
+            let state = workspace.state();
+            !state.loads.is_empty() || state.parts.is_some()
+        };
+        let is_simple = !has_leases && !workspace.is_large();
         match is_simple.then(|| workspace.buffer.few(usize::MAX)).flatten() {
             Some(writes) => Ok(Self {
                 writes,
@@ -128,6 +132,9 @@ impl PartitionedWrites {
                 keys: done.load(Relaxed) as usize,
                 bytes,
             });
+        }
+        if let Some(lease) = workspace.state().parts.clone() {
+            partitioned.add_parts(lease);
         }
         Ok(partitioned)
     }

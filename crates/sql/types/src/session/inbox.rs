@@ -1,9 +1,10 @@
 //! The channels on which a session listens, and the notifications that its client has yet to get.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
+use futures::stream::{BoxStream, StreamExt};
 use parking_lot::Mutex;
 
 use crate::error::state;
@@ -13,6 +14,9 @@ use crate::{SqlError, SqlResult};
 pub const INBOX_BYTES: usize = 32 << 20;
 /// What a notification counts for, besides its texts.
 const OVERHEAD_BYTES: usize = 16;
+/// What staged notifications count for until they are read, and each of their channels.
+const STAGED_BYTES: usize = 4 << 10;
+const CHANNEL_BYTES: usize = 128;
 
 /// What NOTIFY sends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,6 +36,37 @@ impl Notification {
     }
 }
 
+/// Reads the notifications of a large transaction, some at a time. `None`: the rest is lost.
+pub type NotificationParts = BoxStream<'static, Option<Vec<Notification>>>;
+
+#[derive(Debug)]
+enum Waiting {
+    Ready(Arc<Notification>),
+    Staged(Box<Staged>),
+}
+
+/// Notifications that stay in the store until the client has taken all earlier ones.
+struct Staged {
+    /// The channels on which the session has listened ever since their commit.
+    channels: BTreeSet<String>,
+    parts: NotificationParts,
+}
+
+impl std::fmt::Debug for Staged {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Staged").field(&self.channels).finish()
+    }
+}
+
+impl Waiting {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Ready(notification) => notification.bytes(),
+            Self::Staged(staged) => STAGED_BYTES + staged.channels.len() * CHANNEL_BYTES,
+        }
+    }
+}
+
 /// The receiving end of a session. Senders never wait for it.
 #[derive(Debug, Default)]
 pub struct Inbox(Mutex<State>);
@@ -41,7 +76,7 @@ struct State {
     /// Those of committed LISTEN statements, which are numbered in their order.
     channels: BTreeMap<String, u64>,
     listens: u64,
-    waiting: VecDeque<Arc<Notification>>,
+    waiting: VecDeque<Waiting>,
     bytes: usize,
     /// Why notifications are missing. The session must end.
     loss: Option<SqlError>,
@@ -49,6 +84,28 @@ struct State {
 }
 
 impl State {
+    fn pop(&mut self) {
+        self.bytes -= self.waiting.pop_front().map_or(0, |first| first.bytes());
+    }
+
+    /// Reads staged notifications while they are the first in line.
+    fn read_staged(&mut self, waker: &Waker) {
+        while let Some(Waiting::Staged(staged)) = self.waiting.front_mut() {
+            match staged.parts.poll_next_unpin(&mut Context::from_waker(waker)) {
+                Poll::Pending => return,
+                Poll::Ready(None) => self.pop(),
+                Poll::Ready(Some(None)) => self.lose(missed()),
+                Poll::Ready(Some(Some(mut part))) => {
+                    part.retain(|notification| staged.channels.contains(&notification.channel));
+                    for notification in part.into_iter().rev() {
+                        self.bytes += notification.bytes();
+                        self.waiting.push_front(Waiting::Ready(Arc::new(notification)));
+                    }
+                }
+            }
+        }
+    }
+
     fn lose(&mut self, error: SqlError) {
         (self.waiting, self.bytes) = (VecDeque::new(), 0);
         self.loss.get_or_insert(error);
@@ -100,29 +157,43 @@ impl Inbox {
             bytes,
             ..
         } = &mut *self.0.lock();
-        waiting.retain(|notification| channels.contains_key(&notification.channel));
-        *bytes = waiting.iter().map(|notification| notification.bytes()).sum();
+        waiting.retain_mut(|item| match item {
+            Waiting::Ready(notification) => channels.contains_key(&notification.channel),
+            Waiting::Staged(staged) => {
+                staged.channels.retain(|channel| channels.contains_key(channel));
+                !staged.channels.is_empty()
+            }
+        });
+        *bytes = waiting.iter().map(Waiting::bytes).sum();
     }
 
     /// Adds a notification. If there is no room, all are lost.
     pub fn push(&self, notification: &Arc<Notification>) {
+        self.add(Waiting::Ready(notification.clone()));
+    }
+
+    /// Adds what a large transaction has sent on these channels. It is read at the client's pace.
+    pub fn push_staged(&self, channels: BTreeSet<String>, parts: NotificationParts) {
+        self.add(Waiting::Staged(Box::new(Staged { channels, parts })));
+    }
+
+    fn add(&self, item: Waiting) {
         let state = &mut *self.0.lock();
         if state.loss.is_some() {
             return;
         }
-        state.bytes += notification.bytes();
+        state.bytes += item.bytes();
         if state.bytes > INBOX_BYTES {
             let detail = format!("More than {} MiB of them were waiting.", INBOX_BYTES >> 20);
             return state.lose(lost(state::PROGRAM_LIMIT_EXCEEDED).detail(detail));
         }
-        state.waiting.push_back(notification.clone());
+        state.waiting.push_back(item);
         state.wake();
     }
 
     /// Notifications were missed before they got here.
     pub fn miss(&self) {
-        let detail = "This node could not read them in time.";
-        self.0.lock().lose(lost(state::CONNECTION_FAILURE).detail(detail));
+        self.0.lock().lose(missed());
     }
 
     /// The share of its room that is taken.
@@ -130,25 +201,37 @@ impl Inbox {
         self.0.lock().bytes as f64 / INBOX_BYTES as f64
     }
 
-    /// Takes the waiting notifications.
+    /// Takes the waiting notifications, up to the first that has yet to be read.
     pub fn take(&self) -> VecDeque<Arc<Notification>> {
         let state = &mut *self.0.lock();
-        state.bytes = 0;
-        std::mem::take(&mut state.waiting)
+        let mut taken = VecDeque::new();
+        while let Some(Waiting::Ready(notification)) = state.waiting.front() {
+            taken.push_back(notification.clone());
+            state.pop();
+        }
+        if state.waiting.is_empty() {
+            state.waiting.shrink_to_fit();
+        }
+        taken
     }
 
     /// Ready when notifications wait, and with an error when some are lost.
     pub fn poll_arrival(&self, waker: &Waker) -> Poll<SqlResult<()>> {
         let state = &mut *self.0.lock();
+        state.read_staged(waker);
         match &state.loss {
             Some(error) => Poll::Ready(Err(error.clone())),
-            None if !state.waiting.is_empty() => Poll::Ready(Ok(())),
+            None if matches!(state.waiting.front(), Some(Waiting::Ready(_))) => Poll::Ready(Ok(())),
             None => {
                 state.waker = Some(waker.clone());
                 Poll::Pending
             }
         }
     }
+}
+
+fn missed() -> SqlError {
+    lost(state::CONNECTION_FAILURE).detail("This node could not read them in time.")
 }
 
 fn lost(code: &'static str) -> SqlError {
@@ -159,6 +242,32 @@ fn lost(code: &'static str) -> SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn staged_notifications_keep_their_place_and_report_a_lost_part() {
+        let on = |channel: &str, pid| Notification {
+            pid,
+            channel: channel.to_owned(),
+            payload: String::new(),
+        };
+        let inbox = Inbox::default();
+        let stage = |parts: Vec<Option<Vec<Notification>>>| {
+            inbox.push_staged(["c".to_owned()].into(), futures::stream::iter(parts).boxed());
+        };
+        inbox.push(&Arc::new(on("c", 1)));
+        stage(vec![
+            Some(vec![on("c", 2), on("d", 0), on("c", 3)]),
+            Some(vec![on("c", 4)]),
+        ]);
+        inbox.push(&Arc::new(on("c", 5)));
+        stage(vec![None]);
+        for expected in [&[1][..], &[2, 3], &[4], &[5]] {
+            assert_eq!(inbox.poll_arrival(Waker::noop()), Poll::Ready(Ok(())));
+            assert_eq!(Vec::from_iter(inbox.take().iter().map(|got| got.pid)), expected);
+        }
+        let code = inbox.poll_arrival(Waker::noop()).map_err(|error| error.code);
+        assert_eq!(code, Poll::Ready(Err("08006")));
+    }
 
     #[test]
     fn a_full_inbox_reports_its_loss_and_frees_its_memory() {

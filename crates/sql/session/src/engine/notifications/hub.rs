@@ -16,7 +16,8 @@ use meridian_sql_types::session::{Notification, SessionObjects};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use super::queue::{Reader, is_empty};
+use super::queue::{Reader, Sent, is_empty};
+use super::staged::Staged;
 
 /// The pause between reads of the queue in an active cluster, and the backoff after an error.
 const PAUSE_MS: u64 = 50;
@@ -78,8 +79,13 @@ impl Hub {
     async fn read(&self, reader: &mut Option<Reader>) -> SqlResult<()> {
         if let Some(open) = reader {
             let is_wanted = |channel: &str| self.channels.lock().contains_key(channel);
-            if let Some(notifications) = open.next(&*self.store, &is_wanted).await? {
-                self.deliver(notifications);
+            if let Some(all) = open.next(&*self.store, &is_wanted).await? {
+                for sent in all {
+                    match sent {
+                        Sent::Inline(notifications) => self.deliver(notifications),
+                        Sent::Staged(staged) => self.deliver_staged(&staged),
+                    }
+                }
                 return Ok(());
             }
             for session in self.channels.lock().values().flat_map(Subscribers::values) {
@@ -95,6 +101,20 @@ impl Hub {
         for notification in notifications.into_iter().map(Arc::new) {
             let sessions = channels.get(&notification.channel).into_iter().flatten();
             sessions.for_each(|(_, session)| session.inbox.push(&notification));
+        }
+    }
+
+    fn deliver_staged(&self, staged: &Staged) {
+        let channels = self.channels.lock();
+        let mut listeners = BTreeMap::new();
+        for (channel, sessions) in channels.iter().filter(|(channel, _)| staged.may_have(channel)) {
+            for (id, session) in sessions {
+                let (_, wanted) = listeners.entry(*id).or_insert((session, BTreeSet::new()));
+                wanted.insert(channel.clone());
+            }
+        }
+        for (session, wanted) in listeners.into_values() {
+            session.inbox.push_staged(wanted, staged.read(self.store.clone()));
         }
     }
 

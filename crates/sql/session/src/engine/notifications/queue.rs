@@ -10,7 +10,7 @@
 //! existed, and a reader that has not got that far knows that it may have missed some.
 //!
 //! A value has the byte 1, the sender's number in four bytes, and then channels and payloads in
-//! turn, each followed by the byte 0.
+//! turn, each followed by the byte 0. Or it refers to [staged](super::staged) values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,17 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::{Begin, Store, Transaction, Validation, last_key};
+use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{INBOX_BYTES, Notification};
 use meridian_sql_types::{SqlError, SqlResult, random};
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
+
+use super::staged::Staged;
 
 const FORMAT: u8 = 1;
 /// A value is full at this size.
@@ -63,20 +67,31 @@ struct Look {
 }
 
 impl Queue {
-    /// Writes notifications, of which there must be some.
+    /// Writes notifications, of which there must be some. Beyond `inline_bytes`, they are staged.
     pub(super) async fn append(
         &self,
-        txn: &dyn Transaction,
+        workspace: &Workspace,
         notifications: &[Arc<Notification>],
+        inline_bytes: usize,
     ) -> SqlResult<Lane> {
+        let txn: &dyn Transaction = workspace;
+        let bytes: usize = notifications
+            .iter()
+            .map(|notification| notification.bytes())
+            .sum();
+        let values = if bytes > inline_bytes && Feature::LargeData.is_enabled(txn) {
+            vec![Box::pin(Staged::write(workspace, notifications)).await?.encode()]
+        } else {
+            Vec::from_iter(encode(notifications))
+        };
         let free = self.free.lock().pop();
         let mut lane = free.unwrap_or_else(|| Lane {
             id: random::identifier(),
             last: 0,
         });
-        for value in encode(notifications) {
+        for value in values {
             lane.last += 1;
-            txn.put(key(lane.id, lane.last), value.into()).await?;
+            txn.put(key(lane.id, lane.last), value).await?;
         }
         Ok(lane)
     }
@@ -153,10 +168,15 @@ struct Position {
 }
 
 /// The notifications of one key.
+pub(super) enum Sent {
+    Inline(Vec<Notification>),
+    Staged(Staged),
+}
+
 struct Entry {
     lane: u64,
     key: Bytes,
-    notifications: Vec<Notification>,
+    sent: Sent,
 }
 
 impl Reader {
@@ -179,7 +199,7 @@ impl Reader {
         &mut self,
         store: &dyn Store,
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
-    ) -> SqlResult<Option<Vec<Notification>>> {
+    ) -> SqlResult<Option<Vec<Sent>>> {
         let txn = begin_reading(store, Some(self.through)).await?;
         let mut pages = txn.scan_ranges(self.unread()).await?;
         let (mut entries, mut ends, mut trimmed, mut bytes) = (Vec::new(), Ends::new(), 0, 0);
@@ -194,20 +214,22 @@ impl Reader {
                     continue;
                 };
                 ends.insert(lane, number);
-                let Some(mut notifications) = decode(&value) else {
+                let sent = if let Some(mut notifications) = decode(&value) {
+                    notifications.retain(|notification| is_wanted(&notification.channel));
+                    if notifications.is_empty() {
+                        continue;
+                    }
+                    bytes += notifications.iter().map(Notification::bytes).sum::<usize>();
+                    Sent::Inline(notifications)
+                } else if let Some(staged) = Staged::decode(&value) {
+                    bytes += value.len();
+                    Sent::Staged(staged)
+                } else {
                     return Ok(None);
                 };
-                notifications.retain(|notification| is_wanted(&notification.channel));
-                bytes += notifications.iter().map(Notification::bytes).sum::<usize>();
-                if !notifications.is_empty() {
-                    // The key may share its memory with a whole page.
-                    let key = Bytes::copy_from_slice(&key);
-                    entries.push(Entry {
-                        lane,
-                        key,
-                        notifications,
-                    });
-                }
+                // The key may share its memory with a whole page.
+                let key = Bytes::copy_from_slice(&key);
+                entries.push(Entry { lane, key, sent });
             }
             if trimmed > self.through || bytes > READ_BYTES {
                 return Ok(None);
@@ -220,8 +242,7 @@ impl Reader {
         let snapshot = snapshot(&*txn)?;
         txn.rollback().await;
         self.advance(snapshot, ends, trimmed);
-        let notifications = entries.into_iter().flat_map(|entry| entry.notifications);
-        Ok(Some(notifications.collect()))
+        Ok(Some(entries.into_iter().map(|entry| entry.sent).collect()))
     }
 
     /// The whole queue without the keys that it has read.
@@ -358,26 +379,26 @@ fn trimmed_through(value: &[u8]) -> u64 {
 }
 
 /// The notifications have one sender.
-fn encode(notifications: &[Arc<Notification>]) -> Vec<Vec<u8>> {
-    let (mut values, mut value) = (Vec::new(), Vec::new());
-    for notification in notifications {
-        if value.is_empty() {
-            value.put_u8(FORMAT);
-            value.put_i32(notification.pid);
+pub(super) fn encode(notifications: &[Arc<Notification>]) -> impl Iterator<Item = Bytes> + Send {
+    let mut rest = notifications.iter();
+    std::iter::from_fn(move || {
+        let pid = rest.as_slice().first()?.pid;
+        let mut value = Vec::new();
+        value.put_u8(FORMAT);
+        value.put_i32(pid);
+        while value.len() < VALUE_BYTES
+            && let Some(notification) = rest.next()
+        {
+            for text in [&notification.channel, &notification.payload] {
+                value.put_slice(text.as_bytes());
+                value.put_u8(0);
+            }
         }
-        for text in [&notification.channel, &notification.payload] {
-            value.put_slice(text.as_bytes());
-            value.put_u8(0);
-        }
-        if value.len() >= VALUE_BYTES {
-            values.push(std::mem::take(&mut value));
-        }
-    }
-    values.extend((!value.is_empty()).then_some(value));
-    values
+        Some(Bytes::from(value))
+    })
 }
 
-fn decode(value: &[u8]) -> Option<Vec<Notification>> {
+pub(super) fn decode(value: &[u8]) -> Option<Vec<Notification>> {
     let (pid, texts) = value.strip_prefix(&[FORMAT])?.split_first_chunk()?;
     let mut texts = std::str::from_utf8(texts).ok()?.split_terminator('\0');
     let mut notifications = Vec::new();
@@ -403,7 +424,8 @@ mod tests {
             payload: payload.to_owned(),
         });
         let stored = b"\x01\0\0\x01\x02jobs\x007\0\xc3\xa9\0\0";
-        assert_eq!(encode(&notifications.clone().map(Arc::new)), [stored]);
+        let values = Vec::from_iter(encode(&notifications.clone().map(Arc::new)));
+        assert_eq!(values, [Bytes::from_static(stored)]);
         assert_eq!(decode(stored), Some(notifications.to_vec()));
         assert_eq!(key(1, 2), &b"\xffSl\x06\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02"[..]);
         assert_eq!(split(&key(1, 2)), Some((1, 2)));

@@ -12,6 +12,7 @@
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 
 mod announcement;
+mod markers;
 mod outbox;
 mod partition;
 mod passing;
@@ -34,6 +35,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
 
 use self::announcement::Announcement;
+pub(crate) use self::markers::RowMarkers;
 pub(crate) use self::outbox::OUTBOX;
 use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
@@ -182,11 +184,14 @@ impl Commit {
         if state.snapshot.timestamp.is_none() && has_listed {
             return Err(Refusal::UnknownVersion.error());
         }
-        let checks: Vec<_> = state
+        let mut checks: Vec<_> = state
             .checks
             .iter()
             .map(|(checked, since)| (checked.clone(), since))
             .collect();
+        if let Some(staged) = &mut partitioned.staged {
+            staged.take_markers(state, &mut checks);
+        }
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
         horizon.catalog.clone_from(&state.settings.catalog);
         Ok(Some(Box::new(Self {

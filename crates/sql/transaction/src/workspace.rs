@@ -28,7 +28,7 @@ pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};
-use crate::commit::{CommitProgress, CommitSettings, Progress};
+use crate::commit::{CommitProgress, CommitSettings, Progress, RowMarkers};
 use crate::layer::Layer;
 use crate::lease::Lease;
 use crate::load::Chunks;
@@ -70,6 +70,8 @@ pub(crate) struct State {
     last_frozen: u64,
     is_read_only: bool,
     pub(crate) checks: Checks,
+    /// See [`Workspace::narrow_markers`].
+    pub(crate) row_markers: BTreeMap<u32, RowMarkers>,
     /// Keys that are checked only from these timestamps on.
     pub(crate) floors: BTreeMap<Bytes, u64>,
     /// The keys that were read, once for each read, unless there were too many or a range.
@@ -173,6 +175,7 @@ impl Workspace {
             last_frozen: 0,
             is_read_only: begin.read_only,
             checks: Checks::default(),
+            row_markers: BTreeMap::new(),
             floors: BTreeMap::new(),
             reads: Vec::new(),
             has_other_reads: false,
@@ -392,6 +395,7 @@ impl Workspace {
 
     fn end_attempt(&self, state: &mut State) {
         if let Some(mark) = state.committing.take() {
+            state.row_markers.clear();
             state.parts = None;
             self.buffer.roll_back(&mark);
             state.sizes.roll_back(mark.epoch);

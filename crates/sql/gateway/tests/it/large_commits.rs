@@ -201,6 +201,18 @@ async fn writers_of_other_rows_need_no_replay() {
 }
 
 #[tokio::test]
+async fn a_shared_lock_on_another_row_needs_no_replay() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(&a, "BEGIN; SAVEPOINT s; ROLLBACK TO s").await;
+    rows(&a, "UPDATE t SET n = 2 WHERE id <= 150").await;
+    rows(&b, "BEGIN; SELECT FROM t WHERE id = 170 FOR SHARE").await;
+    rows(&b, "INSERT INTO t VALUES (201, 201, 1); COMMIT").await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(rows(&a, SUMS).await, ["201|351"]);
+    cluster.assert_clean().await;
+}
+
+#[tokio::test]
 async fn a_conflict_names_the_row_and_leaves_nothing() {
     let (cluster, a, b) = Cluster::open("").await;
     rows(&a, &format!("BEGIN; UPDATE t SET n = n + 1; {SUMS}")).await;

@@ -89,7 +89,12 @@ impl TransactionState {
                 Some(storage) if is_by_row && markers == keys::all_share_markers(storage) => {
                     Box::pin(self.check_markers_by_row(storage, since)).await?;
                 }
-                Some(_) => self.workspace.check_span_since(markers, since),
+                Some(storage) => {
+                    if self.workspace.is_large() && markers == keys::all_share_markers(storage) {
+                        self.narrow_markers(storage);
+                    }
+                    self.workspace.check_span_since(markers, since);
+                }
                 None => {}
             }
         }
@@ -138,6 +143,20 @@ impl TransactionState {
             }
         }
         Ok(())
+    }
+
+    /// Lets a layer check only the markers of its rows, unless others are locked exclusively too.
+    fn narrow_markers(&self, storage: u32) {
+        let mut locked = self.scope.locks.rows();
+        locked.retain(|row| keys::storage(&row.key) == Some(storage) && row.mode >= LockMode::ForNoKeyUpdate);
+        if let Some(primary) = self.shared_table(storage).and_then(|table| table.primary())
+            && locked.iter().all(|row| row.is_written)
+            && !self.workspace.has_written_version(storage)
+        {
+            let with_key_share = self.scope.locks.removes_keys(storage)
+                || locked.iter().any(|row| row.mode == LockMode::ForUpdate);
+            self.workspace.narrow_markers(storage, primary.id, with_key_share);
+        }
     }
 
     /// Returns the locks under which the rows of a table must be unchanged.

@@ -115,7 +115,7 @@ impl Commit {
         if self.own_layer().is_some_and(|own| own.shares_table_with(layer)) {
             return Ok(true);
         }
-        let written = self.writes_in(layer);
+        let written = self.written_or_marked(layer);
         if written.is_empty() || is_broken(Rule::LayerRevoked) {
             return Ok(false);
         }

@@ -10,6 +10,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::CommitPhase;
+use super::markers::NarrowedMarkers;
 use crate::Workspace;
 use crate::block::Version;
 use crate::checks::Checked;
@@ -30,6 +31,7 @@ pub(super) struct Staged {
     pub(super) layer: Layer,
     /// The row keys of each of its tables, with the earliest snapshot of their writes.
     pub(super) spans: Vec<(Checked, u64)>,
+    pub(super) markers: NarrowedMarkers,
     pub(super) keys: usize,
     /// Of its keys and values, uncompressed.
     pub(super) bytes: u64,
@@ -129,6 +131,7 @@ impl PartitionedWrites {
             partitioned.staged = Some(Staged {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
+                markers: NarrowedMarkers::new(),
                 keys: done.load(Relaxed) as usize,
                 bytes,
             });

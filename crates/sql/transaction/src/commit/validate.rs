@@ -136,8 +136,12 @@ impl Horizon {
     pub(super) fn of_check(&self, checked: &Checked, since: u64) -> u64 {
         match checked {
             (key, None) => self.of_key(key, since),
-            _ => since.min(self.last).max(self.validated),
+            _ => self.of_range(since),
         }
+    }
+
+    fn of_range(&self, since: u64) -> u64 {
+        since.min(self.last).max(self.validated)
     }
 
     fn of_key(&self, key: &Bytes, since: u64) -> u64 {
@@ -313,12 +317,30 @@ impl Commit {
         let Some(staged) = self.unguarded_layer() else {
             return Ok(());
         };
+        // Most tables have no new marker at all.
+        let mut marked = BTreeMap::new();
+        for (table, (markers, since)) in &staged.markers {
+            let (all, since) = (keys::all_share_markers(*table), self.horizon.of_range(*since));
+            if since < now
+                && storage
+                    .first_change(since, Vec::new(), vec![all])
+                    .await?
+                    .is_some()
+            {
+                marked.insert(*table, (*markers, since));
+            }
+        }
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());
         self.workspace.enter(CommitPhase::Validating, &done, staged.keys);
         while let Some((key, version)) = writes.next().await? {
             if is_row_key(&key) && keys::storage(&key).is_some_and(|storage| staged.layer.covers(storage)) {
                 if let Some(since) = self.horizon.of_write(&key, version.since, now) {
                     batch.add(storage, (key.clone(), None), since).await?;
+                }
+                if let Some(&(markers, since)) = keys::storage(&key).and_then(|table| marked.get(&table))
+                    && let Some((start, end)) = markers.of(&key)
+                {
+                    batch.add(storage, (start, Some(end)), since).await?;
                 }
                 done.fetch_add(1, Relaxed);
                 if let Some((storage, index)) = keys::storage(&key).zip(keys::index_of(&key))

@@ -188,3 +188,30 @@ async fn the_announcement_of_a_cancelled_commit_ends_with_its_lease() {
     transactions.fold_layers().await.unwrap();
     assert_eq!((sum(&transactions).await, is_listed(&store).await), (100, false));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_conflicts_only_with_the_markers_of_its_own_rows() {
+    for (id, is_announced) in [(5, false), (5, true), (6, false), (6, true)] {
+        let (store, transactions) = current_cluster();
+        let txn = even_rows(&store, 20).await;
+        txn.check_ranges(vec![keys::all_share_markers(7)]).await.unwrap();
+        txn.narrow_markers(7, 1, false);
+        small(&transactions, 1).await.commit().await.unwrap();
+        let mut commit = txn.commit();
+        while is_announced && !is_validating(&txn) {
+            assert!(poll!(&mut commit).is_pending());
+            yield_now().await;
+        }
+        let (sharer, marker) = (
+            begin(&transactions).await,
+            keys::share_marker(&row(7, id), false, 9),
+        );
+        sharer.check_at_commit(row(7, id)).await.unwrap();
+        sharer.delete(marker.clone()).await.unwrap();
+        sharer.commit().await.unwrap();
+        match id {
+            6 => assert_eq!(lost_on(commit.await), Some(marker)),
+            _ => commit.await.unwrap(),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Narrows a layer's check of all markers of shared locks in a table to those of its own rows.
+//!
+//! The read set has no room for a range per row, so the validation derives them from the writes.
+//! Afterwards the check of the whole table covers them, or the announcement does.
+
+use std::collections::BTreeMap;
+
+use meridian_sql_ir::catalog::keys;
+
+use super::Commit;
+use super::partition::Staged;
+use super::passing::span_of;
+use crate::checks::Checked;
+use crate::layer::Layer;
+use crate::workspace::State;
+use crate::{Span, Workspace};
+
+/// Which markers of a table concern a transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct RowMarkers {
+    /// The index that holds the rows.
+    primary: u32,
+    with_key_share: bool,
+}
+
+impl RowMarkers {
+    /// The markers of a written key, if it is a row.
+    pub(super) fn of(self, key: &[u8]) -> Option<Span> {
+        (keys::index_of(key) == Some(self.primary)).then(|| keys::share_markers(key, self.with_key_share))
+    }
+}
+
+/// By the storage of their tables, with the snapshots from which they are checked.
+pub(super) type NarrowedMarkers = BTreeMap<u32, (RowMarkers, u64)>;
+
+impl Workspace {
+    /// Declares that this attempt's check of [`keys::all_share_markers`] is only meant for the rows
+    /// that it has written. `primary`: the index that holds them.
+    pub fn narrow_markers(&self, storage: u32, primary: u32, with_key_share: bool) {
+        let markers = RowMarkers {
+            primary,
+            with_key_share,
+        };
+        self.state().row_markers.insert(storage, markers);
+    }
+}
+
+impl Staged {
+    /// Takes over the checks that may be narrowed.
+    pub(super) fn take_markers(&mut self, state: &State, checks: &mut Vec<(Checked, u64)>) {
+        for (storage, (_, earliest)) in self.layer.tables.iter().zip(&mut self.spans) {
+            let (start, end) = keys::all_share_markers(*storage);
+            let all = (start, Some(end));
+            if let Some(markers) = state.row_markers.get(storage)
+                && let Some(position) = checks.iter().position(|(checked, _)| *checked == all)
+            {
+                let (_, since) = checks.remove(position);
+                *earliest = since.min(*earliest);
+                self.markers.insert(*storage, (*markers, since));
+            }
+        }
+    }
+}
+
+impl Commit {
+    /// The keys that it writes in the tables of a layer, and the rows whose markers it writes. A
+    /// marker does not name its row exactly, but the row is among the checks.
+    pub(super) fn written_or_marked(&self, layer: &Layer) -> Vec<Span> {
+        let is_marker = |(key, _): &Span| {
+            keys::storage(key).is_some_and(|storage| key.starts_with(&keys::all_share_markers(storage).0))
+        };
+        let mut spans = self.writes_in(layer);
+        if spans.iter().any(is_marker) {
+            spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked)));
+        }
+        spans
+    }
+}

@@ -105,7 +105,8 @@ async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 
 async fn has_layer(client: &Client) -> bool {
     let list = client.get(LAYERS).await;
-    list.is_ok_and(|list| list.is_some_and(|list| list.len() > 1))
+    // In format 2, the only layer is announced, not published.
+    list.is_ok_and(|list| list.is_some_and(|list| list.len() > 1 && list[0] == 1))
 }
 
 /// The last key with this prefix and the number of a layer.
@@ -210,9 +211,10 @@ async fn a_kill_of_each_role_in_each_phase_leaves_all_or_nothing() {
                 "an idle one goes on"
             );
             updates += u32::from(is_committed);
-            // This waits for a fold, or does it.
+            // A strong lock waits for the whole fold, or does it.
             let sql = nodes.connect().await;
             rows(&sql, "update t set a = a where id = 1").await;
+            rows(&sql, "begin; lock t; update t set a = a where id = 1; commit").await;
             until("the layer is folded", async || !has_layer(&client).await).await;
             assert_eq!(rows(&sql, SUMMARY).await, summary(updates));
         }

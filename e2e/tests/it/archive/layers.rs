@@ -41,7 +41,7 @@ async fn every_moment_has_all_of_a_large_transaction_or_none() {
     for (name, options) in [("all", ""), ("table", " --table t")] {
         let copy = restored(name, options).await;
         assert_eq!(copy.sql("meridian", SUMMARY), summary(1), "{name}");
-        // A writer waits until the layer is folded.
+        // A writer folds the block with its row.
         copy.sql("meridian", "update t set a = a where id = 1");
         assert_eq!(copy.sql("meridian", SUMMARY), summary(1), "{name}");
     }

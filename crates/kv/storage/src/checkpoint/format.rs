@@ -7,6 +7,7 @@
 //!          streams (4)  each: stream (8)  epoch (8)  lsn (8)  last commit (8)
 //! deletions 4  each: timestamp (8)  length of the keys (4)  keys
 //! versions 2  each: length of the key (4)  key  timestamp (8)  0, or 1  length of the value (4)  value
+//! compressed 6  length (4) of a body of versions  that body as a block of LZ4
 //! list     5  each: id (16)  size (8)
 //! footer   3  frames before it (8)  versions (8)  horizon (8)  crc32c over the crcs of all frames before it (4)
 //! ```
@@ -18,18 +19,21 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use meridian_types::{ClusterId, Key, KeyRange, Position, StreamId, Timestamp};
+use meridian_types::{ClusterId, ClusterVersion, Key, KeyRange, Position, StreamId, Timestamp};
 
 use crate::error::CheckpointFault;
 use crate::store::{Progress, VersionRef, VersionWrite, decode_key_range, encode_key_range};
 
 /// The highest version of the format. docs/storage.md lists which program reads which version.
-pub(crate) const FORMAT: u32 = Content::Manifest as u32;
+pub(crate) const FORMAT: u32 = Content::CompressedPart as u32;
 /// The length of a frame's length and crc, before its body.
 pub(crate) const FRAME_BYTES: usize = 8;
 /// The longest body, which bounds the memory of a reader. Enough for the positions of 100,000
 /// streams.
 pub(crate) const MAX_BODY_BYTES: usize = 8 << 20;
+
+/// A shorter body is not worth compressing.
+const MIN_COMPRESSED_BYTES: usize = 4 << 10;
 
 const MAGIC: &[u8; 8] = b"MERIDCKP";
 const HEADER: u8 = 1;
@@ -37,6 +41,7 @@ const VERSIONS: u8 = 2;
 const FOOTER: u8 = 3;
 const DELETIONS: u8 = 4;
 const LIST: u8 = 5;
+const COMPRESSED: u8 = 6;
 const TOMBSTONE: u8 = 0;
 const VALUE: u8 = 1;
 
@@ -55,9 +60,23 @@ pub(crate) enum Content {
     Part = 3,
     /// The list of a checkpoint's parts. A whole checkpoint can be one of them.
     Manifest = 4,
+    /// A whole checkpoint that may have deletions and compressed frames.
+    CompressedWhole = 5,
+    /// A part that may have compressed frames.
+    CompressedPart = 6,
 }
 
 impl Content {
+    /// The format for the same content that compresses it, if all nodes read that.
+    pub fn at(self, version: ClusterVersion) -> Self {
+        match self {
+            _ if version < ClusterVersion::LARGE_DATA => self,
+            Self::Whole | Self::WholeWithDeletions | Self::CompressedWhole => Self::CompressedWhole,
+            Self::Part | Self::CompressedPart => Self::CompressedPart,
+            Self::Manifest => self,
+        }
+    }
+
     /// That of a whole checkpoint with these deletions.
     pub fn whole(deletions: &[RangeDeletion]) -> Self {
         match deletions.is_empty() {
@@ -90,12 +109,12 @@ pub(crate) struct Header {
 
 impl Header {
     /// The header of a new part of this manifest.
-    pub fn of_part(&self, id: CheckpointId) -> Self {
+    pub fn of_part(&self, id: CheckpointId, version: ClusterVersion) -> Self {
         Self {
             id,
             keys: self.keys.clone(),
             progress: BTreeMap::new(),
-            content: Content::Part,
+            content: Content::Part.at(version),
             ..*self
         }
     }
@@ -288,6 +307,23 @@ impl Versions {
     pub fn into_body(self) -> Vec<u8> {
         self.body
     }
+
+    /// The body for a file of this format: compressed, if it may be and that saves an eighth.
+    pub fn into_body_for(self, content: Content) -> Vec<u8> {
+        let length = self.body.len();
+        let may_compress = matches!(content, Content::CompressedWhole | Content::CompressedPart);
+        if !may_compress || length < MIN_COMPRESSED_BYTES {
+            return self.body;
+        }
+        let block = lz4_flex::block::compress(&self.body);
+        if block.len() > length - length / 8 {
+            return self.body;
+        }
+        let mut body = vec![COMPRESSED];
+        body.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+        body.put_slice(&block);
+        body
+    }
 }
 
 /// The versions of a frame. They stay encoded, because verifying a file keeps none of them.
@@ -329,6 +365,7 @@ pub(crate) fn decode(body: &Bytes, at: u64) -> Result<Body, CheckpointFault> {
         Some(HEADER) => return decode_header(rest, at),
         Some(DELETIONS) => decode_deletions(&mut rest).map(Body::Deletions),
         Some(VERSIONS) => skip_versions(&mut rest).map(|()| Body::Versions(EncodedVersions(body.slice(1..)))),
+        Some(COMPRESSED) => decompress(&mut rest).map(Body::Versions),
         Some(LIST) => decode_list(&mut rest).map(Body::List),
         Some(FOOTER) => decode_footer(&mut rest).map(Body::Footer),
         _ => None,
@@ -348,6 +385,8 @@ fn decode_header(mut rest: Rest<'_>, at: u64) -> Result<Body, CheckpointFault> {
         Some(2) => Content::WholeWithDeletions,
         Some(3) => Content::Part,
         Some(4) => Content::Manifest,
+        Some(5) => Content::CompressedWhole,
+        Some(6) => Content::CompressedPart,
         Some(found) => return Err(CheckpointFault::UnknownFormat { found }),
         None => return Err(corrupt("its header is cut")),
     };
@@ -408,6 +447,14 @@ fn decode_list(rest: &mut Rest<'_>) -> Option<Vec<Listed>> {
         });
     }
     Some(parts)
+}
+
+fn decompress(rest: &mut Rest<'_>) -> Option<EncodedVersions> {
+    let length = usize::try_from(rest.u32()?).ok()?;
+    let block = std::mem::take(&mut rest.0);
+    let body = lz4_flex::block::decompress(block, length.min(MAX_BODY_BYTES)).ok()?;
+    skip_versions(&mut Rest(body.strip_prefix(&[VERSIONS])?))?;
+    (body.len() == length).then(|| EncodedVersions(Bytes::from(body).slice(1..)))
 }
 
 fn skip_versions(rest: &mut Rest<'_>) -> Option<()> {

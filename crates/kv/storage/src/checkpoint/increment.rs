@@ -23,7 +23,7 @@ use super::output::Output;
 use super::replay::{Logs, Replay};
 use super::thinning::Thinning;
 use super::writer::{new_id, note_written, step_limits};
-use super::{Checkpoint, CheckpointState, Header, Part, Throttle, WriteError};
+use super::{Checkpoint, CheckpointState, Header, Part, Throttle, WriteError, cluster_version};
 use crate::shared::Shared;
 
 /// The result of one attempt.
@@ -140,7 +140,8 @@ async fn publish(
     shared.store.flush()?;
     let mut added = None;
     if !increment.is_empty() {
-        let written = write_part(shared, &header.of_part(new_id(env, rng)), current, &increment).await;
+        let of_part = header.of_part(new_id(env, rng), cluster_version(shared));
+        let written = write_part(shared, &of_part, current, &increment).await;
         added = Some((NEXT, written.inspect_err(|_| checkpoints.discard(NEXT))?));
         tracing::trace!(target: PATHS, path = "increment");
     }

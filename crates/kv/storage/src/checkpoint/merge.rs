@@ -20,7 +20,7 @@ use super::merged::{Damage, Merged};
 use super::output::Output;
 use super::schedule::{note_failure, retry_pause};
 use super::writer::{new_id, step_limits};
-use super::{Checkpoint, Header, PART_BYTES, Part, Throttle, WriteError, is_incremental};
+use super::{Checkpoint, Header, PART_BYTES, Part, Throttle, WriteError, cluster_version, is_incremental};
 use crate::config::Origin;
 use crate::shared::Shared;
 
@@ -168,9 +168,8 @@ impl Merger {
         let header = self
             .current(name, job)?
             .revised_header(new_id(&self.env, rng), keys);
-        let part = self
-            .write(name, job, &header.of_part(new_id(&self.env, rng)))
-            .await?;
+        let of_part = header.of_part(new_id(&self.env, rng), cluster_version(shared));
+        let part = self.write(name, job, &of_part).await?;
         self.env.reached("storage: checkpoint merged").await;
         let _turn = shared.checkpoints.write_lock.lock().await;
         let current = self.current(name, job)?;

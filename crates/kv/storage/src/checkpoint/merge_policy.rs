@@ -75,12 +75,12 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
     let replacing: Vec<&Arc<Part>> = others.filter(|part| is_narrowed || is_reached(part)).collect();
     let mut waste: u64 = replacing.iter().map(|part| part.size).sum();
     if base.counts.latest <= expiry.horizon {
-        waste += base.counts.superseded_bytes;
+        waste += base.stored(base.counts.superseded_bytes);
     }
     let mean_bytes = base.counts.newest_bytes / base.counts.keys.max(1);
     let expired = parts.iter().filter(|part| part.counts.latest <= expiry.deletions);
     waste += expired
-        .map(|part| part.counts.tombstones * mean_bytes)
+        .map(|part| base.stored(part.counts.tombstones * mean_bytes))
         .sum::<u64>();
     let deletions = parts.iter().flat_map(|part| &part.deletions);
     let expired: Vec<_> = deletions
@@ -94,7 +94,10 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         waste += gone.map(|frame| frame.bytes as u64).sum::<u64>();
     } else {
         // An insert replaces nothing.
-        waste = waste.saturating_sub(replacing.iter().map(|part| unique_bytes(part, parts)).sum());
+        let inserted = replacing
+            .iter()
+            .map(|part| part.stored(unique_bytes(part, parts)));
+        waste = waste.saturating_sub(inserted.sum());
     }
     waste >= min_bytes.max(total / 3).max(1)
 }

@@ -335,8 +335,12 @@ impl Checkpoints {
 
 /// Whether all nodes understand checkpoints in several files.
 fn is_incremental(shared: &Shared) -> bool {
+    cluster_version(shared) >= ClusterVersion::ELASTIC
+}
+
+fn cluster_version(shared: &Shared) -> ClusterVersion {
     let version = shared.owners.map().cluster_version;
-    version.max(shared.config.known_version) >= ClusterVersion::ELASTIC
+    version.max(shared.config.known_version)
 }
 
 /// Fails if the checkpoint must not be overwritten. Changes nothing.

@@ -7,7 +7,7 @@ use meridian_files::File;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::Timestamp;
 
-use super::format::{self, Checksums, Versions};
+use super::format::{self, Checksums, Content, Versions};
 use super::{Checkpoints, Header, PART_BYTES, Part, Throttle, WriteError};
 use crate::store::VersionRef;
 
@@ -69,6 +69,7 @@ pub(super) struct Output<'a> {
     checkpoints: &'a Checkpoints,
     name: &'a str,
     out: FrameWriter,
+    content: Content,
     frame: Versions,
     /// The most versions in a frame.
     max_versions: u64,
@@ -87,6 +88,7 @@ impl<'a> Output<'a> {
             checkpoints,
             name,
             out: FrameWriter::begin(checkpoints.create(name)?, header, deletions)?,
+            content: header.content,
             frame: Versions::with_capacity(0),
             max_versions: max_versions as u64,
             versions: 0,
@@ -103,7 +105,7 @@ impl<'a> Output<'a> {
         self.checkpoints.check_space()?;
         let next = Versions::with_capacity(self.frame.bytes() + self.frame.bytes() / 8);
         self.out
-            .frame(std::mem::replace(&mut self.frame, next).into_body())?;
+            .frame(std::mem::replace(&mut self.frame, next).into_body_for(self.content))?;
         self.out.sync_if_due()?;
         Ok(true)
     }
@@ -111,7 +113,7 @@ impl<'a> Output<'a> {
     /// Completes the file, syncs it and reads it back.
     pub async fn finish(mut self, horizon: Timestamp, throttle: &mut Throttle) -> Result<Part, WriteError> {
         if self.frame.count > 0 {
-            self.out.frame(self.frame.into_body())?;
+            self.out.frame(self.frame.into_body_for(self.content))?;
         }
         self.out.finish(self.versions, horizon)?;
         Ok(self.checkpoints.read_back(self.name, throttle).await?)

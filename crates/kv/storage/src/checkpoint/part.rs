@@ -51,6 +51,14 @@ impl Part {
         }
     }
 
+    /// About what so many bytes of its versions take in the file, which may be compressed.
+    pub fn stored(&self, bytes: u64) -> u64 {
+        let plain = self
+            .size
+            .max(self.counts.newest_bytes + self.counts.superseded_bytes);
+        (u128::from(bytes) * u128::from(self.size) / u128::from(plain.max(1))) as u64
+    }
+
     /// The bytes of a frame, if they are still those that were verified.
     pub fn read(&self, frame: &Frame) -> Result<Bytes, CheckpointFault> {
         let bytes = read_exact_at(&*self.file, frame.at, frame.bytes)?;
@@ -72,8 +80,8 @@ pub(crate) fn read_list(file: Arc<dyn File>) -> Result<(Header, Vec<Listed>), Ch
     let corrupt = |what| CheckpointFault::Corrupt { at: 0, what };
     let (header, mut reader) = Reader::open(file)?;
     match header.content {
-        Content::Whole | Content::WholeWithDeletions => Ok((header, Vec::new())),
-        Content::Part => Err(corrupt("it is only a part of a checkpoint")),
+        Content::Whole | Content::WholeWithDeletions | Content::CompressedWhole => Ok((header, Vec::new())),
+        Content::Part | Content::CompressedPart => Err(corrupt("it is only a part of a checkpoint")),
         Content::Manifest => match reader.next()? {
             Next::List(listed) if !listed.is_empty() => match reader.next()? {
                 Next::End(_) => Ok((header, listed)),

@@ -107,7 +107,7 @@ impl Reader {
     pub fn next(&mut self) -> Result<Next, CheckpointFault> {
         let (body, crc) = self.frame()?;
         self.crc = crc;
-        let may_delete = matches!(self.content, Content::WholeWithDeletions | Content::Part);
+        let may_delete = !matches!(self.content, Content::Whole | Content::Manifest);
         let is_manifest = self.content == Content::Manifest;
         let next = match body {
             Body::Header(_) => return Err(self.corrupt("a second header")),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_files::{File, Files, MemoryFiles};
 use meridian_protocol::deletions::RangeDeletion;
-use meridian_types::{ClusterId, KeyRange, Position, StreamId, Timestamp};
+use meridian_types::{ClusterId, ClusterVersion, KeyRange, Position, StreamId, Timestamp};
 use proptest::prelude::*;
 
 use super::Checkpoints;
@@ -78,7 +78,7 @@ fn encode(header: &Header, versions: &[VersionWrite], per_frame: usize) -> Vec<u
     for chunk in versions.chunks(per_frame) {
         let mut gathered = Versions::with_capacity(0);
         chunk.iter().for_each(|write| gathered.push(write.borrowed()));
-        frame(gathered.into_body(), &mut sums);
+        frame(gathered.into_body_for(header.content), &mut sums);
     }
     let footer = Footer {
         frames: sums.frames,
@@ -164,6 +164,41 @@ fn deletions_of_key_ranges_follow_the_header_in_format_2() {
     assert!(matches!(reader.next(), Ok(Next::End(_))));
     let (_, mut reader) = Reader::open(file_of(Content::Whole)).unwrap();
     assert!(reader.next().is_err(), "format 1 has no deletions");
+}
+
+/// These bytes are in checkpoints of released versions, and must be readable for ever.
+#[test]
+fn a_compressed_frame_is_read_only_with_its_true_length() {
+    // 20 literals, 15 more of the last one, and 6 literals.
+    let block = b"\xfb\x05\x02\0\0\0\x01k\0\0\0\0\0\0\0\x07\x01\0\0\0\x16v\x01\0\x60vvvvvv";
+    let decode = |length: u32| {
+        let body = [&[6_u8][..], &length.to_be_bytes()[..], &block[..]].concat();
+        format::decode(&Bytes::from(body), 0)
+    };
+    let Ok(format::Body::Versions(versions)) = decode(41) else {
+        panic!("it has versions");
+    };
+    let found: Vec<_> = versions.writes().collect();
+    assert_eq!(found, [write("k", 7, Some(&"v".repeat(22)))]);
+    for length in [0, 40, 42, u32::MAX] {
+        assert!(decode(length).is_err(), "{length}");
+    }
+}
+
+#[test]
+fn formats_5_and_6_are_compressed_and_wait_for_their_cluster_version() {
+    let versions = [write("a", 1, Some(&"long".repeat(2_000))), write("b", 1, None)];
+    for (plain, number) in [(Content::Whole, 5), (Content::Part, 6)] {
+        assert_eq!(plain.at(ClusterVersion::ELASTIC), plain);
+        let compressed = plain.at(ClusterVersion::LARGE_DATA);
+        assert_eq!(compressed as u32, number);
+        for content in [plain, compressed] {
+            let bytes = encode(&Header { content, ..header() }, &versions, 1);
+            assert_eq!(bytes.len() < 1_000, content == compressed);
+            let (found, all, _) = read(&bytes).unwrap();
+            assert_eq!((found.content, all), (content, versions.to_vec()));
+        }
+    }
 }
 
 #[test]

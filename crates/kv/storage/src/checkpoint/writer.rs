@@ -26,7 +26,7 @@ use super::directory::NEXT;
 use super::format::{Content, Versions};
 use super::output::FrameWriter;
 use super::thinning::{Extent, Thinning};
-use super::{Checkpoint, CheckpointId, Header, PART_BYTES, Throttle, changes};
+use super::{Checkpoint, CheckpointId, Header, PART_BYTES, Throttle, changes, cluster_version};
 use crate::config::{Config, Writer};
 use crate::error::{CheckpointFault, StoreError};
 use crate::shared::{Figures, Shared};
@@ -227,7 +227,7 @@ async fn copy_and_sync(
         keys: shared.config.keys.clone(),
         begun: env.clock.now().latest,
         progress,
-        content: Content::whole(&deletions),
+        content: Content::whole(&deletions).at(cluster_version(shared)),
     };
     let mut out = FrameWriter::begin(shared.checkpoints.create(NEXT)?, &header, &deletions)?;
     let mut versions = 0;
@@ -238,7 +238,7 @@ async fn copy_and_sync(
         let (chunk, last, is_end) = chunk(shared, after.as_ref(), &mut thinning)?;
         versions += chunk.count;
         if chunk.count > 0 {
-            out.frame(chunk.into_body())?;
+            out.frame(chunk.into_body_for(header.content))?;
         }
         if is_end {
             break;

@@ -11,12 +11,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, StreamId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use super::format::{self, Versions};
 use super::is_incremental;
@@ -30,6 +32,11 @@ use crate::store::{AppliedBatch, Progress, VersionRef};
 const BYTES_PER_CHUNK_VERSION: usize = 8 << 10;
 /// The changes are forgotten when they would fill this many increments.
 const MAX_INCREMENTS: usize = 8;
+/// An increment with so many bytes of bulk writes belongs to a load.
+const LOAD_BYTES: usize = 4 << 20;
+/// Such an increment may grow for so many pauses.
+const LOAD_PAUSES: usize = 100;
+const LOAD_PAUSE: Duration = Duration::from_millis(20);
 /// The size of a chunk of versions, unless one version needs more. One growing buffer would be
 /// copied into fresh pages again and again.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -52,6 +59,8 @@ pub(super) struct Increment {
     /// In the order in which they were applied.
     chunks: Vec<Versions>,
     bytes: usize,
+    /// The part of `bytes` that bulk writes take.
+    bulk_bytes: usize,
 }
 
 impl Increment {
@@ -62,13 +71,18 @@ impl Increment {
             deletions: Vec::new(),
             chunks: Vec::new(),
             bytes: 0,
+            bulk_bytes: 0,
         }
     }
 
     /// Copies the batch: its keys and values would keep whole messages alive.
     pub fn add(&mut self, batch: &AppliedBatch) {
+        let before = self.bytes;
         for write in &batch.versions {
             self.push(write.borrowed());
+        }
+        if batch.is_bulk() {
+            self.bulk_bytes += self.bytes - before;
         }
         for RangeDeletion { timestamp, keys } in &batch.deletions {
             let copy = |key: &Key| Key::from(&key.0[..]);
@@ -172,6 +186,11 @@ impl Recording {
         }))
     }
 
+    fn has_room_for_load(&self) -> bool {
+        let limit = self.increment_bytes.saturating_mul(MAX_INCREMENTS / 2);
+        self.increment.bulk_bytes >= LOAD_BYTES && self.increment.bytes < limit
+    }
+
     fn cut(&mut self) -> Increment {
         self.from.clone_from(&self.increment.progress);
         std::mem::replace(&mut self.increment, Increment::after(self.from.clone()))
@@ -196,6 +215,23 @@ impl Changes {
             recording.cut();
         } else if !was_filled && bytes >= recording.increment_bytes {
             self.filled.notify_one();
+        }
+    }
+
+    /// Lets the increment of a load grow for a moment. Each increment flushes the store, which
+    /// would otherwise ingest small files, and compact more.
+    pub(super) async fn gather_load(&self) {
+        let has_room = || {
+            self.recording
+                .lock()
+                .as_ref()
+                .is_some_and(Recording::has_room_for_load)
+        };
+        for _ in 0..LOAD_PAUSES {
+            if !has_room() {
+                return;
+            }
+            sleep(LOAD_PAUSE).await;
         }
     }
 

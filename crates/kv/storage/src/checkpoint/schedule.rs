@@ -177,6 +177,7 @@ impl CheckpointScheduler {
                 () = sleep_until(self.due) => return Cause::Due,
                 () = checkpoints.changes.filled.notified(), if self.is_well => {
                     if checkpoints.verified().is_some() {
+                        checkpoints.changes.gather_load().await;
                         return Cause::Filled;
                     }
                 }

@@ -2,8 +2,8 @@
 //! background threads compact.
 //!
 //! Versions, positions and the horizon share one keyspace. fjall flushes a memtable as a whole, and
-//! only after it has synced the log of its content. So a crash never separates positions or the
-//! horizon from their versions.
+//! replays only the batches of its log that are newer than its files. So a crash never separates
+//! positions or the horizon from their versions.
 //!
 //! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
 //! not synced. What a crash loses is read from the journal again.
@@ -30,7 +30,7 @@ use fjall::{
     AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     Readable, Slice,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::budget::{Budget, Sharers};
@@ -282,6 +282,16 @@ impl FjallTree {
         Ok(())
     }
 
+    /// Waits for the turn of a commit or an ingestion.
+    fn admit(&self) -> fjall::Result<MutexGuard<'_, Inflow>> {
+        self.wait_for_room()?;
+        let inflow = self.inflow.lock();
+        if inflow.is_barred {
+            return Err(interrupted("its log could not be replaced"));
+        }
+        Ok(inflow)
+    }
+
     /// Waits until fjall will not block a commit. Fails if fjall's threads have failed or make no
     /// progress.
     fn wait_for_room(&self) -> fjall::Result<()> {
@@ -376,26 +386,47 @@ impl Tree for FjallTree {
     }
 
     fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
-        self.wait_for_room()?;
-        let mut inflow = self.inflow.lock();
-        if inflow.is_barred {
-            return Err(interrupted("its log could not be replaced"));
-        }
+        let mut inflow = self.admit()?;
         inflow.bytes += batch.inserted_bytes;
         let commit = || batch.changes.commit();
         self.filters.committing(&batch.keys, &self.database, commit)?;
         self.keep_to_share()
     }
 
-    /// Writes a sorted file, without the log and the memtable. fjall flushes the latter first and
-    /// then gives the file the next sequence number, so no earlier removal hides it.
-    fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> fjall::Result<()> {
-        self.wait_for_room()?;
-        let mut file = self.versions.start_ingestion()?;
-        for (key, value) in records {
-            file.write(key, value)?;
+    /// Writes sorted files, without the log and the memtable. fjall flushes the latter first, syncs
+    /// the files, and adds them in one step with the next sequence number. So a crash leaves none
+    /// of the changes, or all of them and all earlier batches.
+    fn ingest<K: AsRef<[u8]>>(&self, changes: impl Iterator<Item = (K, Option<Slice>)>) -> fjall::Result<()> {
+        let mut inflow = self.admit()?;
+        // Fails if one of fjall's threads has failed.
+        self.database.persist(PersistMode::Buffer)?;
+        if self.mode == Mode::Threads {
+            // Only a flush by fjall's threads replaces a long log.
+            self.versions.rotate_memtable()?;
         }
-        file.finish()
+        let mut files = self.versions.start_ingestion()?;
+        for (key, value) in changes {
+            let key = key.as_ref();
+            match value {
+                Some(value) => {
+                    inflow.bytes += (key.len() + value.len()) as u64;
+                    files.write(key, value)?;
+                }
+                None => files.write_tombstone(key)?,
+            }
+        }
+        files.finish()?;
+        // fjall would keep flushed memtables and compacted files until its next compaction.
+        self.release_below(self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
+    }
+
+    /// The memory of the memtable, which an ingestion leaves empty.
+    fn ingestion_bytes(&self) -> usize {
+        match self.mode {
+            // Nothing would compact the files.
+            Mode::Paused => 0,
+            Mode::Threads | Mode::Stepped => self.table_bytes() as usize,
+        }
     }
 
     fn flush(&self) -> fjall::Result<()> {

@@ -50,6 +50,8 @@ pub use sled_store::SledStore;
 
 /// After skipping this many versions of a key, a walk seeks to the next relevant one instead.
 const SEEK_AFTER: usize = 8;
+/// So many consecutive ascending keys are a bulk write.
+const BULK_ASCENT: usize = 128;
 
 /// One write of a committed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,6 +132,13 @@ impl AppliedBatch {
     /// Whether there is nothing to apply.
     pub fn is_empty(&self) -> bool {
         self.versions.is_empty() && self.deletions.is_empty() && self.progress.is_empty()
+    }
+
+    /// Whether it consists mostly of long stretches of ascending keys, as loads write them.
+    pub(crate) fn is_bulk(&self) -> bool {
+        let ascents = self.versions.chunk_by(|write, next| write.key < next.key);
+        let long = ascents.map(<[_]>::len).filter(|length| *length >= BULK_ASCENT);
+        self.versions.len() >= BULK_ASCENT && long.sum::<usize>() > self.versions.len() / 2
     }
 
     /// The timestamp of the newest deletion, of a key or a range.

@@ -10,8 +10,12 @@
 //!
 //! A table is one batch of the engine, and tables are written in order. So a crash loses the last
 //! commits, but never one before another.
+//!
+//! Bulk writes are [`packed`], and let a table grow further. The engine ingests a table with many
+//! of them as a whole, with the small commits and the positions, so that is still one batch.
 
 mod overlay;
+mod packed;
 mod table;
 
 use std::fmt::{self, Display};
@@ -30,14 +34,20 @@ use super::tree::{Fault, MergeHorizon, Tree};
 use super::{Direction, Reclaim};
 use crate::config::Config;
 use overlay::overlay;
-use table::{Change, Table, TableKey};
+use packed::Records;
+use table::{Batch, Table, TableKey};
+
+/// A table waits for this many intervals, if bulk writes will have filled it by then. Small files
+/// would cause more compaction.
+const BULK_INTERVALS: u32 = 8;
 
 /// When the changes go to the engine.
 #[derive(Clone, Copy, Debug)]
 pub struct BufferLimits {
-    /// The approximate memory of one table in bytes. A commit waits while two are full.
+    /// The approximate memory of one table in bytes, besides what the engine grants to bulk writes.
+    /// A commit waits while two are full.
     pub table_bytes: usize,
-    /// How long a change stays in memory at most, while the engine keeps up.
+    /// How long a change stays in memory at most, while the engine keeps up and nothing is loaded.
     pub interval: Duration,
 }
 
@@ -111,6 +121,8 @@ struct State<S> {
     /// Why a table could not be written. Nothing is written afterwards.
     failure: Option<Failure>,
     is_closing: bool,
+    /// The bytes of bulk writes that do not count towards a full table.
+    bulk_room: usize,
 }
 
 impl<S> State<S> {
@@ -122,7 +134,7 @@ impl<S> State<S> {
     }
 
     fn is_full(&self, limits: &BufferLimits) -> bool {
-        self.active.bytes() >= limits.table_bytes
+        self.active.bytes() - self.active.bulk_bytes().min(self.bulk_room) >= limits.table_bytes
     }
 
     fn is_stalled(&self, limits: &BufferLimits) -> bool {
@@ -145,6 +157,7 @@ impl<T: Tree> Buffered<T> {
                 frozen: None,
                 failure: None,
                 is_closing: false,
+                bulk_room: 0,
             }),
             changed: Condvar::new(),
             writing: Mutex::new(()),
@@ -183,6 +196,10 @@ impl<T: Tree> Shared<T> {
         self.changed.wait_while(&mut state, is_idle);
         self.changed
             .wait_while_for(&mut state, may_wait, self.limits.interval);
+        if state.active.bulk_bytes() > self.limits.table_bytes / BULK_INTERVALS as usize {
+            let rest = self.limits.interval.saturating_mul(BULK_INTERVALS - 1);
+            self.changed.wait_while_for(&mut state, may_wait, rest);
+        }
         !state.is_closing
     }
 
@@ -215,11 +232,11 @@ impl<T: Tree> Shared<T> {
     }
 
     fn commit(&self, table: &Table<T::Slice>) -> Result<(), T::Error> {
+        if table.bulk_bytes() >= self.limits.table_bytes && self.engine.ingestion_bytes() > 0 {
+            return table.with_all(|changes| self.engine.ingest(changes));
+        }
         let mut batch = self.engine.batch_for(table.count());
-        table.for_each(|key, value| match value {
-            Some(value) => self.engine.insert(&mut batch, key, value.clone()),
-            None => self.engine.remove(&mut batch, key),
-        });
+        table.with_all(|changes| self.engine.extend(&mut batch, changes));
         self.engine.commit(batch)
     }
 }
@@ -240,7 +257,7 @@ impl<T: Tree> Drop for Buffered<T> {
 
 impl<T: Tree> Tree for Buffered<T> {
     type Slice = T::Slice;
-    type Batch = Vec<Change<T::Slice>>;
+    type Batch = Batch<T::Slice>;
     type Error = Failure;
 
     fn get(&self, key: &[u8]) -> Result<Option<T::Slice>, Failure> {
@@ -277,19 +294,26 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn batch(&self) -> Self::Batch {
-        Vec::new()
+        self.batch_for(0)
     }
 
     fn batch_for(&self, changes: usize) -> Self::Batch {
-        Vec::with_capacity(changes)
+        Batch {
+            bulk: Records::default(),
+            changes: Vec::with_capacity(changes),
+        }
     }
 
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
-        batch.push((TableKey::from_slice(key), Some(value)));
+        batch.changes.push((TableKey::from_slice(key), Some(value)));
+    }
+
+    fn insert_bulk(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
+        batch.bulk.push(key, value);
     }
 
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
-        batch.push((TableKey::from_slice(key), None));
+        batch.changes.push((TableKey::from_slice(key), None));
     }
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {
@@ -305,6 +329,9 @@ impl<T: Tree> Tree for Buffered<T> {
         if state.active.bytes() == 0 {
             changed.notify_all();
         }
+        if batch.bulk.bytes() > 0 {
+            state.bulk_room = self.shared.engine.ingestion_bytes();
+        }
         state.active.extend(batch);
         Ok(())
     }
@@ -313,8 +340,11 @@ impl<T: Tree> Tree for Buffered<T> {
         self.shared.state.lock().is_stalled(&self.shared.limits)
     }
 
-    fn ingest(&self, records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Failure> {
-        self.drained()?.ingest(records).map_err(failure::<T>)
+    fn ingest<K: AsRef<[u8]>>(
+        &self,
+        changes: impl Iterator<Item = (K, Option<T::Slice>)>,
+    ) -> Result<(), Failure> {
+        self.drained()?.ingest(changes).map_err(failure::<T>)
     }
 
     fn flush(&self) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 
+use super::packed::{Packed, Records};
 use crate::store::Direction;
 use crate::store::tree::directed;
 
@@ -20,6 +21,13 @@ const MAX_CHUNK: usize = 128;
 pub(super) type TableKey = SmallVec<[u8; 64]>;
 /// A key with its new value; `None` removes it.
 pub(super) type Change<S> = (TableKey, Option<S>);
+
+/// A set of atomic changes.
+pub struct Batch<S> {
+    /// They take effect before the other changes.
+    pub(super) bulk: Records,
+    pub(super) changes: Vec<Change<S>>,
+}
 
 /// The last change of a key.
 enum Slot<S> {
@@ -51,23 +59,40 @@ impl<S> Slot<S> {
 
 /// The last change of each key.
 pub(super) struct Table<S> {
-    changes: RwLock<BTreeMap<TableKey, Slot<S>>>,
+    content: RwLock<Content<S>>,
     bytes: AtomicUsize,
+    bulk_bytes: AtomicUsize,
+}
+
+struct Content<S> {
+    /// If both have a key, its last change is here.
+    changes: BTreeMap<TableKey, Slot<S>>,
+    bulk: Packed,
 }
 
 impl<S> Default for Table<S> {
     fn default() -> Self {
         Self {
-            changes: RwLock::default(),
+            content: RwLock::new(Content {
+                changes: BTreeMap::new(),
+                bulk: Packed::default(),
+            }),
             bytes: AtomicUsize::new(0),
+            bulk_bytes: AtomicUsize::new(0),
         }
     }
 }
 
 impl<S> Table<S> {
-    /// The number of changed keys.
+    /// At least the number of changed keys.
     pub fn count(&self) -> usize {
-        self.changes.read().len()
+        let content = self.content.read();
+        content.changes.len() + content.bulk.count()
+    }
+
+    /// The part of [`Self::bytes`] that bulk writes take.
+    pub fn bulk_bytes(&self) -> usize {
+        self.bulk_bytes.load(Ordering::Relaxed)
     }
 
     /// The memory of all changes so far, including replaced ones.
@@ -76,17 +101,27 @@ impl<S> Table<S> {
     }
 }
 
-impl<S: AsRef<[u8]> + Clone> Table<S> {
+impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
     /// Adds a batch atomically.
-    pub fn extend(&self, batch: Vec<Change<S>>) {
+    pub fn extend(&self, batch: Batch<S>) {
         let size = |(key, value): &Change<S>| {
             OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.as_ref().len())
         };
-        let at = self
-            .bytes
-            .fetch_add(batch.iter().map(size).sum(), Ordering::Relaxed);
-        let mut changes = self.changes.write();
-        for (key, value) in batch {
+        let bulk_bytes = batch.bulk.bytes();
+        let bytes = bulk_bytes + batch.changes.iter().map(size).sum::<usize>();
+        let at = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mut content = self.content.write();
+        let Content { changes, bulk } = &mut *content;
+        if bulk_bytes > 0 {
+            self.bulk_bytes.fetch_add(bulk_bytes, Ordering::Relaxed);
+            for (key, value) in batch.bulk.iter() {
+                if let Some(slot) = changes.get_mut(key) {
+                    *slot = Slot::Value(S::from(value));
+                }
+            }
+            bulk.extend(batch.bulk);
+        }
+        for (key, value) in batch.changes {
             let slot = match value {
                 Some(value) => Slot::Value(value),
                 None => match changes.get(&key) {
@@ -103,15 +138,44 @@ impl<S: AsRef<[u8]> + Clone> Table<S> {
 
     /// The change of this key, if there is one.
     pub fn get(&self, key: &[u8]) -> Option<Option<S>> {
-        Some(self.changes.read().get(key)?.value().cloned())
-    }
-
-    /// Visits all changes in the order of their keys.
-    pub fn for_each(&self, mut visit: impl FnMut(&[u8], Option<&S>)) {
-        for (key, slot) in self.changes.read().iter() {
-            visit(key, slot.value());
+        let content = self.content.read();
+        match content.changes.get(key) {
+            Some(slot) => Some(slot.value().cloned()),
+            None => content.bulk.get(key).map(|value| Some(S::from(value))),
         }
     }
+
+    /// Lends all changes, in the order of their keys.
+    pub fn with_all<R>(&self, take: impl FnOnce(&mut dyn Iterator<Item = (&[u8], Option<S>)>) -> R) -> R {
+        let content = self.content.read();
+        let changes = content.changes.iter().map(|(key, slot)| (key, slot.value()));
+        let bulk = content.bulk.range(Bound::Unbounded, Bound::Unbounded);
+        let mut all = merged(changes, bulk, Direction::Forward);
+        take(&mut all)
+    }
+}
+
+/// The changes, and the records with other keys. Both are sorted in this direction.
+fn merged<'a, S: Clone + From<&'a [u8]> + 'a>(
+    changes: impl Iterator<Item = (&'a TableKey, Option<&'a S>)>,
+    bulk: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    direction: Direction,
+) -> impl Iterator<Item = (&'a [u8], Option<S>)> {
+    let (mut changes, mut bulk) = (changes.peekable(), bulk.peekable());
+    std::iter::from_fn(move || {
+        let record = bulk.next_if(|(key, _)| {
+            changes.peek().is_none_or(|(changed, _)| match direction {
+                Direction::Forward => *key < changed.as_slice(),
+                Direction::Reverse => *key > changed.as_slice(),
+            })
+        });
+        if let Some((key, value)) = record {
+            return Some((key, Some(S::from(value))));
+        }
+        let (changed, value) = changes.next()?;
+        bulk.next_if(|(key, _)| *key == changed.as_slice());
+        Some((changed.as_slice(), value.cloned()))
+    })
 }
 
 /// The changes between two bounds. It may show later values, but no later removals: a removal can
@@ -147,22 +211,31 @@ pub(super) struct Range<S> {
     chunk_len: usize,
 }
 
-impl<S: Clone> Range<S> {
+impl<S: Clone + for<'a> From<&'a [u8]>> Range<S> {
     fn read_chunk(&mut self) {
         let Some(table) = self.table.take().filter(|_| !self.is_empty()) else {
             return;
         };
-        let changes = table.changes.read();
+        let content = table.content.read();
+        let Content { changes, bulk } = &*content;
         let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
         let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
-        let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
         let rest = directed(rest, self.direction);
-        let chunk: Vec<_> = rest.take(self.chunk_len).map(copy).collect();
+        let chunk: Vec<Change<S>> = if bulk.is_empty() {
+            let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
+            rest.take(self.chunk_len).map(copy).collect()
+        } else {
+            let [start, end] = [&self.start, &self.end].map(|bound| bound.as_ref().map(TableKey::as_slice));
+            let records = directed(bulk.range(start, end), self.direction);
+            let both = merged(rest, records, self.direction).take(self.chunk_len);
+            both.map(|(key, value)| (TableKey::from_slice(key), value))
+                .collect()
+        };
         let passed = match self.direction {
             Direction::Forward => &mut self.start,
             Direction::Reverse => &mut self.end,
         };
-        drop(changes);
+        drop(content);
         if let Some((last, _)) = chunk.get(self.chunk_len - 1) {
             *passed = Bound::Excluded(TableKey::from_slice(last));
             self.table = Some(table);
@@ -182,7 +255,7 @@ impl<S: Clone> Range<S> {
     }
 }
 
-impl<S: Clone> Iterator for Range<S> {
+impl<S: Clone + for<'a> From<&'a [u8]>> Iterator for Range<S> {
     type Item = Change<S>;
 
     fn next(&mut self) -> Option<Change<S>> {

@@ -174,7 +174,11 @@ impl FjallTree {
 
     /// Deletes the compacted files that no reader needs.
     fn delete_compacted(&self) -> fjall::Result<()> {
-        let unread_below = self.collect_snapshots()?;
+        self.release_below(self.collect_snapshots()?)
+    }
+
+    /// Frees what only snapshots below this sequence number could read.
+    pub(super) fn release_below(&self, unread_below: u64) -> fjall::Result<()> {
         let mut history = self.versions.tree.get_version_history_lock();
         Ok(history.maintenance(self.versions.path(), unread_below)?)
     }

@@ -4,6 +4,8 @@ use std::io;
 use std::ops::Bound;
 use std::time::Duration;
 
+use fjall::AbstractTree;
+
 use super::*;
 use crate::store::budget::Budget;
 use crate::store::buffered::Buffered;
@@ -26,7 +28,14 @@ fn key(number: u8) -> Vec<u8> {
 }
 
 fn commit(tree: &impl Tree, changes: &[(u8, Option<u8>)]) {
+    commit_with_bulk(tree, &[], changes);
+}
+
+fn commit_with_bulk(tree: &impl Tree, bulk: &[(u8, u8)], changes: &[(u8, Option<u8>)]) {
     let mut batch = tree.batch();
+    for (number, value) in bulk {
+        tree.insert_bulk(&mut batch, &key(*number), &[*value]);
+    }
     for (number, value) in changes {
         match value {
             Some(value) => tree.insert(&mut batch, &key(*number), vec![*value].into()),
@@ -54,6 +63,7 @@ proptest! {
         steps in prop::collection::vec(
             (
                 prop::collection::vec((0..40_u8, any::<Option<u8>>()), 0..30),
+                prop::option::weighted(0.3, prop::collection::vec((0..40_u8, any::<u8>()), 1..60)),
                 prop::bool::weighted(0.2),
                 (0..40_u8, any::<bool>(), 0..40_u8, any::<bool>()),
             ),
@@ -63,8 +73,11 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let store = open(&dir, table_bytes, NEVER);
         let mut model = BTreeMap::new();
-        for (changes, drains, (first, has_first, last, has_last)) in steps {
-            commit(&store.tree, &changes);
+        for (changes, bulk, drains, (first, has_first, last, has_last)) in steps {
+            let mut bulk = bulk.unwrap_or_default();
+            bulk.chunks_mut(20).for_each(|ascent| ascent.sort_unstable());
+            commit_with_bulk(&store.tree, &bulk, &changes);
+            model.extend(bulk.into_iter().map(|(number, value)| (number, Some(value))));
             model.extend(changes);
             if drains {
                 store.tree.drained().unwrap();
@@ -115,6 +128,52 @@ fn an_open_range_sees_no_later_removal() {
         assert_eq!(numbers(range), [(1, 0), (2, 7)], "{drains:03b}");
         assert_eq!(all(&store.tree), []);
     }
+}
+
+#[test]
+fn an_open_range_sees_no_later_removal_of_a_bulk_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir, 1 << 20, NEVER);
+    let tree = &store.tree;
+    commit_with_bulk(tree, &[(1, 7), (2, 7)], &[(2, None)]);
+    let range = tree.range(Bound::Included(key(0)), Bound::Unbounded, Direction::Forward);
+    commit(tree, &[(1, None)]);
+    assert_eq!(numbers(range), [(1, 7)]);
+    assert_eq!(all(tree), []);
+}
+
+/// 300 rows, and then their entries in an index.
+fn rows_and_index(round: u64) -> AppliedBatch {
+    let versions = (0..600).map(|number| VersionWrite {
+        key: format!("{} {round} {number:03}", 1 - number / 300)
+            .as_str()
+            .into(),
+        timestamp: Timestamp(round),
+        value: Some(vec![b' '; 100].into()),
+    });
+    AppliedBatch {
+        versions: versions.collect(),
+        ..AppliedBatch::default()
+    }
+}
+
+#[test]
+fn a_load_and_the_commits_beside_it_become_one_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir, 100_000, NEVER);
+    for round in 1..=4 {
+        store.apply(&rows_and_index(round)).unwrap();
+        store.apply(&batch(&[("small", round, Some("value"))])).unwrap();
+    }
+    let buffered = all_versions(&store, 1_000);
+    assert_eq!(buffered.len(), 4 * 601);
+    let tree = &store.tree.drained().unwrap().versions.tree;
+    assert_eq!((tree.table_count(), tree.active_memtable().len()), (1, 0));
+    assert_eq!(all_versions(&store, 1_000), buffered);
+
+    store.apply(&rows_and_index(5)).unwrap();
+    store.flush().unwrap();
+    assert_eq!(tree.table_count(), 1, "a short load is not worth a file");
 }
 
 #[test]

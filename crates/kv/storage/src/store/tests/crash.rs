@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::*;
+use crate::store::budget::Budget;
 
 /// The directory of the process that will be killed. Set only in that process.
 const DIR: &str = "MERIDIAN_TEST_CRASH_DIR";
@@ -133,6 +134,87 @@ fn merges_until_it_is_killed() {
         if lsn % 8 == 0 {
             store.compact_all();
         }
+    }
+}
+
+/// Every third batch is a bulk write, so that ingested files and the log take turns.
+fn loading_entry(lsn: u64) -> AppliedBatch {
+    let mut batch = entry(lsn);
+    if lsn.is_multiple_of(3) {
+        batch.versions.extend((0..BULK_ASCENT).map(|row| VersionWrite {
+            key: format!("row {lsn:08} {row:04}").as_str().into(),
+            timestamp: Timestamp(lsn * WIDTH),
+            value: Some(Bytes::new()),
+        }));
+        assert!(batch.is_bulk());
+    }
+    batch
+}
+
+fn open_ingesting(dir: &Path) -> FjallStore {
+    let limits = BufferLimits {
+        table_bytes: 1,
+        ..BufferLimits::default()
+    };
+    FjallStore::open_within(dir, &Budget::new(CACHE_BYTES), limits).unwrap()
+}
+
+fn check_load(dir: &Path, what: &str) -> u64 {
+    let store = open_ingesting(dir);
+    let last = check(&store, what);
+    let expected: usize = (1..=last).map(|lsn| loading_entry(lsn).versions.len()).sum();
+    assert_eq!(all_versions(&store, 1_000).len(), expected, "{what}");
+    last
+}
+
+/// Runs in the process that is killed.
+#[test]
+fn ingests_until_it_is_killed() {
+    let Some(dir) = std::env::var_os(DIR) else {
+        return;
+    };
+    let store = open_ingesting(Path::new(&dir));
+    for lsn in applied(&store) + 1.. {
+        store.apply(&loading_entry(lsn)).unwrap();
+    }
+}
+
+#[test]
+fn a_process_that_is_killed_in_a_load_leaves_whole_batches_without_gaps() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut last = check_load(dir.path(), "empty");
+    for round in 0..6 {
+        let mut child = spawn("ingests_until_it_is_killed", "fjall", dir.path());
+        for _ in 0..=round {
+            let before = version_of_files(dir.path());
+            while version_of_files(dir.path()) == before {
+                assert_eq!(child.try_wait().unwrap(), None);
+                sleep(Duration::from_micros(100));
+            }
+        }
+        sleep(Duration::from_micros(300 * round));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        last = check_load(dir.path(), &format!("round {round}"));
+    }
+    assert!(last >= 3, "{last}");
+}
+
+/// After a power loss, the log may end before the batches that an ingestion has flushed.
+#[test]
+fn an_ingested_file_needs_nothing_of_the_log_before_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_ingesting(dir.path());
+    (1..=4).for_each(|lsn| store.apply(&loading_entry(lsn)).unwrap());
+    store.close();
+    assert_eq!(check_load(dir.path(), "the whole log"), 4);
+    // Within the second batch, and before the first.
+    for length in [12_000, 0] {
+        let log = fs::File::options()
+            .write(true)
+            .open(dir.path().join("fjall/0.jnl"));
+        log.unwrap().set_len(length).unwrap();
+        assert_eq!(check_load(dir.path(), &format!("{length} bytes")), 3);
     }
 }
 

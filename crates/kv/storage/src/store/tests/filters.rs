@@ -262,7 +262,7 @@ proptest! {
                     model.extend(changes);
                 }
                 Step::Ingest(place) => {
-                    tree.ingest([(encoded(place), value(place.1))].into_iter()).unwrap();
+                    tree.ingest([(encoded(place), Some(value(place.1).into()))].into_iter()).unwrap();
                     model.insert(place, true);
                 }
                 // With more of them, a commit would wait.

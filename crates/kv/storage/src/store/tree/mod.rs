@@ -125,8 +125,27 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Adds an insertion to the batch.
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
+    /// Adds one of many insertions with mostly ascending keys, before the batch's other changes.
+    fn insert_bulk(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
+        self.insert(batch, key, value.into());
+    }
+
     /// Adds a removal to the batch.
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]);
+
+    /// Adds changes to the batch. `None` removes a key.
+    fn extend<K: AsRef<[u8]>>(
+        &self,
+        batch: &mut Self::Batch,
+        changes: impl Iterator<Item = (K, Option<Self::Slice>)>,
+    ) {
+        for (key, value) in changes {
+            match value {
+                Some(value) => self.insert(batch, key.as_ref(), value),
+                None => self.remove(batch, key.as_ref()),
+            }
+        }
+    }
 
     /// Applies a batch atomically, also across a crash. A crash may lose the last batches, but
     /// never one before another.
@@ -137,14 +156,19 @@ pub trait Tree: Sized + Send + Sync + 'static {
         false
     }
 
-    /// Bulk-loads records with ascending keys, after all committed batches.
-    fn ingest(
+    /// [`Self::commit`] for many changes with strictly ascending keys.
+    fn ingest<K: AsRef<[u8]>>(
         &self,
-        records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        changes: impl Iterator<Item = (K, Option<Self::Slice>)>,
     ) -> std::result::Result<(), Self::Error> {
         let mut batch = self.batch();
-        records.for_each(|(key, value)| self.insert(&mut batch, &key, value.into()));
+        self.extend(&mut batch, changes);
         self.commit(batch)
+    }
+
+    /// The memory that may gather changes for [`Self::ingest`]. Zero if commits are better.
+    fn ingestion_bytes(&self) -> usize {
+        0
     }
 
     /// Writes committed batches to disk.
@@ -310,14 +334,17 @@ impl<T: Tree> TreeStore<T> {
 impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         self.allow_runs_if_wanted()?;
-        let mut batch = self
-            .tree
-            .batch_for(applied.versions.len() + applied.progress.len());
+        let is_bulk = applied.is_bulk();
+        let singles = if is_bulk { 0 } else { applied.versions.len() };
+        let mut batch = self.tree.batch_for(singles + applied.progress.len());
         let (mut key, mut value) = (Vec::new(), Vec::new());
         for write in &applied.versions {
             encoding::set_version(write.key.as_ref(), write.timestamp, &mut key);
             encoding::set_value(write.value.as_ref(), &mut value);
-            self.tree.insert(&mut batch, &key, value.as_slice().into());
+            match is_bulk {
+                true => self.tree.insert_bulk(&mut batch, &key, &value),
+                false => self.tree.insert(&mut batch, &key, value.as_slice().into()),
+            }
         }
         for deletion in &applied.deletions {
             self.tree
@@ -520,7 +547,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             return Ok(());
         }
         self.cleared(None);
-        self.ok(self.tree.ingest(sorted.iter().map(record)))
+        self.ok(self.tree.ingest(sorted.iter().map(record::<T::Slice>)))
     }
 
     fn end_restore(&self, progress: &BTreeMap<StreamId, Progress>, horizon: Timestamp) -> Result<()> {
@@ -577,10 +604,10 @@ impl<T: Tree> VersionStore for TreeStore<T> {
     }
 }
 
-fn record(write: &VersionWrite) -> (Vec<u8>, Vec<u8>) {
+fn record<S: From<Vec<u8>>>(write: &VersionWrite) -> (Vec<u8>, Option<S>) {
     (
         encoding::version(write.key.as_ref(), write.timestamp),
-        encoding::value(write.value.as_ref()),
+        Some(encoding::value(write.value.as_ref()).into()),
     )
 }
 

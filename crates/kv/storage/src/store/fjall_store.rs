@@ -22,13 +22,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use either::Either;
+use fjall::compaction::Leveled;
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
-use fjall::config::{FilterPolicy, PartitioningPolicy, RestartIntervalPolicy};
+use fjall::config::{CompressionPolicy, FilterPolicy, PartitioningPolicy, RestartIntervalPolicy};
 use fjall::{
-    AbstractTree, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
-    Readable, Slice,
+    AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, LsmError,
+    OwnedWriteBatch, PersistMode, Readable, Slice,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -55,6 +56,9 @@ const KEYSPACE: &str = "versions";
 const TABLE_BYTES: u64 = 32 << 20;
 /// The stores of a node divide `TABLE_BYTES`, but each gets this much.
 const MIN_TABLE_BYTES: u64 = 2 << 20;
+/// The size of a compacted file. The second level holds four. Each compaction of the first level
+/// rewrites most of them, because every new file reaches from the positions to its last key.
+const FILE_BYTES: u64 = 16 << 20;
 /// The files that a store keeps open, as fjall does by default. The stores of a node divide them.
 const OPEN_FILES: u64 = 900;
 const MIN_OPEN_FILES: u64 = 64;
@@ -211,6 +215,12 @@ fn create(dir: &Path, path: &Path, budget: &Budget) -> fjall::Result<()> {
 fn options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(TABLE_BYTES)
+        .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(FILE_BYTES)))
+        // fjall would compress from the third level on, but a load's files move there unchanged.
+        .data_block_compression_policy(CompressionPolicy::new([
+            CompressionType::None,
+            CompressionType::Lz4,
+        ]))
         // Versions are found by range, for which fjall consults none of its own Bloom filters.
         .filter_policy(FilterPolicy::disabled())
         // The first level keeps its indexes in memory. Below it, a lookup that misses the cache

@@ -169,6 +169,7 @@ fn a_load_and_the_commits_beside_it_become_one_file() {
     assert_eq!(buffered.len(), 4 * 601);
     let tree = &store.tree.drained().unwrap().versions.tree;
     assert_eq!((tree.table_count(), tree.active_memtable().len()), (1, 0));
+    assert!(tree.disk_space() < 4 * 600 * 50, "it is compressed");
     assert_eq!(all_versions(&store, 1_000), buffered);
 
     store.apply(&rows_and_index(5)).unwrap();

@@ -37,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 use super::budget::{Budget, Sharers};
 use super::buffered::{BufferLimits, Buffered};
 use super::filters::{FilterLimits, KeyFilters, KeyHash};
+use super::stream::Stream;
 use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use super::{Direction, Reclaim};
@@ -368,6 +369,10 @@ impl Tree for FjallTree {
         }
         let records = snapshot.range::<Vec<u8>, _>(&self.versions, (start, end));
         Either::Right(directed(records, direction).map(Guard::into_inner))
+    }
+
+    fn stream(&self, start: &[u8], end: &[u8]) -> Option<Stream<'_>> {
+        Stream::of(&self.database, &self.versions.tree, start, end)
     }
 
     fn batch(&self) -> FjallBatch {

@@ -29,6 +29,7 @@ use std::time::Duration;
 use meridian_rpc::disk_stall::blocking;
 use parking_lot::{Condvar, Mutex};
 
+use super::stream::Stream;
 use super::superseded::Superseded;
 use super::tree::{Fault, MergeHorizon, Tree};
 use super::{Direction, Reclaim};
@@ -291,6 +292,21 @@ impl<T: Tree> Tree for Buffered<T> {
         };
         let stored = stored.map(|item| item.map_err(failure::<T>));
         overlay(active, overlay(frozen, stored, direction), direction)
+    }
+
+    fn stream(&self, start: &[u8], end: &[u8]) -> Option<Stream<'_>> {
+        let (from, until) = (Bound::Included(start.to_vec()), Bound::Excluded(end.to_vec()));
+        let state = self.shared.state.lock();
+        let newest = state.active.clone();
+        let tables = [state.frozen.as_ref(), Some(&newest)]
+            .map(|table| table::range(table.cloned(), &from, &until, Direction::Forward));
+        drop(state);
+        let mut stream = self.shared.engine.stream(start, end)?;
+        for changes in tables {
+            stream.overlay(changes.map(Ok));
+        }
+        // Otherwise the engine's snapshot may be newer than the tables.
+        Arc::ptr_eq(&newest, &self.shared.state.lock().active).then_some(stream)
     }
 
     fn batch(&self) -> Self::Batch {

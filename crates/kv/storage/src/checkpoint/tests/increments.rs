@@ -218,6 +218,30 @@ async fn overwritten_versions_cause_a_merge_only_when_it_can_drop_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn compressed_files_are_merged_for_their_waste_and_restored() {
+    let config = Config {
+        checkpoint_chunk: 50,
+        known_version: ClusterVersion::LARGE_DATA,
+        ..config()
+    };
+    let node = Node::with_base(12_000, config).await;
+    let whole = node.size();
+    assert!(whole < 12_000 * 40, "{whole}");
+    node.write(0..12_000, true);
+    node.delete(10..20);
+    node.checkpoint().await;
+    assert!(
+        (whole * 3 / 2..whole * 3).contains(&node.size()),
+        "{} for {whole}",
+        node.size()
+    );
+    node.expire();
+    node.checkpoint().await;
+    assert!(node.size() < whole * 3 / 2, "{} for {whole}", node.size());
+    node.assert_restores(0..100).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn inserts_cause_no_complete_merge_until_they_are_deleted() {
     for is_range in [true, false] {
         let node = Node::with_base(

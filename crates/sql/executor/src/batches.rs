@@ -215,8 +215,8 @@ impl ExecutionContext {
 
     /// The rows of a plan, in batches that stay small when they are written as text.
     pub fn rows_to_write<'a>(&'a self, plan: &'a Plan, env: Arc<Env>) -> Rows<'a> {
-        self.mapped(self.rows(plan, env), |row| {
-            let bytes = size::written_row(&row).saturating_mul(size::COPIES);
+        self.mapped(self.rows(plan, env.clone()), move |row| {
+            let bytes = size::copied_row(&row, &env.context);
             Ok(Some((row, bytes)))
         })
     }

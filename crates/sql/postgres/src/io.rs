@@ -175,7 +175,7 @@ impl Io {
     /// Sends the responses while it waits for the next message. `None`: there were some, and the
     /// socket has taken them first. Cancel-safe.
     pub(crate) async fn request_or_flushed(&mut self) -> Result<Option<Request>, Stop> {
-        let has_responses = !self.responses.bytes.is_empty();
+        let has_responses = !self.responses.bytes.is_empty() || !self.responses.parts.is_empty();
         poll_fn(|cx| -> Poll<Result<Option<Request>, Stop>> {
             loop {
                 if let Some(request) = self.next_request()? {
@@ -195,7 +195,7 @@ impl Io {
 
     /// Whether the responses must go to the socket before more are added.
     pub(crate) fn is_full(&self) -> bool {
-        self.responses.bytes.len() >= WRITE_BYTES
+        self.responses.bytes.len() >= WRITE_BYTES || !self.responses.parts.is_empty()
     }
 
     /// The next message if it has arrived already, and if the responses need not be sent first.
@@ -336,6 +336,13 @@ impl Io {
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(part) = self.responses.parts.front() {
+            let written = ready!(Pin::new(&mut *self.socket.lock()).poll_write(cx, part))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.responses.parts.advance(written);
+        }
         while !self.responses.bytes.is_empty() {
             let written = ready!(Pin::new(&mut *self.socket.lock()).poll_write(cx, &self.responses.bytes))?;
             if written == 0 {

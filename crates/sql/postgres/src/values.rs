@@ -1,11 +1,15 @@
 //! Values in the formats that the client chose.
 
+use std::mem::take;
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
 
+use crate::wire::long::{LONG_VALUE_BYTES, Part};
 use crate::wire::request::Bind;
 use crate::wire::response::{Responses, put_null, put_value};
 use crate::wire::violation;
@@ -126,6 +130,8 @@ const KEPT_BYTES: usize = 1 << 20;
 pub(crate) struct RowWriter {
     text: String,
     binary: Vec<u8>,
+    /// The long values of a row, each with its position in the responses.
+    long: Vec<(usize, Part)>,
 }
 
 impl RowWriter {
@@ -143,7 +149,8 @@ impl RowWriter {
                 "a row does not have the columns of its result",
             ));
         }
-        let written = responses.row(columns.len(), |out| {
+        let start = responses.bytes.len();
+        let mut written = responses.row(columns.len(), |out| {
             interrupt::catch(|| {
                 for (index, (value, column)) in row.iter().zip(columns).enumerate() {
                     let format = formats.get(index).copied().unwrap_or_default();
@@ -152,6 +159,10 @@ impl RowWriter {
                 Ok(())
             })
         });
+        if !self.long.is_empty() {
+            let long = take(&mut self.long);
+            written = written.and_then(|()| responses.insert(start, long));
+        }
         if self.text.capacity() + self.binary.capacity() > KEPT_BYTES {
             *self = Self::default();
         }
@@ -173,18 +184,53 @@ impl RowWriter {
                 put_null(out);
                 Ok(())
             }
+            (Datum::Text(text) | Datum::Json(text), _)
+                if text.len() >= LONG_VALUE_BYTES && charset.is_plain() =>
+            {
+                let shared = Bytes::from_owner(Arc::<[u8]>::from(text.clone()));
+                self.put_long(b"", Part::Plain(shared), out)
+            }
             (Datum::Text(text), _) if is_plain(ty.oid) => put_text(out, text, charset),
+            (Datum::Bytea(bytes), Format::Binary)
+                if bytes.len() >= LONG_VALUE_BYTES && charset.is_plain() =>
+            {
+                self.put_long(b"", Part::Plain(bytes.clone()), out)
+            }
+            (Datum::Bytea(bytes), Format::Text)
+                if bytes.len() >= LONG_VALUE_BYTES && !context.bytea_escape =>
+            {
+                self.put_long(b"\\x", Part::Hexadecimal(bytes.clone()), out)
+            }
             (_, Format::Text) => {
                 self.text.clear();
                 text::write(value, ty, context, &mut self.text);
-                put_text(out, &self.text, charset)
+                if self.text.len() < LONG_VALUE_BYTES || !charset.is_plain() {
+                    return put_text(out, &self.text, charset);
+                }
+                let part = Part::Plain(take(&mut self.text).into());
+                self.put_long(b"", part, out)
             }
             (_, Format::Binary) => {
                 self.binary.clear();
                 charset.write_binary(value, ty, context, &mut self.binary)?;
-                put_value(out, &self.binary)
+                if self.binary.len() < LONG_VALUE_BYTES {
+                    return put_value(out, &self.binary);
+                }
+                let part = Part::Plain(take(&mut self.binary).into());
+                self.put_long(b"", part, out)
             }
         }
+    }
+
+    /// Appends the length and the beginning of a value, and keeps its rest apart.
+    #[cold]
+    fn put_long(&mut self, head: &[u8], rest: Part, out: &mut BytesMut) -> SqlResult<()> {
+        let length = i32::try_from(head.len() + rest.sent_bytes())
+            .map_err(|_| SqlError::over_limit("the value is too long for a message"))?;
+        out.extend_from_slice(&length.to_be_bytes());
+        out.extend_from_slice(head);
+        self.long.push((out.len(), rest));
+        Ok(())
     }
 }
 
@@ -198,8 +244,6 @@ fn put_text(out: &mut BytesMut, text: &str, charset: Charset) -> SqlResult<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use meridian_sql_types::session::Statement;
 
     use super::*;

@@ -3,6 +3,7 @@
 //! Only this module and those below it use the crate `pgwire`, because it makes breaking releases
 //! often. The rest of the crate sees [`request`]s, [`response`]s and the [`scram`] exchange.
 
+pub(crate) mod long;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response;

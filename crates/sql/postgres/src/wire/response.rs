@@ -17,6 +17,7 @@ use pgwire::messages::startup::{
     Authentication, BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey, Startup,
 };
 
+use super::long::{LONG_VALUE_BYTES, Part, Parts};
 use crate::values::Format;
 
 /// Beyond this size, buffers are freed after a large message.
@@ -25,6 +26,8 @@ const KEPT_BYTES: usize = 1 << 20;
 /// Messages that the socket has not taken yet.
 #[derive(Default)]
 pub(crate) struct Responses {
+    /// Everything up to the end of the last long value. It precedes `bytes`.
+    pub(crate) parts: Parts,
     pub(crate) bytes: BytesMut,
     /// The encoding of the client, for both directions.
     pub(crate) charset: Charset,
@@ -221,6 +224,25 @@ impl Responses {
         self.put_fields(b'D', columns, write)
     }
 
+    /// Completes the last message, which begins at `start`, with parts at ascending positions of
+    /// `bytes`. After an error the message is gone.
+    pub(crate) fn insert(&mut self, start: usize, parts: Vec<(usize, Part)>) -> SqlResult<()> {
+        let inserted: usize = parts.iter().map(|(_, part)| part.sent_bytes()).sum();
+        let Ok(length) = i32::try_from(self.bytes.len() - start - 1 + inserted) else {
+            self.bytes.truncate(start);
+            return Err(too_long());
+        };
+        self.bytes[start + 1..start + 5].copy_from_slice(&length.to_be_bytes());
+        let mut taken = 0;
+        for (position, part) in parts {
+            self.parts
+                .push(Part::Plain(self.bytes.split_to(position - taken).freeze()));
+            self.parts.push(part);
+            taken = position;
+        }
+        Ok(())
+    }
+
     /// CommandComplete, or EmptyQueryResponse for an empty tag.
     pub(crate) fn complete(&mut self, tag: String) {
         if tag.is_empty() {
@@ -253,7 +275,12 @@ impl Responses {
     }
 
     pub(crate) fn copy_data(&mut self, data: Bytes) -> SqlResult<()> {
-        self.put(&CopyData::new(data))
+        if data.len() < LONG_VALUE_BYTES {
+            return self.put(&CopyData::new(data));
+        }
+        let start = self.bytes.len();
+        self.put(&CopyData::new(Bytes::new()))?;
+        self.insert(start, vec![(self.bytes.len(), Part::Plain(data))])
     }
 
     pub(crate) fn copy_done(&mut self) {

@@ -9,7 +9,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, Memory, size};
 use meridian_sql_types::session::{Batch, Execution, Portal};
-use meridian_sql_types::{Datum, SqlError, SqlResult};
+use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
@@ -184,7 +184,7 @@ impl OpenPortal {
         match &rows {
             Some(rows) => {
                 // A row that repeats a large value is small, but takes long to hash.
-                if let (Some(run), bytes @ 1..) = (&self.run, sending_bytes(rows)) {
+                if let (Some(run), bytes @ 1..) = (&self.run, sending_bytes(rows, None)) {
                     run.memory.hold().set(bytes)?;
                 }
                 if self.hashes_rows {
@@ -200,11 +200,9 @@ impl OpenPortal {
 }
 
 /// The memory for sending the longest of these rows; 0 if that is little.
-fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
-    let longest = rows.iter().map(|row| size::written_row(row)).max();
-    longest
-        .filter(|longest| *longest > BATCH_BYTES)
-        .map_or(0, |longest| longest.saturating_mul(size::COPIES))
+fn sending_bytes(rows: &[Vec<Datum>], context: Option<&Context>) -> usize {
+    let long = rows.iter().filter(|row| size::written_row(row) > BATCH_BYTES);
+    long.map(|row| size::sent_row(row, context)).max().unwrap_or(0)
 }
 
 /// The same rows, once it is known that there is memory to send each. A statement that is committed
@@ -212,7 +210,8 @@ fn sending_bytes(rows: &[Vec<Datum>]) -> usize {
 pub(super) async fn sendable(rows: Rows<'static>, frame: &Frame) -> SqlResult<Rows<'static>> {
     let checked = rows.map(|batch| {
         let batch = batch?;
-        frame.run.memory.hold().set(sending_bytes(&batch)).map(|()| batch)
+        let bytes = sending_bytes(&batch, Some(&*frame.env.context));
+        frame.run.memory.hold().set(bytes).map(|()| batch)
     });
     frame.run.buffered(checked.boxed(), &frame.env).await
 }
@@ -323,7 +322,8 @@ impl EngineSession {
         let ending = batch.done.as_ref().and_then(|tag| open.ending(tag));
         self.reading = None;
         self.after_reading(batch.done.is_some(), ending)?;
-        self.sending.set(sending_bytes(&batch.rows))?;
+        self.sending
+            .set(sending_bytes(&batch.rows, Some(&self.context)))?;
         Ok(batch)
     }
 

@@ -6,7 +6,7 @@ use bigdecimal::BigDecimal;
 
 use crate::interrupt::{Pace, tick};
 use crate::value::{Json, Numeric};
-use crate::{Datum, Oid};
+use crate::{Context, Datum, Oid};
 
 /// The two reference counts of an `Arc`.
 const COUNTERS: usize = 2 * size_of::<usize>();
@@ -16,6 +16,8 @@ const MAX_WALKED: usize = u32::MAX as usize / 4 * 3;
 const TOO_LARGE: usize = usize::MAX / 64;
 /// A result is built in a buffer that grows by doubling, and is then copied.
 pub const COPIES: usize = 3;
+/// A value of this length is not copied on its way to the client.
+pub const UNCOPIED_BYTES: usize = 128 << 10;
 /// What one element takes when the text of an array or of JSON is parsed.
 const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
 
@@ -108,6 +110,40 @@ pub fn written_row(row: &[Datum]) -> usize {
     row.iter()
         .map(|value| written(value, 0))
         .fold(0, usize::saturating_add)
+}
+
+/// The memory for sending a row to a client. A value that is not copied counts once, because it
+/// may outlive its statement. `context`: the client's, if it is known.
+pub fn sent_row(row: &[Datum], context: Option<&Context>) -> usize {
+    let sent = |value: &Datum| match value {
+        _ if context.is_some_and(|context| is_converted(value, context)) => {
+            written(value, 0).saturating_mul(COPIES)
+        }
+        Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => text.len(),
+        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => bytes.len(),
+        // Its text grows by doubling, and is sent from there.
+        Datum::Jsonb(_) => written(value, 0).saturating_mul(2),
+        _ => written(value, 0).saturating_mul(COPIES),
+    };
+    row.iter().map(sent).fold(0, usize::saturating_add)
+}
+
+/// The memory for a row's line in COPY TO, into which long values are written directly.
+pub fn copied_row(row: &[Datum], context: &Context) -> usize {
+    let copied = |value: &Datum| match value {
+        _ if is_converted(value, context) => written(value, 0).saturating_mul(COPIES),
+        Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => {
+            written(value, 1).min(2 * text.len())
+        }
+        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => 2 * bytes.len(),
+        _ => written(value, 0).saturating_mul(COPIES),
+    };
+    row.iter().map(copied).fold(0, usize::saturating_add)
+}
+
+/// Whether the client's settings ask for a form that needs buffers of its own.
+fn is_converted(value: &Datum, context: &Context) -> bool {
+    !context.client_encoding.is_plain() || context.bytea_escape && matches!(value, Datum::Bytea(_))
 }
 
 /// An approximate upper bound on what a row takes in a table, where binary values are not longer

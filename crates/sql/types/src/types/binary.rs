@@ -282,10 +282,12 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
         Datum::Uuid(bytes) => out.extend(bytes),
         Datum::Inet(value) => inet::send(*value, ty.oid, out),
         Datum::Jsonb(value) => {
-            let mut text = String::new();
+            let mut text = String::from(char::from(JSONB_VERSION));
             json::write_jsonb(value, &mut text);
-            out.push(JSONB_VERSION);
-            out.extend(text.into_bytes());
+            match out.is_empty() && out.capacity() < text.len() {
+                true => *out = text.into_bytes(),
+                false => out.extend_from_slice(text.as_bytes()),
+            }
         }
         Datum::Oid(Oid(value)) => out.extend(value.to_be_bytes()),
         Datum::Enum(value) => out.extend(value.label.as_bytes()),

@@ -1,9 +1,12 @@
 //! Writes the rows of COPY … TO STDOUT.
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
 use meridian_sql_types::interrupt;
+use meridian_sql_types::memory::size::UNCOPIED_BYTES;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Datum, SqlResult, Type};
@@ -12,6 +15,51 @@ use super::format::{Format, FormatKind, Header, SIGNATURE};
 
 /// The field count that ends the binary format.
 const TRAILER: i16 = -1;
+/// How many bytes become hexadecimal digits at once.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// The text of a value, which is not copied before it is written into its line.
+struct Field<'a> {
+    text: Cow<'a, str>,
+    /// Each of these bytes follows the text as two digits.
+    hexadecimal: &'a [u8],
+}
+
+impl<'a> Field<'a> {
+    fn plain(text: impl Into<Cow<'a, str>>) -> Self {
+        Self {
+            text: text.into(),
+            hexadecimal: &[],
+        }
+    }
+
+    fn of(value: &'a Datum, ty: Type, context: &Context) -> Self {
+        match value {
+            Datum::Text(text) | Datum::Json(text) => {
+                interrupt::tick(value.steps());
+                Self::plain(&**text)
+            }
+            Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES && !context.bytea_escape => Self {
+                text: "\\x".into(),
+                hexadecimal: &bytes[..],
+            },
+            _ => Self::plain(text::to_string(value, ty, context)),
+        }
+    }
+
+    fn length(&self) -> usize {
+        self.text.len() + 2 * self.hexadecimal.len()
+    }
+
+    fn for_each_piece(&self, mut visit: impl FnMut(&[u8])) {
+        visit(self.text.as_bytes());
+        for piece in self.hexadecimal.chunks(PIECE_BYTES) {
+            let mut digits = String::new();
+            text::bytes::write_hexadecimal(piece, &mut digits);
+            visit(digits.as_bytes());
+        }
+    }
+}
 
 /// COPY … TO STDOUT.
 pub(in crate::engine) struct CopyOut {
@@ -30,7 +78,7 @@ impl CopyOut {
         let (mut out, is_binary) = (Vec::new(), self.format.kind == FormatKind::Binary);
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if is_first && !is_binary && self.format.header != Header::Absent {
-            let names: Vec<Option<String>> = self.names.iter().cloned().map(Some).collect();
+            let names = Vec::from_iter(self.names.iter().map(|name| Some(Field::plain(name.as_str()))));
             out.push(self.line(&names, true)?);
         }
         let Some(batch) = self.rows.try_next().await? else {
@@ -66,16 +114,34 @@ impl CopyOut {
     }
 
     fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
-        let mut bytes = self.binary_message(row.len().try_into().unwrap_or(i16::MAX));
+        let mut fields: Vec<Option<Cow<'_, [u8]>>> = Vec::with_capacity(row.len());
+        let charset = self.format.charset;
+        let is_uncopied = |length: usize| length >= UNCOPIED_BYTES && charset.is_plain();
         for (value, ty) in row.iter().zip(&self.types) {
-            if value.is_null() {
+            fields.push(match value {
+                Datum::Null => None,
+                Datum::Text(text) | Datum::Json(text) if is_uncopied(text.len()) => {
+                    Some(Cow::Borrowed(text.as_bytes()))
+                }
+                Datum::Bytea(bytes) if is_uncopied(bytes.len()) => Some(Cow::Borrowed(&bytes[..])),
+                _ => {
+                    let mut field = Vec::new();
+                    interrupt::catch(|| charset.write_binary(value, *ty, context, &mut field))?;
+                    Some(Cow::Owned(field))
+                }
+            });
+        }
+        let mut bytes = self.binary_message(row.len().try_into().unwrap_or(i16::MAX));
+        bytes.reserve_exact(
+            4 * fields.len() + fields.iter().flatten().map(|field| field.len()).sum::<usize>(),
+        );
+        for field in fields {
+            let Some(field) = field else {
                 bytes.put_i32(-1);
                 continue;
-            }
-            let mut field = Vec::new();
-            interrupt::catch(|| self.format.charset.write_binary(value, *ty, context, &mut field))?;
+            };
             bytes.put_i32(field.len().try_into().unwrap_or(i32::MAX));
-            bytes.extend(field);
+            bytes.extend_from_slice(&field);
         }
         Ok(bytes.into())
     }
@@ -85,64 +151,57 @@ impl CopyOut {
             let fields = row
                 .iter()
                 .zip(&self.types)
-                .map(|(value, ty)| (!value.is_null()).then(|| text::to_string(value, *ty, context)));
+                .map(|(value, ty)| (!value.is_null()).then(|| Field::of(value, *ty, context)));
             self.line(&fields.collect::<Vec<_>>(), false)
         })
     }
 
-    /// A line with these fields.
-    fn line(&self, fields: &[Option<String>], is_header: bool) -> SqlResult<Bytes> {
-        let mut line =
-            Vec::with_capacity(fields.iter().flatten().map(String::len).sum::<usize>() + 2 * fields.len());
+    /// Passes the line with these fields to `put`, piece by piece.
+    fn write_line(&self, fields: &[Option<Field<'_>>], is_header: bool, mut put: impl FnMut(&[u8])) {
+        let (delimiter, quote, escape) = (self.format.delimiter, self.format.quote, self.format.escape);
         for (position, field) in fields.iter().enumerate() {
             if position > 0 {
-                line.push(self.format.delimiter);
+                put(&[delimiter]);
             }
             let Some(field) = field else {
-                line.extend_from_slice(self.format.null.as_bytes());
+                put(self.format.null.as_bytes());
                 continue;
             };
-            if self.format.kind == FormatKind::Csv {
-                let (quote, escape) = (self.format.quote, self.format.escape);
-                let needs_quotes = *field == self.format.null
-                    || !is_header && self.format.force_quote.contains(&position)
-                    || field == "\\." && fields.len() == 1
-                    || field.bytes().any(|byte| {
-                        byte == quote || byte == self.format.delimiter || byte == b'\n' || byte == b'\r'
-                    });
-                if !needs_quotes {
-                    line.extend_from_slice(field.as_bytes());
-                    continue;
-                }
-                line.push(quote);
-                for byte in field.bytes() {
-                    if byte == quote || byte == escape {
-                        line.push(escape);
-                    }
-                    line.push(byte);
-                }
-                line.push(quote);
+            if self.format.kind != FormatKind::Csv {
+                field.for_each_piece(|piece| {
+                    put_escaped(piece, b'\\', |byte| after_backslash(byte, delimiter), &mut put)
+                });
                 continue;
             }
-            for byte in field.bytes() {
-                let escaped = match byte {
-                    b'\\' => b'\\',
-                    b'\n' => b'n',
-                    b'\r' => b'r',
-                    b'\t' => b't',
-                    0x08 => b'b',
-                    0x0b => b'v',
-                    0x0c => b'f',
-                    other if other == self.format.delimiter => other,
-                    other => {
-                        line.push(other);
-                        continue;
-                    }
-                };
-                line.extend([b'\\', escaped]);
+            let is = |text: &str| field.hexadecimal.is_empty() && field.text == text;
+            let mut needs_quotes = is(&self.format.null)
+                || !is_header && self.format.force_quote.contains(&position)
+                || is("\\.") && fields.len() == 1;
+            let is_special =
+                |&byte: &u8| byte == quote || byte == delimiter || byte == b'\n' || byte == b'\r';
+            field.for_each_piece(|piece| needs_quotes |= piece.iter().any(is_special));
+            if !needs_quotes {
+                field.for_each_piece(&mut put);
+                continue;
             }
+            let escaped = |byte: u8| (byte == quote || byte == escape).then_some(byte);
+            put(&[quote]);
+            field.for_each_piece(|piece| put_escaped(piece, escape, escaped, &mut put));
+            put(&[quote]);
         }
-        line.push(b'\n');
+        put(b"\n");
+    }
+
+    /// A line with these fields.
+    fn line(&self, fields: &[Option<Field<'_>>], is_header: bool) -> SqlResult<Bytes> {
+        let mut capacity = fields.iter().flatten().map(Field::length).sum::<usize>() + 2 * fields.len();
+        if capacity >= UNCOPIED_BYTES {
+            // One escape too many would double the buffer.
+            capacity = 0;
+            self.write_line(fields, is_header, |piece| capacity += piece.len());
+        }
+        let mut line: Vec<u8> = Vec::with_capacity(capacity);
+        self.write_line(fields, is_header, |piece| line.extend_from_slice(piece));
         Ok(match self.format.charset {
             charset if charset.is_plain() => line.into(),
             charset => charset
@@ -151,4 +210,30 @@ impl CopyOut {
                 .into(),
         })
     }
+}
+
+/// What follows the backslash, if the text format escapes this byte.
+fn after_backslash(byte: u8, delimiter: u8) -> Option<u8> {
+    match byte {
+        b'\n' => Some(b'n'),
+        b'\r' => Some(b'r'),
+        b'\t' => Some(b't'),
+        0x08 => Some(b'b'),
+        0x0b => Some(b'v'),
+        0x0c => Some(b'f'),
+        _ => (byte == b'\\' || byte == delimiter).then_some(byte),
+    }
+}
+
+/// `escaped`: what follows `escape` in the place of a byte, if that needs it.
+fn put_escaped(text: &[u8], escape: u8, escaped: impl Fn(u8) -> Option<u8>, put: &mut impl FnMut(&[u8])) {
+    let mut start = 0;
+    for (at, byte) in text.iter().enumerate() {
+        if let Some(letter) = escaped(*byte) {
+            put(&text[start..at]);
+            put(&[escape, letter]);
+            start = at + 1;
+        }
+    }
+    put(&text[start..]);
 }

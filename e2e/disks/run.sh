@@ -234,7 +234,7 @@ case_load() {
     start one
     sql "$url" -c "$megabyte"
     # Its layer fits, but its fold would not.
-    refuses one "INSERT INTO big SELECT repeat('x', 10000) FROM generate_series(1, 6000)"
+    refuses one "INSERT INTO big SELECT repeat('x', 4000) FROM generate_series(1, 15000)"
     local writers=()
     for writer in 1 2 3; do
         while sql "$url" -c "$megabyte" 2>"writer-$writer.log"; do echo >>acknowledged; done &

@@ -11,7 +11,7 @@ use meridian_client::{Client, Execute, Versioned};
 use meridian_rpc::internal::{DeletedRange, WriteRecord};
 use meridian_sql::catalog::{Catalog, Column, Database, Table, decode_descriptor, keys};
 use meridian_sql::encoding::key::{is_readable, take};
-use meridian_sql::encoding::row::large::{Builder, cells, has_references, split};
+use meridian_sql::encoding::row::large::{Assembly, append_chunk, has_references};
 use meridian_sql::execute::{add_labels, decode};
 use meridian_sql::types::text;
 use meridian_sql::{Context, Datum, Oid};
@@ -282,31 +282,24 @@ impl<'a> Decoder<'a> {
         if !has_references(stored) {
             return Ok(Some(stored.clone()));
         }
-        let Ok((references, small)) = split(stored).and_then(|(large, small)| Ok((large, cells(small)?)))
-        else {
+        let Ok(mut row) = Assembly::new(stored, stored.len()) else {
             return Ok(None);
         };
-        let mut small = small.into_iter().peekable();
-        let mut row = Builder::new(&[], stored.len());
-        for large in &references {
-            while let Some(cell) = small.next_if(|cell| cell.column < large.column) {
-                row.add(&cell);
-            }
-            let out = row.add_large(large);
-            let end = out.len() + large.length;
-            let mut number = 0;
-            while out.len() < end {
+        while let Some((large, out)) = row.next_value(|_| true) {
+            for (number, length) in large.chunks() {
                 let chunk = stored_key(key.database, keys::chunk(key.storage, &large.id, number));
                 let chunk = match self.values.get(&chunk) {
                     Some(&lost) => Some(lost.clone()),
                     None => self.client.get(chunk).await?,
                 };
-                let Some(chunk) = chunk else { return Ok(None) };
-                out.extend_from_slice(&chunk);
-                number += 1;
+                if chunk
+                    .and_then(|chunk| append_chunk(&chunk, length, out))
+                    .is_none()
+                {
+                    return Ok(None);
+                }
             }
         }
-        small.for_each(|cell| row.add(&cell));
         Ok(Some(row.finish().into()))
     }
 

@@ -161,7 +161,8 @@ async fn statements_that_need_too_much_are_refused() {
     let client = server.connect().await;
     let setup = "CREATE TABLE item AS SELECT jsonb_agg(jsonb_build_object('size', g, 'sku', 'a-' || g)) doc
         FROM generate_series(1, 300) g;
-        CREATE TABLE sink AS SELECT g, '' v FROM generate_series(1, 1000) g";
+        CREATE TABLE sink AS SELECT g, '' v FROM generate_series(1, 1000) g;
+        ALTER TABLE sink ALTER v SET STORAGE EXTERNAL";
     assert_eq!(answer(&client, setup).await, "");
     // With most of the budget in use, the statements reach its end sooner.
     let other = server.connect().await;

@@ -8,6 +8,7 @@ use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::{Comparison, Volatility};
 use meridian_sql_ir::plan::{Modify, Plan};
 use meridian_sql_types::encoding::row::bytes_around;
+use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::types::numeric::precision_and_scale;
 use meridian_sql_types::value::Numeric;
@@ -15,10 +16,11 @@ use meridian_sql_types::{Datum, Oid, Type};
 use meridian_types::{Addition, AtomicOperation, Key, NumberEncoding};
 
 use crate::eval::is_plain;
-use crate::large::LARGE_BYTES;
+use crate::large::{LARGE_BYTES, LONG_BYTES};
 use crate::point;
 use crate::rows::encode;
-use crate::write::Writer;
+use crate::scan::reads_one_row;
+use crate::write::{NextUpdate, Writer};
 
 /// A transaction with more of them is not an update of a few hot rows.
 const MAX_ADDITIONS: usize = 16;
@@ -28,20 +30,48 @@ type Bounds = (i64, i64);
 
 impl Writer<'_> {
     /// Notes the update of one row if it is an addition.
-    pub(crate) fn note_addition(&self, modify: &Modify, set: &[(usize, Expr)], old: &Row, new: &Row) {
+    pub(crate) fn note_addition(&mut self, modify: &Modify, set: &[(usize, Expr)], old: &Row, new: &Row) {
         let locking = self.run.locking;
         if locking.snapshot.is_some()
             && !locking.locks_writes
             && let [(position, value)] = set
             && let Some(addition) = self.addition(modify, *position, value, old, new)
+            && let Some(column) = self.table.columns.get(*position).map(|column| column.id)
         {
-            let mut additions = self.run.transaction.additions.lock();
-            if additions.len() < MAX_ADDITIONS {
-                additions.push(addition);
+            if !self.run.has_met_large() && size::stored_row(new) < LONG_BYTES / 2 {
+                return self.place_addition(addition, column, &encode(&self.table, new));
             }
+            // Reading the row again for its references would count as another use of it.
+            let is_noted = matches!(&modify.input, Plan::Scan(scan) if reads_one_row(scan, &self.env));
+            let read = self
+                .run
+                .large
+                .lock()
+                .as_mut()
+                .and_then(|notes| notes.only_row.take());
+            let read = read.filter(|(key, _)| is_noted && *key == addition.key.0);
+            self.next_update = Some(Box::new(NextUpdate {
+                stored: read.map(|(_, stored)| stored),
+                addition: Some((column, addition)),
+            }));
         }
     }
 
+    /// Notes an addition to a column of the row that is stored as these bytes. Its references are
+    /// among those that must be unchanged.
+    pub(crate) fn place_addition(&self, mut addition: Addition, column: u32, stored: &[u8]) {
+        let mut additions = self.run.transaction.additions.lock();
+        if additions.len() < MAX_ADDITIONS
+            && stored.len() < LARGE_BYTES / 2
+            && let Ok((_, small)) = split(stored)
+            && let Some((prefix, suffix)) = bytes_around(small, column)
+        {
+            (addition.prefix, addition.suffix) = (stored.len() - small.len() + prefix, suffix);
+            additions.push(addition);
+        }
+    }
+
+    /// The addition, without its place in the row.
     fn addition(
         &self,
         modify: &Modify,
@@ -66,15 +96,10 @@ impl Writer<'_> {
         for (_, condition) in &self.rules.checks {
             bounds = narrowed(bounds, condition, position, scale, &self.env)?;
         }
-        if self.run.has_met_large() || size::stored_row(new) >= LARGE_BYTES / 2 {
-            // The stored row may differ from this one.
-            return None;
-        }
-        let (prefix, suffix) = bytes_around(&encode(&self.table, new), self.table.columns.get(position)?.id)?;
         Some(Addition {
             key: Key(self.key(new).ok()?),
-            prefix,
-            suffix,
+            prefix: 0,
+            suffix: 0,
             encoding: match written {
                 Datum::Numeric(_) => NumberEncoding::Numeric,
                 _ => NumberEncoding::Integer,

@@ -8,11 +8,15 @@
 //! reading these again, which it does only if the statement has met such a row.
 //!
 //! The optimizer lists the columns that a change only carries along. They get the placeholders, and
-//! the writer keeps their references. Entries of indexes hold values, never references.
+//! the writer keeps their references, and those of columns that are assigned what they have.
+//! Entries of indexes hold values, never references.
 //!
 //! Invariant: a chunk is never changed, and exists exactly as long as one row refers to it.
 
+mod reader;
+
 use std::cmp::Reverse;
+use std::slice::from_ref;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -22,14 +26,17 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::plan::TableScan;
 use meridian_sql_ir::store::{KeyValue, Transaction, pause};
-use meridian_sql_types::encoding::row::large::{Builder, Cell, Reference, cells, has_references, split};
-use meridian_sql_types::error::state;
+use meridian_sql_types::encoding::row::large::{
+    Builder, CHUNK_BYTES, Cell, Reference, cells, compressed, has_references, split,
+};
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_VALUE_BYTES;
 
+pub use self::reader::{LargeReader, load_row, loaded_bytes};
 use crate::limits::check_values;
+use crate::referential_actions::is_identical;
 use crate::rows::decode;
 use crate::{BATCH_BYTES, ExecutionContext};
 
@@ -37,15 +44,40 @@ use crate::{BATCH_BYTES, ExecutionContext};
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
 /// So are shorter ones, the longest first, while the row has more.
 const MAX_ROW_BYTES: usize = 512 << 10;
-/// Part of the stored format: the number of a value's chunks follows from its length.
-const CHUNK_BYTES: usize = 256 << 10;
-/// How many chunks one request reads.
-const CHUNKS_PER_REQUEST: usize = 16;
+/// From cluster version 14 on, so is a value of this length. No key of an index holds as much.
+pub(crate) const LONG_BYTES: usize = 4 << 10;
+/// And so are values beyond this length, the longest first, while they have more than
+/// [`MAX_MEDIUM_BYTES`] together. A shorter one is not worth a key.
+const MEDIUM_BYTES: usize = 1 << 10;
+/// More than an entry of an index holds in its key and in the primary key.
+const MAX_MEDIUM_BYTES: usize = 8 << 10;
+
+/// What a statement remembers about large values.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// Its ids ascend from a random one, so that the values of neighbouring rows lie together.
+    last_id: Option<u128>,
+    /// The last row with large values that it has read by its primary key.
+    pub(crate) only_row: Option<KeyValue>,
+}
+
+/// A plain row that counts as memory exactly as long as it exists.
+struct Charged {
+    row: Bytes,
+    _held: Held,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.row
+    }
+}
 
 fn chunk_keys(table: &Table, large: &Reference) -> impl Iterator<Item = Bytes> + use<> {
     let (storage, id) = (table.storage, large.id);
-    let numbers = (0..).take(large.length.div_ceil(CHUNK_BYTES));
-    numbers.map(move |number| keys::chunk(storage, &id, number))
+    large
+        .chunks()
+        .map(move |(number, _)| keys::chunk(storage, &id, number))
 }
 
 /// The keys of all chunks that a stored row refers to.
@@ -60,81 +92,37 @@ pub fn chunks_of(table: &Table, stored: &[u8]) -> SqlResult<Vec<Bytes>> {
 /// Whether the entries of a secondary index may have all columns of a row that has large values.
 pub(crate) fn entries_may_hide_large(table: &Table) -> bool {
     let has_dropped_columns = table.columns.len() + 1 < table.next_column as usize;
-    has_dropped_columns || table.indexes.iter().any(|index| index.stores_included)
+    // A key lacks the padding.
+    let has_long_padding = table.columns.iter().any(|column| {
+        column.ty.oid == Oid::BPCHAR
+            && usize::try_from(column.ty.modifier).is_ok_and(|width| width > MEDIUM_BYTES / 4)
+    });
+    has_dropped_columns || has_long_padding || table.indexes.iter().any(|index| index.stores_included)
 }
 
-/// A stored row as a plain one. `is_needed`: whether the large value of the column at a position is
-/// read. The result is charged to `held`.
-pub async fn load_row(
-    txn: &dyn Transaction,
-    table: &Table,
-    stored: Bytes,
-    is_needed: &(dyn Fn(usize) -> bool + Sync),
-    held: &mut Held,
-) -> SqlResult<Bytes> {
-    if !has_references(&stored) {
-        return Ok(stored);
-    }
-    let (references, small) = split(&stored)?;
-    let is_read = |large: &&Reference| table.position(large.column).is_some_and(is_needed);
-    let lengths = references.iter().filter(is_read).map(|large| large.length);
-    // The references are longer than the headers that replace them.
-    let bytes = lengths.fold(stored.len(), usize::saturating_add);
-    held.add(bytes)?;
-    let (mut row, mut small) = (Builder::new(&[], bytes), cells(small)?.into_iter().peekable());
-    for large in &references {
-        while let Some(cell) = small.next_if(|cell| cell.column < large.column) {
-            row.add(&cell);
-        }
-        match is_read(&large) {
-            true => read_chunks(txn, table, large, row.add_large(large)).await?,
-            false => row.add_unread(large),
-        }
-    }
-    small.for_each(|cell| row.add(&cell));
-    Ok(row.finish().into())
-}
-
-async fn read_chunks(
-    txn: &dyn Transaction,
-    table: &Table,
-    large: &Reference,
-    out: &mut Vec<u8>,
-) -> SqlResult<()> {
-    let (keys, start, mut checksum) = (Vec::from_iter(chunk_keys(table, large)), out.len(), 0);
-    for keys in keys.chunks(CHUNKS_PER_REQUEST) {
-        for chunk in txn.get(keys.to_vec(), false).await?.into_iter().flatten() {
-            checksum = crc32c::crc32c_append(checksum, &chunk);
-            out.extend_from_slice(&chunk);
-        }
-        pause().await;
-    }
-    if (out.len() - start, checksum) == (large.length, large.checksum) {
-        return Ok(());
-    }
-    let column = table.column(large.column).map_or("", |column| &column.name);
-    let what = format!(
-        "a value in column \"{column}\" of table \"{}\" is damaged",
-        table.name
-    );
-    Err(SqlError::new(state::DATA_CORRUPTED, what)
-        .hint("Give the column a new value in that row, or restore the table from the archive."))
-}
-
-/// The columns whose values are moved out of line in a row of this length, in ascending order.
-fn leaving(cells: &[Cell<'_>], mut row_bytes: usize) -> Vec<u32> {
+/// The columns whose values are moved out of line in a row of this length. `leaves_early`: whether
+/// the lower thresholds hold for the column with an id.
+fn leaving(cells: &[Cell<'_>], mut row_bytes: usize, leaves_early: impl Fn(u32) -> bool) -> Vec<u32> {
     let lengths = cells
         .iter()
         .filter_map(|cell| Some((cell.content()?.len(), cell.column)));
     let mut lengths: Vec<(usize, u32)> = lengths.collect();
     lengths.sort_unstable_by_key(|(length, column)| (Reverse(*length), *column));
-    let leaves = |(length, _): &(usize, u32)| {
-        let leaves = *length >= LARGE_BYTES || row_bytes > MAX_ROW_BYTES;
-        row_bytes -= length;
-        leaves
-    };
-    let mut columns: Vec<u32> = lengths.into_iter().take_while(leaves).map(|(_, id)| id).collect();
-    columns.sort_unstable();
+    let medium = |length: usize, id: u32| (length > MEDIUM_BYTES && leaves_early(id)).then_some(length);
+    let mut medium_bytes: usize = lengths
+        .iter()
+        .filter_map(|&(length, id)| medium(length, id))
+        .sum();
+    let mut columns = Vec::new();
+    for (length, id) in lengths {
+        let counted = medium(length, id);
+        let is_early = counted.is_some() && (length >= LONG_BYTES || medium_bytes > MAX_MEDIUM_BYTES);
+        if is_early || length >= LARGE_BYTES || row_bytes > MAX_ROW_BYTES {
+            row_bytes -= length;
+            medium_bytes -= counted.unwrap_or(0);
+            columns.push(id);
+        }
+    }
     columns
 }
 
@@ -155,7 +143,7 @@ impl ExecutionContext {
 
     /// Writes the chunks of a plain row's large values, and returns what its key must hold.
     pub async fn store_row(&self, table: &Table, row: Bytes, env: &Env) -> SqlResult<Bytes> {
-        match row.len() < LARGE_BYTES {
+        match row.len() < LONG_BYTES {
             true => Ok(row),
             false => Box::pin(self.store_large(table, row, Vec::new(), env)).await,
         }
@@ -170,7 +158,9 @@ impl ExecutionContext {
         env: &Env,
     ) -> SqlResult<Bytes> {
         let cells = cells(&row)?;
-        check_values(table, &cells, &env.context)?;
+        if row.len() >= LARGE_BYTES {
+            check_values(table, &cells, &env.context)?;
+        }
         // A row with references proves the version, which a node may not know yet.
         if references.is_empty() && !self.may_write_large() {
             return match row.len() <= MAX_VALUE_BYTES {
@@ -178,10 +168,23 @@ impl ExecutionContext {
                 false => Err(needs_version(table)),
             };
         }
-        let (leaving, mut small) = (leaving(&cells, row.len()), Vec::new());
+        // The limits of Aurora DSQL count the bytes of whole rows.
+        let is_compact = Feature::LargeData.is_enabled(&*self.txn)
+            && env.context.settings.text("meridian.limits") != "dsql";
+        let storage = |id: u32| table.column(id).and_then(|column| column.storage);
+        let key = table
+            .primary()
+            .map(|index| index.column_ids())
+            .unwrap_or_default();
+        let leaves_early =
+            |id: u32| is_compact && !key.contains(&id) && !matches!(storage(id), Some('p' | 'm'));
+        let (leaving, mut small) = (leaving(&cells, row.len(), leaves_early), Vec::new());
         for cell in &cells {
             match cell.content().filter(|_| leaving.contains(&cell.column)) {
-                Some(content) => references.push(self.write_chunks(table, cell, content, env).await?),
+                Some(content) => {
+                    let compresses = is_compact && !matches!(storage(cell.column), Some('p' | 'e'));
+                    references.push(self.write_chunks(table, cell, content, compresses, env).await?);
+                }
                 None => small.push(cell),
             }
         }
@@ -191,17 +194,26 @@ impl ExecutionContext {
         Ok(stored.finish().into())
     }
 
+    fn next_value_id(&self) -> [u8; 16] {
+        let mut notes = self.large.lock();
+        let random = || u128::from(identifier()) << 64 | u128::from(identifier());
+        let id = notes.get_or_insert_default().last_id.get_or_insert_with(random);
+        *id = id.wrapping_add(1);
+        id.to_be_bytes()
+    }
+
     async fn write_chunks(
         &self,
         table: &Table,
         cell: &Cell<'_>,
         content: &[u8],
+        compresses: bool,
         env: &Env,
     ) -> SqlResult<Reference> {
         let mut large = Reference {
             column: cell.column,
             kind: cell.kind,
-            id: (u128::from(identifier()) << 64 | u128::from(identifier())).to_be_bytes(),
+            id: self.next_value_id(),
             length: content.len(),
             checksum: 0,
         };
@@ -209,36 +221,87 @@ impl ExecutionContext {
         self.transaction.written.check(&env.context)?;
         for (key, chunk) in chunk_keys(table, &large).zip(content.chunks(CHUNK_BYTES)) {
             large.checksum = crc32c::crc32c_append(large.checksum, chunk);
-            // A slice would keep the memory of the whole row.
-            self.txn.put(key, Bytes::copy_from_slice(chunk)).await?;
+            let block = Some(chunk).filter(|_| compresses).and_then(compressed);
+            // A slice would keep the memory of the whole row, and a block its spare capacity.
+            let stored = Bytes::copy_from_slice(block.as_deref().unwrap_or(chunk));
+            self.txn.put(key, stored).await?;
             pause().await;
         }
         Ok(large)
     }
 
-    /// Deletes the large values of the rows with these keys, but for the columns with the ids that
-    /// are kept. Returns the references to those, row by row.
-    pub(crate) async fn release_large(
-        &self,
-        table: &Table,
-        rows: Vec<Bytes>,
-        is_kept: &(dyn Fn(u32) -> bool + Sync),
-    ) -> SqlResult<Vec<Vec<Reference>>> {
-        let (mut kept, mut fetch) = (Vec::with_capacity(rows.len()), crate::batches::Fetch::new());
-        let mut rest = rows.as_slice();
+    /// The large values of the rows with these keys, row by row.
+    pub(crate) async fn references_of(&self, rows: &[Bytes]) -> SqlResult<Vec<Vec<Reference>>> {
+        let (mut all, mut fetch) = (Vec::with_capacity(rows.len()), crate::batches::Fetch::new());
+        let mut rest = rows;
         while let Some(keys) = fetch.next(&mut rest) {
             let found = self.txn.get(keys.to_vec(), false).await?;
             fetch.learn(found.iter().flatten());
             for stored in found {
-                let (mut references, _) = split(stored.as_deref().unwrap_or_default())?;
-                let gone = Vec::from_iter(references.extract_if(.., |large| !is_kept(large.column)));
-                for large in &gone {
-                    for key in chunk_keys(table, large) {
-                        self.txn.delete(key).await?;
-                    }
-                    pause().await;
+                all.push(split(stored.as_deref().unwrap_or_default())?.0);
+            }
+        }
+        Ok(all)
+    }
+
+    async fn delete_chunks(&self, table: &Table, large: &Reference) -> SqlResult<()> {
+        for key in chunk_keys(table, large) {
+            self.txn.delete(key).await?;
+        }
+        pause().await;
+        Ok(())
+    }
+
+    /// Deletes the large values of the rows with these keys.
+    pub(crate) async fn release_large(&self, table: &Table, rows: Vec<Bytes>) -> SqlResult<()> {
+        for large in self.references_of(&rows).await?.concat() {
+            self.delete_chunks(table, &large).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes those large values of updated rows that are replaced by different ones, or belong to
+    /// dropped columns. Returns the others, row by row. `is_assigned` takes a position.
+    pub(crate) async fn keep_unchanged(
+        &self,
+        table: &Table,
+        changes: &[(Row, Row)],
+        references: Vec<Vec<Reference>>,
+        is_assigned: &(dyn Fn(usize) -> bool + Sync),
+    ) -> SqlResult<Vec<Vec<Reference>>> {
+        let mut kept: Vec<Vec<Reference>> = vec![Vec::new(); changes.len()];
+        let mut reader = LargeReader::new(&*self.txn, table);
+        let mut similar: Vec<(usize, Reference, &Datum)> = Vec::new();
+        for (row, references) in references.into_iter().enumerate() {
+            let (old, new) = &changes[row];
+            for large in references {
+                let position = table.position(large.column);
+                if position.is_some_and(|at| !is_assigned(at)) {
+                    kept[row].push(large);
+                    continue;
                 }
-                kept.push(references);
+                let values = position.and_then(|at| old.get(at).zip(new.get(at)));
+                match values.filter(|(_, new)| has_checksum(new, &large)) {
+                    None => self.delete_chunks(table, &large).await?,
+                    // This comparison saves a read, but copies both values.
+                    Some((old, new))
+                        if large.length < LARGE_BYTES && is_identical(from_ref(old), from_ref(new)) =>
+                    {
+                        kept[row].push(large);
+                    }
+                    Some((_, new)) => {
+                        reader.announce(&large);
+                        similar.push((row, large, new));
+                    }
+                }
+            }
+        }
+        // Different values can have the same checksum.
+        for (row, large, new) in similar {
+            let content = large.similar_content(new).unwrap_or_default();
+            match reader.has_content(&large, &content).await? {
+                true => kept[row].push(large),
+                false => self.delete_chunks(table, &large).await?,
             }
         }
         Ok(kept)
@@ -262,6 +325,23 @@ impl ExecutionContext {
         decode(table, &plain, &env.catalog)
     }
 
+    /// The same for a row that was announced to a reader.
+    pub(crate) async fn read_announced(
+        &self,
+        reader: &mut LargeReader<'_>,
+        stored: Bytes,
+        is_needed: &(dyn Fn(usize) -> bool + Sync),
+        env: &Env,
+    ) -> SqlResult<Row> {
+        if !has_references(&stored) {
+            return decode(reader.table, &stored, &env.catalog);
+        }
+        self.meet_large();
+        let mut held = self.memory.hold();
+        let plain = Box::pin(reader.load(stored, is_needed, &mut held)).await?;
+        decode(reader.table, &plain, &env.catalog)
+    }
+
     /// Takes a batch of a scan's stored rows from the front, as plain ones. Large values are read
     /// only for rows that pass its filter. The result is charged to `held` instead of the last one.
     pub(crate) async fn load_batch(
@@ -273,45 +353,76 @@ impl ExecutionContext {
     ) -> SqlResult<Vec<KeyValue>> {
         self.meet_large();
         held.clear();
-        let mut batch = Vec::new();
-        while held.bytes() < BATCH_BYTES
+        let table: &Table = &scan.table;
+        let is_needed = |position: usize| scan.reads_large(position);
+        let (mut batch, mut bytes) = (Vec::new(), 0_usize);
+        while bytes < BATCH_BYTES
             && let Some((key, row)) = stored.next()
         {
-            if !has_references(&row) {
+            bytes = bytes.saturating_add(loaded_bytes(table, &row, &is_needed));
+            batch.push((key, row));
+        }
+        let mut batch = self.prefiltered(scan, batch, env).await?;
+        let mut reader = LargeReader::new(self.reader(), table);
+        for (_, row) in &batch {
+            reader.announce_row(row, &is_needed);
+        }
+        for (_, row) in &mut batch {
+            if !has_references(row) {
                 held.add(row.len())?;
-            } else if self.fails_filter(scan, &row, env).await? {
-                continue;
+            } else if loaded_bytes(table, row, &is_needed) < BATCH_BYTES {
+                *row = reader.load(row.clone(), &is_needed, held).await?;
+            } else {
+                let mut own = self.memory.hold();
+                let plain = reader.load(row.clone(), &is_needed, &mut own).await?;
+                *row = Bytes::from_owner(Charged {
+                    row: plain,
+                    _held: own,
+                });
             }
-            let is_needed = |position| scan.reads_large(position);
-            batch.push((
-                key,
-                load_row(self.reader(), &scan.table, row, &is_needed, held).await?,
-            ));
         }
         Ok(batch)
     }
 
-    /// Whether the filter leaves a row out, if it needs fewer large values to tell than the scan.
-    async fn fails_filter(&self, scan: &TableScan, stored: &Bytes, env: &Env) -> SqlResult<bool> {
+    /// Leaves out the rows that fail the filter, if it needs fewer large values than the scan.
+    async fn prefiltered(
+        &self,
+        scan: &TableScan,
+        rows: Vec<KeyValue>,
+        env: &Env,
+    ) -> SqlResult<Vec<KeyValue>> {
         let Some(filter) = &scan.filter else {
-            return Ok(false);
+            return Ok(rows);
         };
-        let (tested, table) = (filter.columns(), &scan.table);
-        let (references, _) = split(stored)?;
-        let positions = Vec::from_iter(references.iter().filter_map(|large| table.position(large.column)));
-        if positions
-            .iter()
-            .all(|at| tested.contains(at) || !scan.reads_large(*at))
-        {
-            return Ok(false);
+        let (tested, table) = (filter.columns(), &*scan.table);
+        let is_tested = |position: usize| tested.contains(&position);
+        let is_spared = |position: usize| scan.reads_large(position) && !is_tested(position);
+        let is_worth_testing = |stored: &Bytes| loaded_bytes(table, stored, &is_spared) > stored.len();
+        let mut reader = LargeReader::new(self.reader(), table);
+        for (_, stored) in rows.iter().filter(|(_, stored)| is_worth_testing(stored)) {
+            reader.announce_row(stored, &is_tested);
         }
-        let (is_tested, mut held) = (|position| tested.contains(&position), self.memory.hold());
-        let plain = load_row(self.reader(), table, stored.clone(), &is_tested, &mut held).await?;
-        let mut row = Row::new();
-        RowDecoder::new(scan, &env.catalog).decode(&[], &plain, &mut row)?;
-        // An error is raised when the row has its turn.
-        Ok(matches!(filter.holds(&row, env), Ok(false)))
+        let (decoder, mut passed) = (RowDecoder::new(scan, &env.catalog), Vec::new());
+        for (key, stored) in rows {
+            if is_worth_testing(&stored) {
+                let (mut held, mut row) = (self.memory.hold(), Row::new());
+                let plain = reader.load(stored.clone(), &is_tested, &mut held).await?;
+                decoder.decode(&[], &plain, &mut row)?;
+                // An error is raised when the row has its turn.
+                if matches!(filter.holds(&row, env), Ok(false)) {
+                    continue;
+                }
+            }
+            passed.push((key, stored));
+        }
+        Ok(passed)
     }
+}
+
+/// Whether a value is most likely the same as a stored one.
+pub(crate) fn has_checksum(value: &Datum, large: &Reference) -> bool {
+    let content = large.similar_content(value);
+    content.is_some_and(|content| crc32c::crc32c(&content) == large.checksum)
 }
 
 /// Whether entries of a scan are rows with large values.

@@ -116,7 +116,7 @@ pub use duplicates::constraint_names;
 pub use duplicates::{not_unique, shown};
 pub use foreign_keys::{CheckKind, PendingCheck};
 pub use items::index_entries;
-pub use large::{chunks_of, load_row};
+pub use large::{LargeReader, chunks_of, load_row, loaded_bytes};
 pub use limits::{Written, check_entry};
 pub use locks::exports::ExportedSnapshot;
 pub use locks::{

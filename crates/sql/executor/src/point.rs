@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::RowDecoder;
+use meridian_sql_ir::catalog::keys::chunk;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
 use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
+use meridian_sql_types::encoding::row::large::{Assembly, append_chunk, has_references};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::limits::MAX_KEY_BYTES;
 
@@ -19,6 +21,7 @@ pub use self::range::RangeQuery;
 use crate::BATCH;
 use crate::counts::Reads;
 use crate::eval::{is_plain, passes};
+use crate::large::{LARGE_BYTES, loaded_bytes};
 use crate::lookup_join::has_equal_keys;
 use crate::operators::{picks_columns, take_columns};
 use crate::rows::{has_hidden_key, row_key, row_keys_of};
@@ -54,14 +57,14 @@ impl PointQuery {
         })
     }
 
-    /// How many sequential reads it needs at most.
+    /// How many sequential reads it needs at most, without one for large values.
     pub fn reads(&self) -> usize {
         self.reads
     }
 
     /// Evaluates it on the values that these keys have in one snapshot. `first` of them are its
-    /// [`first_keys`]. `None`: it needs a transaction, which also reads large values and reports
-    /// any error.
+    /// [`first_keys`]. `None`: it needs a transaction, which also reads the largest values and
+    /// reports any error.
     pub fn evaluate(
         &self,
         keys: &[Bytes],
@@ -281,7 +284,13 @@ impl<'a> Evaluation<'a> {
             }
             let decoder = decoder.get_or_insert_with(|| RowDecoder::cached(scan, &env.catalog));
             let mut row = Row::new();
-            decoder.decode(key, value, &mut row).ok()?;
+            if decoder.decode(key, value, &mut row).is_err() {
+                let plain = self.with_large(scan, value)?;
+                if !self.unknown.is_empty() {
+                    continue;
+                }
+                decoder.decode(key, &plain, &mut row).ok()?;
+            }
             rows.push(row);
         }
         self.count(scan, searches, rows.len());
@@ -289,6 +298,32 @@ impl<'a> Evaluation<'a> {
             Some(filter) => keep(rows, filter, env).ok(),
             None => Some(rows),
         }
+    }
+
+    /// A stored row as a plain one, which is complete unless keys are unknown.
+    #[cold]
+    fn with_large(&mut self, scan: &TableScan, stored: &[u8]) -> Option<Vec<u8>> {
+        let is_needed = |position: usize| scan.reads_large(position);
+        let bytes = loaded_bytes(&scan.table, stored, &is_needed);
+        let is_row = scan.index == 0 || scan.fetches_rows();
+        // Nothing counts the memory of a point query.
+        if !is_row || !has_references(stored) || bytes > 2 * LARGE_BYTES {
+            return None;
+        }
+        let is_read = |id: u32| scan.table.position(id).is_some_and(is_needed);
+        let mut row = Assembly::new(stored, bytes).ok()?;
+        while let Some((large, out)) = row.next_value(is_read) {
+            let start = out.len();
+            match self.get(chunk(scan.table.storage, &large.id, 0)) {
+                Some((_, found)) => append_chunk(found, large.length, out)?,
+                None if !self.unknown.is_empty() => continue,
+                None => return None,
+            }
+            if crc32c::crc32c(&out[start..]) != large.checksum {
+                return None;
+            }
+        }
+        Some(row.finish())
     }
 
     fn join(&mut self, join: &'a Join, env: &Env) -> Option<Vec<Row>> {

@@ -292,12 +292,16 @@ impl Replica {
             fetch.learn(all.iter().flatten());
             let rows = all.iter().flatten().count();
             reads.index(table, index, 0, rows, rows);
+            let mut reader = crate::LargeReader::new(&*run.txn, table);
+            for stored in all.iter().flatten() {
+                reader.announce_row(stored, &is_needed);
+            }
             for stored in all {
                 let (Some(stored), Some(tuple)) = (stored, tuples.next()) else {
                     continue;
                 };
                 let old = run
-                    .read_row(&*run.txn, table, stored, &is_needed, &self.env)
+                    .read_announced(&mut reader, stored, &is_needed, &self.env)
                     .await?;
                 held.add(size::owned_row(&old))?;
                 found.push((old, tuple));

@@ -232,6 +232,7 @@ pub struct ExecutionContext {
     /// What scans read instead of `txn`, once they must not see further writes.
     pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
     pub(crate) has_met_large: AtomicBool,
+    pub(crate) large: Mutex<Option<Box<crate::large::Notes>>>,
     pub(crate) nesting: Nesting,
     /// For CALL and DO: the engine's means by which the procedure may end transactions.
     pub control: OnceLock<Arc<dyn std::any::Any + Send + Sync>>,
@@ -321,6 +322,7 @@ impl ExecutionContext {
             snapshot: Snapshot::default(),
             frozen: OnceLock::new(),
             has_met_large: AtomicBool::new(false),
+            large: Mutex::default(),
             nesting: Nesting::default(),
             control: OnceLock::new(),
             opened_by: OnceLock::new(),

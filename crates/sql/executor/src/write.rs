@@ -57,6 +57,16 @@ pub struct Writer<'r> {
     /// Its number among the writers whose rows cursors follow.
     mover: Option<usize>,
     recorder: Option<Box<Recorder>>,
+    pub(crate) next_update: Option<Box<NextUpdate>>,
+}
+
+/// What is known about the only row of a writer's next update, if it may have large values.
+#[derive(Default)]
+pub(crate) struct NextUpdate {
+    /// The old row as it is stored, which need not be read again.
+    pub(crate) stored: Option<Bytes>,
+    /// An addition to the column with this id, which lacks its place in the new row.
+    pub(crate) addition: Option<(u32, meridian_types::Addition)>,
 }
 
 /// A writer that has only its foreign keys left to do.
@@ -123,6 +133,7 @@ impl<'r> Writer<'r> {
             waiting: None,
             mover: None,
             recorder: None,
+            next_update: None,
         }
     }
 

@@ -47,6 +47,9 @@ impl ExecutionContext {
         self.reads(env).scan(scan, 1, count, count);
         let Some(mut stored) = found else { return Ok(None) };
         if has_references(&stored) {
+            if let Some(key) = single_keys(scan, env)?.pop() {
+                self.large.lock().get_or_insert_default().only_row = Some((key.into(), stored.clone()));
+            }
             let mut entries = vec![(Bytes::new(), stored)].into_iter();
             let mut loaded = Box::pin(self.load_batch(scan, &mut entries, env, held)).await?;
             let Some((_, plain)) = loaded.pop() else {
@@ -56,6 +59,7 @@ impl ExecutionContext {
         }
         let mut row = Row::new();
         RowDecoder::cached(scan, &env.catalog).decode(&[], &stored, &mut row)?;
+        drop(stored);
         held.set(size::owned_row(&row))?;
         Ok(passes(scan.filter.as_ref(), &row, env)?.then_some(row))
     }

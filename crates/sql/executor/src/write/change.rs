@@ -13,7 +13,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
-use meridian_sql_types::encoding::row::large::Reference;
+use meridian_sql_types::encoding::row::large::{Reference, split};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 
@@ -65,6 +65,7 @@ impl Writer<'_> {
         assigned: &[usize],
         may_wait: bool,
     ) -> SqlResult<()> {
+        let mut known = self.next_update.take();
         let widened = self
             .before_rows()
             .map(|_| self.changed_columns(changes, assigned));
@@ -86,10 +87,13 @@ impl Writer<'_> {
         let is_followed = moves && self.is_followed();
         let mut kept = Vec::<Vec<Reference>>::new().into_iter();
         if self.run.has_met_large() {
-            kept = Box::pin(self.kept_values(changes, assigned)).await?.into_iter();
+            let stored = known.as_ref().and_then(|known| known.stored.as_ref());
+            kept = Box::pin(self.kept_values(changes, assigned, stored))
+                .await?
+                .into_iter();
         }
         let is_recorded = self.rules.records(Event::Update);
-        let unchanged = is_recorded.then(|| self.kept_positions(kept.as_slice()));
+        let unchanged = is_recorded.then(|| self.carried_values(kept.as_slice(), assigned));
         let (mut difference, mut is_referenced) = (Difference::default(), None);
         for (position, (old, new)) in changes.iter().enumerate() {
             pace(1).await;
@@ -100,6 +104,9 @@ impl Writer<'_> {
                 new_key.clone(),
                 self.stored(new, kept.next().unwrap_or_default()).await?,
             );
+            if let Some((column, addition)) = known.take().and_then(|known| known.addition) {
+                self.place_addition(addition, column, &row.value);
+            }
             if loses_key && is_followed {
                 let key = primary_values(&self.rules, new, &self.env)?;
                 self.run
@@ -185,22 +192,27 @@ impl Writer<'_> {
         }
     }
 
-    /// Deletes the large values that are replaced, and those of dropped columns. Returns the
-    /// others, row by row.
+    /// Deletes the large values that the rows lose, and returns the others. `stored`: the only row.
     async fn kept_values(
         &self,
         changes: &[(Row, Row)],
         assigned: &[usize],
+        stored: Option<&Bytes>,
     ) -> SqlResult<Vec<Vec<Reference>>> {
-        let keys = changes
-            .iter()
-            .map(|(old, _)| self.key(old))
-            .collect::<SqlResult<_>>()?;
-        let is_kept = |id| {
-            let position = self.table.position(id);
-            position.is_some_and(|position| !self.rules.changes(assigned, position))
+        let references = match stored.filter(|_| changes.len() == 1 && !self.is_disturbed()) {
+            Some(stored) => vec![split(stored)?.0],
+            None => {
+                let keys: Vec<Bytes> = changes
+                    .iter()
+                    .map(|(old, _)| self.key(old))
+                    .collect::<SqlResult<_>>()?;
+                self.run.references_of(&keys).await?
+            }
         };
-        self.run.release_large(&self.table, keys, &is_kept).await
+        let is_assigned = |position: usize| self.rules.changes(assigned, position);
+        self.run
+            .keep_unchanged(&self.table, changes, references, &is_assigned)
+            .await
     }
 
     /// The stored form of a row that keeps these large values.
@@ -394,7 +406,7 @@ impl Writer<'_> {
         self.count_rows(rows.len(), Event::Delete);
         if self.run.has_met_large() {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
-            Box::pin(self.run.release_large(&self.table, keys, &|_| false)).await?;
+            Box::pin(self.run.release_large(&self.table, keys)).await?;
         }
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
         let is_followed = self.is_followed();

@@ -12,10 +12,11 @@ use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::events::{Published, Redescription, RowEvent};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_types::SqlResult;
-use meridian_sql_types::encoding::row::large::Reference;
+use meridian_sql_types::encoding::row::large::{Builder, Reference};
 use parking_lot::Mutex;
 
 use super::Writer;
+use crate::large::{LARGE_BYTES, LargeReader};
 use crate::{ExecutionContext, rows};
 
 /// A longer record takes several keys.
@@ -108,6 +109,12 @@ impl ExecutionContext {
     }
 }
 
+/// Whether the record of an update has this value though it is unchanged. What consumers get must
+/// not depend on where a shorter value is stored.
+fn is_sent(large: &Reference) -> bool {
+    large.length < LARGE_BYTES
+}
+
 impl Writer<'_> {
     /// Records the change of a row, if the table is published.
     pub(super) async fn record(&mut self, event: RowEvent<'_>) -> SqlResult<()> {
@@ -145,12 +152,34 @@ impl Writer<'_> {
         published.redescription(&missing, &recorder.env).map(Some)
     }
 
-    /// For each row, the positions of the large values that an update keeps.
-    pub(super) fn kept_positions(&self, kept: &[Vec<Reference>]) -> Vec<Vec<usize>> {
-        let position = |large: &Reference| self.table.position(large.column);
+    /// For each row, the large values that an update keeps without assigning them.
+    pub(super) fn carried_values(&self, kept: &[Vec<Reference>], assigned: &[usize]) -> Vec<Vec<Reference>> {
+        let is_carried = |large: &&Reference| {
+            self.table
+                .position(large.column)
+                .is_some_and(|at| !self.rules.changes(assigned, at))
+        };
         kept.iter()
-            .map(|row| row.iter().filter_map(position).collect())
+            .map(|row| row.iter().filter(is_carried).copied().collect())
             .collect()
+    }
+
+    /// A new row with the carried values that its record has, and the positions of the others.
+    async fn with_carried(
+        &self,
+        new: &Row,
+        carried: &[Reference],
+        reader: &mut LargeReader<'_>,
+    ) -> SqlResult<(Row, Vec<usize>)> {
+        let (sent, omitted): (Vec<Reference>, Vec<Reference>) = carried.iter().copied().partition(is_sent);
+        let (stored, mut held) = (Builder::new(&sent, 0).finish(), self.run.memory.hold());
+        let plain = reader.load(stored.into(), &|_| true, &mut held).await?;
+        let (mut values, mut whole) = (rows::decode(&self.table, &plain, &self.env.catalog)?, new.clone());
+        let position = |large: &Reference| self.table.position(large.column);
+        for at in sent.iter().filter_map(position) {
+            whole[at] = std::mem::take(&mut values[at]);
+        }
+        Ok((whole, omitted.iter().filter_map(position).collect()))
     }
 
     /// Records a chunk of updates, in an order in which a subscriber meets no duplicate key.
@@ -159,20 +188,32 @@ impl Writer<'_> {
         &mut self,
         changes: &[(Row, Row)],
         assigned: &[usize],
-        unchanged: &[Vec<usize>],
+        carried: &[Vec<Reference>],
         waiting: &HashSet<usize>,
     ) -> SqlResult<()> {
         let early = self.early_rows(changes, assigned)?;
-        let mut reinserted = Vec::new();
+        let (run, table, mut reinserted) = (self.run, self.table.clone(), Vec::new());
+        let mut reader = LargeReader::new(&*run.txn, &table);
+        for large in carried.iter().flatten().copied().filter(is_sent) {
+            reader.announce(&large);
+        }
         for (position, (old, new)) in changes.iter().enumerate() {
+            let whole;
             let event = if waiting.contains(&position) {
                 RowEvent::Vacate(old)
             } else if early.contains(&position) {
                 reinserted.push(RowEvent::Reinsert(new));
                 RowEvent::Vacate(old)
-            } else {
-                let unchanged = unchanged.get(position).map(Vec::as_slice).unwrap_or_default();
+            } else if let Some(carried) = carried.get(position).filter(|carried| !carried.is_empty()) {
+                whole = Box::pin(self.with_carried(new, carried, &mut reader)).await?;
+                let (new, unchanged) = &whole;
                 RowEvent::Update { old, new, unchanged }
+            } else {
+                RowEvent::Update {
+                    old,
+                    new,
+                    unchanged: &[],
+                }
             };
             self.record(event).await?;
         }

@@ -8,6 +8,7 @@ use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict, Plan};
+use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -16,6 +17,7 @@ use meridian_types::limits::MAX_KEY_BYTES;
 use super::{Results, Writer};
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
+use crate::large::{LARGE_BYTES, LargeReader, has_checksum};
 use crate::rows::{Entry, missing_row, ordered_entries, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
 use crate::{BATCH, Checks, PendingCheck, check_entry, pace};
@@ -120,8 +122,20 @@ impl Writer<'_> {
         }
         self.read_together(keys, early, &mut holders).await?;
         let update = conflict.and_then(|conflict| conflict.update.as_ref());
-        if update.is_some() && rows.len() > 1 {
+        let table = (rows.len() > 1).then(|| self.table.clone());
+        let mut reader = None;
+        if let (Some(update), Some(table)) = (update, &table) {
             Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
+            let mut ahead = Box::new(LargeReader::new(&*self.run.txn, table));
+            for (row, entries) in rows.iter().zip(&prepared) {
+                if let Ok(Some(key)) = self.conflicting_row(row, entries, conflict, &holders)
+                    && let Some(Some(stored)) = holders.get(&key)
+                {
+                    let read = self.large_to_read(stored, row, update);
+                    ahead.announce_row(stored, &|position| read.contains(&position));
+                }
+            }
+            reader = Some(ahead);
         }
         let (mut inserted, mut is_stale) = (0, false);
         let mut remaining = prepared.len();
@@ -164,8 +178,8 @@ impl Writer<'_> {
                     Some(row)
                 }
                 (Some(key), Some(update)) => {
-                    let existing =
-                        self.update_existing(key, row, update, &mut holders, &mut is_stale, results);
+                    let known = (&mut holders, reader.as_deref_mut());
+                    let existing = self.update_existing(key, row, update, known, &mut is_stale, results);
                     Box::pin(existing).await?
                 }
                 (Some(key), None) => {
@@ -330,6 +344,19 @@ impl Writer<'_> {
         }
     }
 
+    /// The positions of the large values that DO UPDATE needs, or will most likely compare.
+    fn large_to_read(&self, stored: &[u8], excluded: &[Datum], update: &ConflictUpdate) -> Vec<usize> {
+        let (references, _) = split(stored).unwrap_or_default();
+        let read = references.iter().filter_map(|large| {
+            let at = self.table.position(large.column)?;
+            let is_compared = large.length < LARGE_BYTES
+                && update.set.iter().any(|(assigned, _)| *assigned == at)
+                && excluded.get(at).is_some_and(|new| has_checksum(new, large));
+            (is_compared || !update.unread.contains(&at)).then_some(at)
+        });
+        read.collect()
+    }
+
     /// DO UPDATE for one row. Sets `is_stale` if a subquery has started a WITH query, which may
     /// have written the keys of `holders`.
     async fn update_existing(
@@ -337,7 +364,7 @@ impl Writer<'_> {
         key: Bytes,
         excluded: Row,
         update: &ConflictUpdate,
-        holders: &mut Holders,
+        (holders, reader): (&mut Holders, Option<&mut LargeReader<'_>>),
         is_stale: &mut bool,
         results: &Results<'_>,
     ) -> SqlResult<Option<Row>> {
@@ -361,10 +388,18 @@ impl Writer<'_> {
                 found.ok_or_else(|| missing_row(&self.table))?
             }
         };
-        let is_needed = |position| !update.unread.contains(&position);
-        let old = run
-            .read_row(&*run.txn, &self.table, stored, &is_needed, &self.env)
-            .await?;
+        let read = self.large_to_read(&stored, &excluded, update);
+        let is_needed = |position: usize| read.contains(&position);
+        let old = match reader {
+            Some(reader) => {
+                run.read_announced(reader, stored.clone(), &is_needed, &self.env)
+                    .await?
+            }
+            None => {
+                run.read_row(&*run.txn, &self.table, stored.clone(), &is_needed, &self.env)
+                    .await?
+            }
+        };
         let writes = run.snapshot.writes();
         // Before WHERE, which could show a row that the user may not see.
         results.check_policies(PolicyStage::Conflict, &old, self).await?;
@@ -392,6 +427,9 @@ impl Writer<'_> {
         }
         self.note_upserted(&new_key)?;
         let change = [(old, new)];
+        if run.has_met_large() && !*is_stale {
+            self.next_update.get_or_insert_default().stored = Some(stored);
+        }
         self.update(&change, &assigned, false).await?;
         self.read_holders(claimed, holders).await?;
         let [(_, new)] = change;

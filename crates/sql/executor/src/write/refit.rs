@@ -22,7 +22,7 @@ use crate::foreign_keys::{positions, values};
 use crate::key_types::unpad;
 use crate::referential_actions::is_identical;
 use crate::rows::Entry;
-use crate::{Acting, CheckKind, ExecutionContext, PendingCheck, check_entry, pace};
+use crate::{Acting, CheckKind, ExecutionContext, LargeReader, PendingCheck, check_entry, pace};
 
 /// One pass over all written rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +38,19 @@ pub enum RefitPass {
 impl RefitPass {
     /// In order: rows may have swapped unique keys, and checks read the indexes of any table.
     pub const ALL: [Self; 3] = [Self::Remove, Self::Add, Self::Check];
+}
+
+/// A reader for all large values of these rows.
+fn reader_of<'a, 'b>(
+    txn: &'a dyn Transaction,
+    table: &'a Table,
+    rows: impl Iterator<Item = &'b Option<Bytes>>,
+) -> LargeReader<'a> {
+    let mut reader = LargeReader::new(txn, table);
+    for stored in rows.flatten() {
+        reader.announce_row(stored, &|_| true);
+    }
+    reader
 }
 
 /// Refits the written rows of one table.
@@ -86,14 +99,16 @@ impl<'r> Refit<'r> {
         let run = self.writer.run;
         let row_keys: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
         let stored = committed.get(row_keys, false).await?;
-        let mut unique = Vec::new();
+        let (table, mut unique) = (self.writer.table.clone(), Vec::new());
+        let mut old_values = reader_of(committed, &table, stored.iter());
+        let mut new_values = reader_of(&*run.txn, &table, written.iter().map(|(_, new)| new));
         for ((key, new), old) in written.into_iter().zip(stored) {
             pace(1).await;
             if let (RefitPass::Check, Some(lost), Some(new)) = (pass, &self.lost, &new) {
                 lost.check(run, committed, old.clone(), new.clone()).await?;
             }
-            let old = self.decode(committed, old).await?;
-            let new = self.decode(&*run.txn, new).await?;
+            let old = self.decode(&mut old_values, old).await?;
+            let new = self.decode(&mut new_values, new).await?;
             let entries = match pass {
                 RefitPass::Remove => self.entries_only_of(&key, old.as_ref(), new.as_ref())?,
                 RefitPass::Add => self.entries_only_of(&key, new.as_ref(), old.as_ref())?,
@@ -132,10 +147,10 @@ impl<'r> Refit<'r> {
         !index.is_announced && self.known.indexes.iter().all(|known| known.id != index.id)
     }
 
-    async fn decode(&self, txn: &dyn Transaction, stored: Option<Bytes>) -> SqlResult<Option<Row>> {
+    async fn decode(&self, reader: &mut LargeReader<'_>, stored: Option<Bytes>) -> SqlResult<Option<Row>> {
         let Some(stored) = stored else { return Ok(None) };
-        let Writer { run, table, env, .. } = &self.writer;
-        run.read_row(txn, table, stored, &|_| true, env).await.map(Some)
+        let Writer { run, env, .. } = &self.writer;
+        run.read_announced(reader, stored, &|_| true, env).await.map(Some)
     }
 
     /// The entries of new indexes that one version of a row has, and the other lacks.

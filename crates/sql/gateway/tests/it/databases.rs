@@ -103,10 +103,10 @@ async fn each_database_knows_the_size_of_the_others() {
     let first = server.connect().await;
     first.batch_execute("CREATE DATABASE shop").await.unwrap();
     let shop = server.try_connect("shop").await.unwrap();
-    for (client, rows) in [(&first, 10), (&shop, 20)] {
+    for (client, rows) in [(&first, 125), (&shop, 250)] {
         for name in ["a", "b"] {
             let create =
-                format!("CREATE TABLE {name} AS SELECT repeat('x', 50000) FROM generate_series(1, {rows})");
+                format!("CREATE TABLE {name} AS SELECT repeat('x', 4000) FROM generate_series(1, {rows})");
             client.batch_execute(&create).await.unwrap();
         }
     }

@@ -1,15 +1,18 @@
 //! Values that are stored beside their rows, in chunks.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
+use meridian_sql::engine::{Engine, Options};
+use meridian_sql_gateway::ClientStore;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::embedded::overwrite;
+use crate::embedded::{Embedded, Layout, overwrite};
 use crate::nodes::answer;
 use crate::server::{Server, error, rows};
 
@@ -247,4 +250,124 @@ async fn they_need_the_cluster_version() {
         "1200000|70000"
     );
     assert_eq!(chunks(&raised).await.len(), 6);
+}
+
+/// Three rows, each with two values out of line.
+const ARTICLES: &str = "
+    CREATE TABLE t (id int PRIMARY KEY, views int, body text, doc jsonb);
+    INSERT INTO t SELECT g, 0, repeat('ab', 24000), to_jsonb(repeat('c', 5000)) FROM generate_series(1, 3) g";
+
+async fn table_bytes(client: &Client) -> usize {
+    answer(client, "SELECT pg_table_size('t')").await.parse().unwrap()
+}
+
+#[tokio::test]
+async fn long_values_are_compressed_from_cluster_version_14() {
+    for (version, count, bytes) in [(13, 0, 159_000..200_000), (14, 6, 1..20_000)] {
+        let server = Server::open_fake().await;
+        server.fake().set_cluster_version(version);
+        let client = server.connect().await;
+        rows(&client, ARTICLES).await;
+        assert_eq!(chunks(&server).await.len(), count);
+        assert!(bytes.contains(&table_bytes(&client).await));
+        let point = client.prepare("SELECT body FROM t WHERE id = $1").await.unwrap();
+        for id in 1..=3 {
+            let body: String = client.query_one(&point, &[&id]).await.unwrap().get(0);
+            assert!(body == "ab".repeat(24_000));
+        }
+        let script = "
+            ALTER TABLE t ALTER body SET STORAGE EXTERNAL
+            UPDATE t SET body = body || 'c'";
+        run(&client, script).await;
+        assert!(table_bytes(&client).await > 144_000);
+    }
+}
+
+#[tokio::test]
+async fn an_update_writes_only_the_long_values_that_differ() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, ARTICLES).await;
+    let before = chunks(&server).await;
+    let script = "
+        SET meridian.max_transaction_size = '1kB'
+        UPDATE t SET views = views + 1 WHERE id = 1 RETURNING length(body) => 48000
+        UPDATE t SET views = 2, body = repeat('ab', 24000), doc = to_jsonb(repeat('c', 5000))
+        INSERT INTO t SELECT * FROM t ON CONFLICT (id) DO UPDATE SET body = excluded.body, doc = t.doc
+        CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.views = length(NEW.body); RETURN NEW; END'
+        CREATE TRIGGER touch BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION touch()
+        UPDATE t SET body = body RETURNING views => 48000 48000 48000
+        RESET meridian.max_transaction_size
+        UPDATE t SET body = CASE id WHEN 2 THEN reverse(body) ELSE body END
+        SELECT left(body, 2), length(doc::text) FROM t ORDER BY id => ab|5002 ba|5002 ab|5002";
+    run(&client, script).await;
+    let after = chunks(&server).await;
+    let kept = after.iter().filter(|key| before.contains(key)).count();
+    assert_eq!((after.len(), kept), (6, 5));
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn many_medium_values_leave_their_row() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let columns = Vec::from_iter((0..20).map(|number| format!("repeat('w', 2000) c{number}")));
+    rows(
+        &client,
+        &format!("CREATE TABLE t AS SELECT 0 n, {}", columns.join(", ")),
+    )
+    .await;
+    let script = "
+        CREATE UNIQUE INDEX ON t (c0)
+        SET meridian.max_transaction_size = '9kB'
+        UPDATE t SET n = 1
+        SELECT length(t::text) FROM t WHERE c0 = repeat('w', 2000) => 40023";
+    run(&client, script).await;
+    assert_eq!(chunks(&server).await.len(), 16);
+    server.verify().await;
+}
+
+#[tokio::test]
+async fn additions_commute_beside_unchanged_long_values() {
+    let one_range = Layout {
+        cut_objects: 0,
+        ..Layout::TWO_NODES
+    };
+    let servers: [Server; 2] = Server::nodes(one_range).await;
+    let (a, b) = (servers[0].connect().await, servers[1].connect().await);
+    rows(&a, ARTICLES).await;
+    let add = "UPDATE t SET views = views + 1 WHERE id = 1";
+    let replace = "UPDATE t SET body = reverse(body) WHERE id = 1";
+    for (other, end) in [(add, ""), (replace, "error 40001")] {
+        // ROLLBACK TO rules out a replay, so only the owner can save the commit.
+        rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {add}")).await;
+        rows(&b, other).await;
+        assert_eq!(answer(&a, "COMMIT").await, end);
+    }
+    run(&a, "SELECT views, left(body, 2) FROM t WHERE id = 1 => 2|ba").await;
+}
+
+#[tokio::test]
+async fn returning_one_counts_less_than_three_times_its_size() {
+    const BYTES: usize = 1 << 20;
+    let options = Options {
+        memory: 3 * BYTES,
+        ..Options::default()
+    };
+    let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+    let serve = |options| {
+        let store = Arc::new(ClientStore::new(cluster.store()));
+        Server::of_engine(cluster.clone(), Engine::new(store, Arc::new(|| 0), options))
+    };
+    let (roomy, tight) = (serve(Options::default()).await, serve(options).await);
+    let create = format!("CREATE TABLE t AS SELECT v body, v::bytea AS data FROM repeat('a', {BYTES}) v");
+    rows(&roomy.connect().await, &create).await;
+    let (client, body) = (tight.connect().await, "a".repeat(BYTES));
+    assert!(rows(&client, "SELECT 1, body, 2 FROM t").await == [format!("1|{body}|2")]);
+    assert!(rows(&client, "SELECT data FROM t").await == [format!("\\x{}", "61".repeat(BYTES))]);
+    let row = client.query_one("SELECT data FROM t", &[]).await.unwrap();
+    assert!(row.get::<_, &[u8]>(0) == body.as_bytes());
+    let copied = client.copy_out("COPY t (body) TO STDOUT").await.unwrap();
+    let copied = copied.try_collect::<Vec<Bytes>>().await.unwrap().concat();
+    assert_eq!(copied.len(), BYTES + 1);
 }

@@ -165,6 +165,8 @@ async fn values_do_not_depend_on_the_session_and_large_ones_are_sent_once() {
         INSERT INTO t VALUES (1, repeat('x', 70000), 0), (2, 'b', 0) => I t 1|70000 bytes|0, I t 2|b|0
         UPDATE t SET n = n + 1 WHERE id = 1 => U t 1|=|1
         UPDATE t SET id = id + 1 => D t 1|-|-, U t 2|-|->3|b|0, I t 2|70000 bytes|1
+        INSERT INTO t VALUES (9, repeat('x', 9000), 0) => I t 9|9000 bytes|0
+        UPDATE t SET n = 1 WHERE id = 9 => U t 9|9000 bytes|1
         ALTER TABLE t REPLICA IDENTITY FULL; DELETE FROM t WHERE id = 2 => D t 2|70000 bytes|1";
     publisher.run(&a, script).await;
 }

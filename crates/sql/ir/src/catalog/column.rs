@@ -51,10 +51,10 @@ pub struct Column {
     /// SET STATISTICS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statistics_target: Option<i32>,
-    /// SET STORAGE, as the letter of `attstorage`. It has no effect on how values are stored.
+    /// SET STORAGE, as the letter of `attstorage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<char>,
-    /// COMPRESSION, as the letter of `attcompression`. It has no effect either.
+    /// COMPRESSION, as the letter of `attcompression`. It has no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression: Option<char>,
     /// SET (…): `attoptions`.

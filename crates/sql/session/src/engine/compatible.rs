@@ -19,6 +19,7 @@ use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::encoding::row::copy_columns;
+use meridian_sql_types::encoding::row::large::{Builder, split};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
@@ -334,8 +335,11 @@ fn key_values(table: &Table, row: Option<Bytes>) -> SqlResult<Option<Vec<u8>>> {
         .collect();
     ids.sort_unstable();
     ids.dedup();
-    let mut values = Vec::new();
-    copy_columns(&row, &ids, &mut values)?;
+    // A large value keeps its reference as long as it is unchanged.
+    let (mut large, small) = split(&row)?;
+    large.retain(|large| ids.contains(&large.column));
+    let mut values = Builder::new(&large, 0).finish();
+    copy_columns(small, &ids, &mut values)?;
     Ok(Some(values))
 }
 

@@ -153,7 +153,8 @@ impl EngineSession {
             return Ok(None);
         };
         let (first, mut snapshot) = (needed.len(), Snapshot::default());
-        for _ in 0..query.reads() {
+        // The last read is for large values.
+        for _ in 0..=query.reads() {
             if query.reads() > 1 && needed.len() > point::MAX_KEYS {
                 break;
             }

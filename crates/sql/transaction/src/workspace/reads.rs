@@ -111,7 +111,9 @@ impl Workspace {
     }
 
     fn note_keys(&self, sight: &Sight, keys: &[Bytes], for_update: bool) -> SqlResult<()> {
-        if matches!(sight, Sight::Committed) {
+        // A chunk never changes, and whoever deletes it writes its row, which was read before.
+        let is_chunk = |key: &Bytes| keys::index_of(key) == Some(keys::LARGE_VALUES);
+        if matches!(sight, Sight::Committed) || !for_update && keys.iter().all(is_chunk) {
             return Ok(());
         }
         let (is_checked, state) = (self.is_checked(for_update)?, &mut *self.state());

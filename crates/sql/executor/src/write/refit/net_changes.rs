@@ -7,7 +7,7 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
 
-use super::Refit;
+use super::{Refit, reader_of};
 use crate::foreign_keys::values;
 use crate::pace;
 use crate::referential_actions::is_identical;
@@ -36,10 +36,13 @@ impl Refit<'_> {
             [Event::Insert, Event::Update, Event::Delete].map(|command| writes.has(command));
         let row_keys: Vec<Bytes> = written.iter().map(|(key, _)| key.clone()).collect();
         let stored = committed.get(row_keys, false).await?;
+        let table = self.writer.table.clone();
+        let mut old_values = reader_of(committed, &table, stored.iter());
+        let mut new_values = reader_of(&*run.txn, &table, written.iter().map(|(_, new)| new));
         for ((_, new), old) in written.into_iter().zip(stored) {
             pace(1).await;
-            let old = self.decode(committed, old).await?;
-            let new = self.decode(&*run.txn, new).await?;
+            let old = self.decode(&mut old_values, old).await?;
+            let new = self.decode(&mut new_values, new).await?;
             let event = match (pass, &old, &new) {
                 (NetPass::Free, Some(old), _) if deletes && !updates => RowEvent::Delete(old),
                 (NetPass::Free, Some(old), None) if updates && !deletes => RowEvent::Vacate(old),
@@ -69,7 +72,8 @@ impl Refit<'_> {
     pub async fn record_insert(&mut self, stored: Bytes) -> SqlResult<()> {
         pace(1).await;
         let run = self.writer.run;
-        let row = self.decode(&*run.txn, Some(stored)).await?.unwrap_or_default();
+        let (table, env) = (&self.writer.table, &self.writer.env);
+        let row = run.read_row(&*run.txn, table, stored, &|_| true, env).await?;
         self.writer.record(RowEvent::Insert(&row)).await
     }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::Acting;
 use meridian_sql_executor::sample::{Limits, Sample, draw};
+use meridian_sql_executor::{Acting, LargeReader, loaded_bytes};
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, keys};
 use meridian_sql_ir::expr::{Env, Expr, Row};
@@ -23,6 +23,8 @@ const ROWS_PER_BUCKET: usize = 300;
 const QUICK_TARGET: usize = 20;
 /// The memory of a decoded value in a list that grows, without what it points to.
 const VALUE_BYTES: usize = 2 * size_of::<(Datum, u32)>();
+/// The large values that indexes compute on are read for rows that have less of them than this.
+const MAX_LOADED_BYTES: usize = 64 << 10;
 
 /// How thorough a sample is.
 #[derive(Clone, Copy)]
@@ -74,6 +76,8 @@ struct Indexed<'a> {
     /// Its expressions, by their positions among the keys.
     keys: Vec<(usize, Expr, Values)>,
     rows: usize,
+    /// Among how many. Rows whose large values were not read do not count.
+    tested: usize,
 }
 
 impl<'a> Indexed<'a> {
@@ -87,12 +91,20 @@ impl<'a> Indexed<'a> {
             predicate,
             keys: keys.map(|(at, (key, _))| (at, key, Values::default())).collect(),
             rows: 0,
+            tested: 0,
         })
+    }
+
+    /// The positions of the columns that its expressions and its predicate use.
+    fn columns(&self) -> Vec<usize> {
+        let keys = self.keys.iter().map(|(_, key, _)| key);
+        keys.chain(&self.predicate).flat_map(Expr::columns).collect()
     }
 
     /// An expression can fail for a row while the index is being built. That is the build's error.
     fn add(&mut self, row: &Row, block: u32, env: &Acting, held: &mut Held) -> SqlResult<()> {
         let holds = |predicate: &Expr| predicate.holds(row, env).unwrap_or(false);
+        self.tested += 1;
         if self.predicate.as_ref().is_none_or(holds) {
             self.rows += 1;
             for (_, key, values) in &mut self.keys {
@@ -106,7 +118,7 @@ impl<'a> Indexed<'a> {
 
     fn statistics(self, sample: &Sample, effort: Effort) -> IndexStatistics {
         let fraction = match self.predicate {
-            Some(_) if !sample.rows.is_empty() => self.rows as f64 / sample.rows.len() as f64,
+            Some(_) if self.tested > 0 => self.rows as f64 / self.tested as f64,
             _ => 1.0,
         };
         let expressions = self.keys.into_iter().filter_map(|(position, _, values)| {
@@ -145,13 +157,34 @@ pub(super) async fn analyze(
     let mut indexes = indexes.collect::<SqlResult<Vec<_>>>()?;
     let mut columns: Vec<Values> = table.columns.iter().map(|_| Values::default()).collect();
     let (decoder, mut row) = (RowDecoder::of_index(table, 0, None, catalog), Row::new());
+    let used: Vec<usize> = indexes.iter().flat_map(Indexed::columns).collect();
+    let is_used = |position: usize| used.contains(&position);
+    let (mut reader, mut room) = (LargeReader::new(txn, table), effort.limits(table, memory).bytes);
+    let mut loads = Vec::with_capacity(sample.rows.len());
     for drawn in &sample.rows {
+        let bytes = loaded_bytes(table, &drawn.stored, &is_used) - drawn.stored.len();
+        let is_loaded = bytes > 0 && bytes < room.min(MAX_LOADED_BYTES);
+        if is_loaded {
+            room -= bytes;
+            reader.announce_row(&drawn.stored, &is_used);
+        }
+        loads.push((is_loaded, bytes == 0 || is_loaded));
+    }
+    for (drawn, (is_loaded, is_known)) in sample.rows.iter().zip(loads) {
         pace(1).await;
-        // Large values are not read. The expressions of indexes take them for NULL.
         let (large, small) = large::split(&drawn.stored)?;
-        decoder.decode(&[], small, &mut row)?;
-        for index in &mut indexes {
-            index.add(&row, drawn.block, &env, &mut held)?;
+        if is_loaded {
+            let plain = reader
+                .load(drawn.stored.clone(), &is_used, &mut memory.hold())
+                .await?;
+            decoder.decode(&[], &plain, &mut row)?;
+        } else {
+            decoder.decode(&[], small, &mut row)?;
+        }
+        if is_known {
+            for index in &mut indexes {
+                index.add(&row, drawn.block, &env, &mut held)?;
+            }
         }
         for ((values, value), column) in columns.iter_mut().zip(row.drain(..)).zip(&table.columns) {
             match large.iter().find(|large| large.column == column.id) {

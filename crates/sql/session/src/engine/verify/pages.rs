@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{Entry, ExecutionContext, decode, deferrable_prefix, load_row, pause};
+use meridian_sql_executor::{Entry, ExecutionContext, LargeReader, decode, deferrable_prefix, pause};
 use meridian_sql_ir::catalog::{ForeignKey, Index, keys};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::store::{KeyValue, Transaction};
@@ -34,8 +34,12 @@ impl Checker<'_> {
     /// Each row must be readable, obey the constraints, and have its entries.
     pub(super) async fn check_rows(&mut self, page: Vec<KeyValue>) -> SqlResult<()> {
         let (mut rows, mut held) = (Vec::new(), self.run.memory.hold());
+        let mut reader = LargeReader::new(self.txn, self.rules.table);
+        for (_, bytes) in &page {
+            reader.announce_row(bytes, &|_| true);
+        }
         for (key, bytes) in page {
-            match self.read(&bytes, &mut held).await? {
+            match self.read(&mut reader, &bytes, &mut held).await? {
                 Ok(values) => rows.push(Stored { key, bytes, values }),
                 Err(error) if matches!(error.code, state::DATA_CORRUPTED | state::INTERNAL_ERROR) => {
                     let what = format!("the row cannot be read: {}", error.message);
@@ -55,9 +59,14 @@ impl Checker<'_> {
     }
 
     /// A row with its large values. The inner error is about the row, and is permanent.
-    async fn read(&self, bytes: &Bytes, held: &mut Held) -> SqlResult<Result<Row, SqlError>> {
+    async fn read(
+        &self,
+        reader: &mut LargeReader<'_>,
+        bytes: &Bytes,
+        held: &mut Held,
+    ) -> SqlResult<Result<Row, SqlError>> {
         let Rules { table, env, .. } = self.rules;
-        match load_row(self.txn, table, bytes.clone(), &|_| true, held).await {
+        match reader.load(bytes.clone(), &|_| true, held).await {
             Err(error) if is_transient(&error) => Err(error),
             loaded => Ok(loaded.and_then(|plain| decode(table, &plain, &env.catalog))),
         }
@@ -251,10 +260,14 @@ impl Checker<'_> {
         for batch in by_row.chunks(BATCH_ROWS) {
             let keys: Vec<Bytes> = batch.iter().map(|(row, _)| row.clone()).collect();
             let found = self.txn.get(keys, false).await?;
+            let mut reader = LargeReader::new(self.txn, self.rules.table);
+            for bytes in found.iter().flatten() {
+                reader.announce_row(bytes, &|_| true);
+            }
             for ((row, entries), bytes) in batch.iter().zip(found) {
                 let (due, problem) = match bytes {
                     None => (HashSet::new(), "names a row that does not exist"),
-                    Some(bytes) => match self.due_keys(position, row, &bytes).await? {
+                    Some(bytes) => match self.due_keys(&mut reader, position, row, &bytes).await? {
                         Some(due) => (due, "does not match its row"),
                         // The check of the row says why.
                         None => continue,
@@ -275,12 +288,13 @@ impl Checker<'_> {
     /// The keys of a row's entries, if they can be computed.
     async fn due_keys(
         &self,
+        reader: &mut LargeReader<'_>,
         position: usize,
         key: &Bytes,
         bytes: &Bytes,
     ) -> SqlResult<Option<HashSet<Bytes>>> {
         let mut held = self.run.memory.hold();
-        let values = self.read(bytes, &mut held).await?;
+        let values = self.read(reader, bytes, &mut held).await?;
         let entries = values.and_then(|values| self.rules.entries(position, key, &values));
         Ok(entries
             .ok()

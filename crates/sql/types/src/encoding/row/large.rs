@@ -11,11 +11,20 @@
 //! | the id of the value | 16 |
 //! | the length of what would follow the value's length in a row | unsigned |
 //! | the CRC-32C of that | 4 |
+//!
+//! That content is cut into chunks of [`CHUNK_BYTES`]. From cluster version 14 on, a chunk may be
+//! stored as a block of LZ4, which is told by being shorter than its part of the content.
+
+use std::borrow::Cow;
+use std::iter::Peekable;
+use std::vec::IntoIter;
 
 use super::integer::{append_unsigned, take_unsigned};
 use super::{KINDS, Reader, after_value, append_bytes, append_part, damaged, take_fixed, take_part};
-use crate::{SqlError, SqlResult};
+use crate::{Datum, SqlError, SqlResult};
 
+/// Part of the stored format: the number of a value's chunks follows from its length.
+pub const CHUNK_BYTES: usize = 256 << 10;
 const REFERENCES: u8 = 27;
 const TEXT: u8 = 10;
 /// A placeholder for a value that was not read. Only errors show it.
@@ -30,10 +39,54 @@ pub struct Reference {
     pub kind: u8,
     /// Names its chunks. No other value has it.
     pub id: [u8; 16],
-    /// Of all its chunks.
+    /// Of all its chunks, before compression.
     pub length: usize,
     /// Their CRC-32C.
     pub checksum: u32,
+}
+
+impl Reference {
+    /// The numbers of its chunks, with their lengths before compression.
+    pub fn chunks(&self) -> impl Iterator<Item = (u32, usize)> + use<> {
+        let length = self.length;
+        let starts = (0..length).step_by(CHUNK_BYTES);
+        (0..).zip(starts.map(move |start| CHUNK_BYTES.min(length - start)))
+    }
+
+    /// The content of a value, if it has the kind and the length of this one.
+    pub fn similar_content<'a>(&self, value: &'a Datum) -> Option<Cow<'a, [u8]>> {
+        let content = match value {
+            _ if super::kind(value) != self.kind => return None,
+            Datum::Text(text) | Datum::Json(text) => Cow::Borrowed(text.as_bytes()),
+            Datum::Bytea(bytes) => Cow::Borrowed(&bytes[..]),
+            _ => {
+                let mut encoded = Vec::new();
+                super::append_value(value, &mut encoded);
+                let header = encoded.len() - take_part(&mut encoded.as_slice()).ok()?.len();
+                encoded.drain(..header);
+                Cow::Owned(encoded)
+            }
+        };
+        (content.len() == self.length).then_some(content)
+    }
+}
+
+/// The compressed form of a chunk, if it saves more than an eighth.
+pub fn compressed(chunk: &[u8]) -> Option<Vec<u8>> {
+    let block = lz4_flex::block::compress(chunk);
+    (block.len() < chunk.len() - chunk.len() / 8).then_some(block)
+}
+
+/// Appends the content of a stored chunk, which has this length. `None`: it is damaged.
+pub fn append_chunk(stored: &[u8], length: usize, out: &mut Vec<u8>) -> Option<()> {
+    if stored.len() == length {
+        out.extend_from_slice(stored);
+        return Some(());
+    }
+    let start = out.len();
+    out.resize(start + length, 0);
+    let written = lz4_flex::block::decompress_into(stored, &mut out[start..]).ok()?;
+    (written == length).then_some(())
 }
 
 /// A value within a row, not decoded.
@@ -137,14 +190,14 @@ impl Builder {
     }
 
     /// Begins a large value, whose chunks must be appended to the result.
-    pub fn add_large(&mut self, large: &Reference) -> &mut Vec<u8> {
+    fn add_large(&mut self, large: &Reference) -> &mut Vec<u8> {
         self.header(large.column, large.kind);
         append_unsigned(large.length as u64, &mut self.row);
         &mut self.row
     }
 
     /// Adds a short text for a large value of which only the presence matters.
-    pub fn add_unread(&mut self, large: &Reference) {
+    fn add_unread(&mut self, large: &Reference) {
         self.header(large.column, TEXT);
         append_bytes(UNREAD, &mut self.row);
     }
@@ -155,11 +208,63 @@ impl Builder {
     }
 }
 
+/// Makes a plain row of a stored one.
+pub struct Assembly<'a> {
+    row: Builder,
+    large: IntoIter<Reference>,
+    small: Peekable<IntoIter<Cell<'a>>>,
+}
+
+impl<'a> Assembly<'a> {
+    /// For a result of about so many bytes.
+    pub fn new(stored: &'a [u8], capacity: usize) -> SqlResult<Self> {
+        let (large, small) = split(stored)?;
+        Ok(Self {
+            row: Builder::new(&[], capacity),
+            large: large.into_iter(),
+            small: cells(small)?.into_iter().peekable(),
+        })
+    }
+
+    /// The next large value that is read, and where its chunks must be appended. The others get
+    /// placeholders.
+    pub fn next_value(&mut self, is_read: impl Fn(u32) -> bool) -> Option<(Reference, &mut Vec<u8>)> {
+        loop {
+            let large = self.large.next()?;
+            while let Some(cell) = self.small.next_if(|cell| cell.column < large.column) {
+                self.row.add(&cell);
+            }
+            if is_read(large.column) {
+                return Some((large, self.row.add_large(&large)));
+            }
+            self.row.add_unread(&large);
+        }
+    }
+
+    /// The row, once there is no next value.
+    pub fn finish(self) -> Vec<u8> {
+        let Self { mut row, small, .. } = self;
+        small.for_each(|cell| row.add(&cell));
+        row.finish()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::{copy_columns, decode, encode};
     use super::*;
-    use crate::Datum;
+
+    #[test]
+    fn chunks_of_release_0_1_28_are_read() {
+        let (block, mut out) = (b"\x2fab\x02\x00\x01\x60ending", Vec::new());
+        append_chunk(block, 28, &mut out).unwrap();
+        append_chunk(b"plain", 5, &mut out).unwrap();
+        assert_eq!(out, format!("{}endingplain", "ab".repeat(11)).into_bytes());
+        for length in [5, 27, 29] {
+            assert_eq!(append_chunk(block, length, &mut out), None);
+        }
+        assert_eq!(compressed(b"nothing repeats"), None);
+    }
 
     #[test]
     fn a_value_leaves_its_row_and_returns() {

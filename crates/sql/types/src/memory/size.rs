@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bigdecimal::BigDecimal;
 
 use crate::interrupt::{Pace, tick};
+use crate::types::json::keys::MAX_INTERNED_BYTES;
 use crate::value::{Json, Numeric};
 use crate::{Context, Datum, Oid};
 
@@ -20,6 +21,8 @@ pub const COPIES: usize = 3;
 pub const UNCOPIED_BYTES: usize = 128 << 10;
 /// What one element takes when the text of an array or of JSON is parsed.
 const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
+/// From this size of a tree of jsonb, a closer bound on its text is worth a second walk.
+const LARGE_TREE: usize = 8 << 20;
 
 /// What the allocator takes for a request: it rounds up to size classes.
 #[inline]
@@ -59,7 +62,8 @@ pub fn shared_address(value: &Datum) -> Option<usize> {
     }
 }
 
-/// What a value has allocated. Parts that occur several times in it count each time.
+/// What a value has allocated. Parts that occur several times in it count each time, except for
+/// short keys of jsonb, which are divided among their owners.
 #[inline]
 pub fn heap(value: &Datum) -> usize {
     match value {
@@ -108,7 +112,7 @@ pub fn written(value: &Datum, quotings: u32) -> usize {
 /// The same for a row that is sent or stored.
 pub fn written_row(row: &[Datum]) -> usize {
     row.iter()
-        .map(|value| written(value, 0))
+        .map(|value| flattened(value, written(value, 0)))
         .fold(0, usize::saturating_add)
 }
 
@@ -122,7 +126,7 @@ pub fn sent_row(row: &[Datum], context: Option<&Context>) -> usize {
         Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => text.len(),
         Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => bytes.len(),
         // Its text grows by doubling, and is sent from there.
-        Datum::Jsonb(_) => written(value, 0).saturating_mul(2),
+        Datum::Jsonb(_) => flattened(value, written(value, 0)).saturating_mul(2),
         _ => written(value, 0).saturating_mul(COPIES),
     };
     row.iter().map(sent).fold(0, usize::saturating_add)
@@ -136,7 +140,7 @@ pub fn copied_row(row: &[Datum], context: &Context) -> usize {
             written(value, 1).min(2 * text.len())
         }
         Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => 2 * bytes.len(),
-        _ => written(value, 0).saturating_mul(COPIES),
+        _ => flattened(value, written(value, 0)).saturating_mul(COPIES),
     };
     row.iter().map(copied).fold(0, usize::saturating_add)
 }
@@ -151,10 +155,49 @@ fn is_converted(value: &Datum, context: &Context) -> bool {
 pub fn stored_row(row: &[Datum]) -> usize {
     let stored = |value: &Datum| match value {
         Datum::Bytea(bytes) => bytes.len(),
-        Datum::Jsonb(_) | Datum::Array(_) => heap(value),
+        Datum::Jsonb(_) | Datum::Array(_) => flattened(value, heap(value)),
         value => written(value, 0),
     };
     row.iter().map(stored).fold(0, usize::saturating_add)
+}
+
+/// Lowers a bound for a value that is only printed or stored. Large jsonb is then far smaller than
+/// a copy of its tree.
+#[inline]
+fn flattened(value: &Datum, bound: usize) -> usize {
+    match value {
+        Datum::Jsonb(json) if (LARGE_TREE..TOO_LARGE).contains(&bound) => flat_json(json).min(bound),
+        _ => bound,
+    }
+}
+
+/// An upper bound on both the text and the stored form of jsonb.
+fn flat_json(json: &Json) -> usize {
+    /// Punctuation, or a tag and a length.
+    const FRAME: usize = 8;
+    let escaped = |text: &str| -> usize {
+        let lengths = text.bytes().paced().map(|byte| match byte {
+            b'"' | b'\\' | b'\n' => 2_usize,
+            ..b' ' => 6,
+            _ => 1,
+        });
+        lengths.sum()
+    };
+    tick(json.steps());
+    let content: usize = match json {
+        Json::Null | Json::Bool(_) => 0,
+        Json::Number(number) => {
+            let (digits, scale) = number.as_bigint_and_scale();
+            usize::try_from(digits.bits() / 3 + scale.unsigned_abs()).unwrap_or(MAX_WALKED)
+        }
+        Json::String(text) => escaped(text),
+        Json::Array(values) => values.iter().map(flat_json).sum(),
+        Json::Object(pairs) => pairs
+            .iter()
+            .map(|(key, value)| FRAME + escaped(key) + flat_json(value))
+            .sum(),
+    };
+    FRAME + content
 }
 
 /// What a function with a result of this type may allocate for an argument. Functions whose results
@@ -189,6 +232,7 @@ fn work_of_long(name: &str, argument: &Datum, result: Oid) -> usize {
         _ if is_scalar => return 0,
         // They copy a part. To walk through a large document for each of them would be slow.
         Datum::Jsonb(_) if is_lookup(name) => return 0,
+        Datum::Jsonb(_) if name.is_empty() => flattened(argument, written(argument, u32::from(is_json))),
         _ => written(argument, u32::from(is_json)),
     };
     bytes.saturating_mul(COPIES)
@@ -372,7 +416,11 @@ impl Walk {
             Json::Object(pairs) => {
                 self.add(buffer(pairs));
                 for (key, value) in pairs {
-                    self.text(key, quotings);
+                    if self.is_written || key.len() > MAX_INTERNED_BYTES {
+                        self.text(key, quotings);
+                    } else {
+                        self.add(text_heap(key) / Arc::strong_count(key));
+                    }
                     self.json(value, quotings, depth + 1);
                 }
             }
@@ -404,6 +452,7 @@ mod tests {
                 let mut shown = String::new();
                 text::write(&value, value.type_of().into(), &context, &mut shown);
                 assert!(shown.len() <= written(&value, 0), "{depth}: {}", &shown[..50]);
+                assert!(shown.len() <= flattened(&value, LARGE_TREE.max(written(&value, 0))));
                 value = Datum::Record([value].into());
             }
         }

@@ -3,6 +3,7 @@
 //! Caveat: values may be nested up to [`MAX_DEPTH`], because several functions, and the release of
 //! memory, recurse for each level. PostgreSQL allows some thousands, depending on its stack.
 
+pub(crate) mod keys;
 pub mod number;
 pub mod reader;
 
@@ -47,6 +48,7 @@ enum Open {
 pub fn parse(text: &str) -> SqlResult<Json> {
     let mut reader = Reader::new(text);
     let mut open: Vec<Open> = Vec::new();
+    let mut keys = keys::Keys::new(text.len());
     let mut whole = Json::Null;
     let mut expanded_bytes = 0;
     while let Some(event) = reader.read()? {
@@ -61,7 +63,7 @@ pub fn parse(text: &str) -> SqlResult<Json> {
             }
             Event::Key(found) => {
                 if let Some(Open::Object(_, key)) = open.last_mut() {
-                    *key = found.into();
+                    *key = keys.intern(&found);
                 }
                 continue;
             }

@@ -2,13 +2,15 @@
 //! string (its length and bytes), 5 an array (its length and elements), 6 an object (its length,
 //! and for each pair the key, like a string, and the value).
 
-use std::sync::Arc;
-
 use super::integer::{append_unsigned, take_unsigned};
 use super::{append_bytes, append_decimal, append_part, take_decimal, take_fixed, take_part, take_text};
 use crate::SqlResult;
 use crate::encoding::corrupt;
+use crate::types::json::keys::Keys;
 use crate::value::Json;
+
+/// A damaged length reserves room for at most so many elements.
+const MAX_RESERVED: u64 = 1_024;
 
 pub(super) fn append(value: &Json, out: &mut Vec<u8>) {
     match value {
@@ -40,6 +42,11 @@ pub(super) fn append(value: &Json, out: &mut Vec<u8>) {
 }
 
 pub(super) fn take(bytes: &mut &[u8]) -> SqlResult<Json> {
+    let mut keys = Keys::new(bytes.len());
+    take_value(bytes, &mut keys)
+}
+
+fn take_value(bytes: &mut &[u8], keys: &mut Keys) -> SqlResult<Json> {
     let [kind] = take_fixed(bytes)?;
     Ok(match kind {
         0 => Json::Null,
@@ -47,15 +54,44 @@ pub(super) fn take(bytes: &mut &[u8]) -> SqlResult<Json> {
         2 => Json::Bool(true),
         3 => Json::Number(take_decimal(take_part(bytes)?)?),
         4 => Json::String(take_text(bytes)?.into()),
-        5 => {
-            let count = take_unsigned(bytes)?;
-            Json::Array((0..count).map(|_| take(bytes)).collect::<SqlResult<Vec<_>>>()?)
-        }
-        6 => {
-            let count = take_unsigned(bytes)?;
-            let pairs = (0..count).map(|_| Ok((Arc::from(take_text(bytes)?), take(bytes)?)));
-            Json::Object(pairs.collect::<SqlResult<Vec<_>>>()?)
-        }
+        5 => Json::Array(take_list(bytes, |bytes| take_value(bytes, keys))?),
+        6 => Json::Object(take_list(bytes, |bytes| {
+            Ok((keys.intern(take_text(bytes)?), take_value(bytes, keys)?))
+        })?),
         _ => return Err(corrupt("the kind of a value in jsonb")),
     })
+}
+
+/// The list has no spare room, which would take most of the memory of small objects.
+fn take_list<T>(
+    bytes: &mut &[u8],
+    mut take_item: impl FnMut(&mut &[u8]) -> SqlResult<T>,
+) -> SqlResult<Vec<T>> {
+    let count = take_unsigned(bytes)?;
+    let mut list = Vec::with_capacity(count.min(MAX_RESERVED) as usize);
+    for _ in 0..count {
+        list.push(take_item(bytes)?);
+    }
+    list.shrink_to_fit();
+    Ok(list)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Datum;
+    use crate::memory::size;
+    use crate::types::json::{compare, parse};
+
+    #[test]
+    fn many_small_objects_take_less_than_ten_times_their_text() {
+        let text = format!("[{}1]", r#"{"id": 123456},"#.repeat(5_000));
+        let (parsed, mut stored) = (parse(&text).unwrap(), Vec::new());
+        append(&parsed, &mut stored);
+        let read = take(&mut stored.as_slice()).unwrap();
+        assert!(compare(&parsed, &read).is_eq());
+        for value in [parsed, read] {
+            assert!(size::heap(&Datum::Jsonb(value.into())) < 10 * text.len());
+        }
+    }
 }

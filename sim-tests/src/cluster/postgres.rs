@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::Simulated;
 use tokio::io::DuplexStream;
 use tokio::sync::{Mutex, mpsc};
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Role;
 use crate::plan::{Plan, Scenario};
+use crate::sql::Work;
 
 /// How many connections may wait for a process to accept them.
 const BACKLOG: usize = 256;
@@ -22,6 +24,20 @@ const BACKLOG: usize = 256;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The number of rows from which a COPY is a bulk load.
 const LOAD_ROWS: usize = 5;
+/// Less than the long notifications of [`Work::Gauges`], so that those are staged.
+const GAUGES_BUFFER_BYTES: usize = 7_000;
+
+fn thresholds(plan: &Plan) -> Thresholds {
+    let mut thresholds = plan.large.map(|large| large.thresholds).unwrap_or_default();
+    if plan
+        .sql
+        .as_ref()
+        .is_some_and(|sql| sql.works.contains(&Work::Gauges))
+    {
+        thresholds.buffer_bytes = thresholds.buffer_bytes.min(GAUGES_BUFFER_BYTES);
+    }
+    thresholds
+}
 
 /// The port of the last process of each SQL node.
 #[derive(Default)]
@@ -40,7 +56,7 @@ impl Ports {
                 Some(Scenario::RoundTrips) => meridian_sql::engine::Options::default().load_rows,
                 _ => LOAD_ROWS,
             },
-            transactions: plan.large.map(|large| large.thresholds).unwrap_or_default(),
+            transactions: thresholds(plan),
             cleanup_interval: Duration::from_secs(if plan.large.is_some() { 1 } else { 2 }),
         }
     }

@@ -35,7 +35,7 @@ pub(super) const SETUP: &str = "
     BEGIN
         INSERT INTO gauge_audit VALUES (NEW.id, NEW.n, TG_NAME);
         IF TG_NAME = 'at_once' THEN
-            PERFORM pg_notify('gauge', NEW.id || ' ' || NEW.n);
+            PERFORM pg_notify('gauge', NEW.id || ' ' || NEW.n || repeat(' ', NEW.n % 16 / 15 * 7500));
         END IF;
         RETURN NULL;
     END $$;
@@ -127,7 +127,7 @@ async fn follow(process: &Process, session: &mut Session) -> Result<(), String> 
             Err(error) => return Err(error.to_string()),
         };
         for payload in payloads {
-            let numbers = payload.split_once(' ');
+            let numbers = payload.trim_end().split_once(' ');
             let numbers = numbers.and_then(|(id, n)| id.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
             let (id, n) = numbers.ok_or_else(|| format!("nobody has sent {payload:?}"))?;
             let before = heard.insert(id, n);

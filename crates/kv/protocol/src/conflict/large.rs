@@ -28,13 +28,23 @@ impl RecentWrites {
         }
     }
 
-    /// Like [`Self::end`], but the keys of a large commit become a run.
+    /// Like [`Self::end`], but the new keys of a large commit become a run. The others stay
+    /// entries, or commits that rewrite the same keys would fill the memory with copies.
     pub fn end_all(&mut self, keys: &[Key], attempt: &Attempt, commit: Option<Timestamp>) {
         let Some(at) = commit.filter(|at| self.is_run(keys, *at)) else {
             return self.end(keys, attempt, commit);
         };
-        self.end(keys, attempt, None);
-        self.add_run(keys, attempt.txn, at);
+        let is_new = |key: &Key| {
+            self.by_key.get(key).and_then(Entry::committed).is_none()
+                && self.runs.find(key.as_ref(), Timestamp::ZERO).is_none()
+        };
+        let (new, rewritten): (Vec<Key>, Vec<Key>) = keys.iter().cloned().partition(is_new);
+        if !self.is_run(&new, at) {
+            return self.end(keys, attempt, commit);
+        }
+        self.end(&rewritten, attempt, commit);
+        self.end(&new, attempt, None);
+        self.add_run(&new, attempt.txn, at);
     }
 
     #[inline]

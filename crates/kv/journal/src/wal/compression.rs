@@ -6,6 +6,7 @@
 //! Only a reader of the payload expands it: recovery and trimming pass the record on as it is.
 
 use bytes::Bytes;
+use lz4_flex::block::{compress_prepend_size, decompress, uncompressed_size};
 
 use super::format::Body;
 
@@ -26,7 +27,7 @@ pub(crate) fn compress(records: &mut [Body], segment_bytes: u64, is_allowed: imp
             && entry.payload.len() as u64 >= min_bytes
             && is_allowed()
         {
-            let compressed = lz4_flex::compress_prepend_size(&entry.payload);
+            let compressed = compress_prepend_size(&entry.payload);
             if compressed.len() <= entry.payload.len() - entry.payload.len() / LEAST_SAVED_PART {
                 entry.payload = compressed.into();
                 *record = Body::Compressed(*stream, std::mem::take(entry));
@@ -37,10 +38,10 @@ pub(crate) fn compress(records: &mut [Body], segment_bytes: u64, is_allowed: imp
 
 /// The original payload of a [`Body::Compressed`].
 pub(crate) fn expand(stored: &[u8]) -> Result<Bytes, String> {
-    let sized = lz4_flex::block::uncompressed_size(stored).ok();
+    let sized = uncompressed_size(stored).ok();
     let sized = sized.filter(|(size, block)| size / MAX_RATIO <= block.len());
     let payload = sized.and_then(|(size, block)| {
-        let payload = lz4_flex::decompress(block, size).ok();
+        let payload = decompress(block, size).ok();
         payload.filter(|payload| payload.len() == size)
     });
     payload

@@ -45,12 +45,15 @@ pub fn open(files: &MemoryFiles) -> Result<(Wal, Vec<Body>), StartError> {
     Ok((wal, found))
 }
 
-fn as_in_an_index(mut record: Body) -> Body {
-    if let Body::Entry(_, entry) = &mut record {
-        // In such small segments all entries count as large, and keep their ids.
-        entry.payload.clear();
+fn as_in_an_index(record: Body) -> Body {
+    match record {
+        Body::Entry(stream, mut entry) | Body::Compressed(stream, mut entry) => {
+            // In such small segments all entries count as large, and keep their ids.
+            entry.payload.clear();
+            Body::Entry(stream, entry)
+        }
+        other => other,
     }
-    record
 }
 
 /// The segments that recovery does not read.

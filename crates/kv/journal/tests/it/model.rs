@@ -3,12 +3,17 @@
 use std::sync::Arc;
 
 use meridian_journal::Config;
-use meridian_journal::files::Fault;
+use meridian_journal::files::{Fault, MemoryFiles};
+use meridian_journal::wal::format::Body;
 use meridian_rpc::internal::append_reply::Result as Reply;
 use meridian_rpc::internal::{AppendRequest, Entry};
+use meridian_types::ClusterVersion;
 use proptest::prelude::*;
 
 use crate::support::*;
+
+/// A quarter of a segment. Half of the payloads are larger.
+const COMPRESSED_FROM_BYTES: usize = 2 << 10;
 
 #[derive(Clone, Debug)]
 struct Step {
@@ -43,7 +48,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop::bool::weighted(0.2),
     );
     let messages = prop::collection::vec(message, 1..5);
-    (flags, messages, 0_usize..3_000).prop_map(
+    (flags, messages, 0..2 * COMPRESSED_FROM_BYTES).prop_map(
         |((is_full, is_committing, is_restart), messages, payload_bytes)| Step {
             is_full,
             is_committing,
@@ -56,6 +61,30 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn last(log: &[Entry]) -> (u64, u64) {
     log.last().map_or((0, 0), |entry| (entry.epoch, entry.lsn))
+}
+
+/// Compresses only to half, so that the disk still fills.
+fn payload(lsn: u64, bytes: usize) -> Vec<u8> {
+    let noise = (lsn * 1_000..).flat_map(|number| crc32c::crc32c(&number.to_le_bytes()).to_le_bytes());
+    std::iter::repeat_n(1, bytes / 2)
+        .chain(noise)
+        .take(bytes)
+        .collect()
+}
+
+fn compressing_world() -> World {
+    let mut world = World::default();
+    world.sql.version = Some(ClusterVersion::LARGE_DATA);
+    world
+}
+
+fn assert_large_entries_are_compressed(files: &MemoryFiles) {
+    let (_, records) = crate::log::open(&files.after_power_loss(|| false)).unwrap();
+    for record in records {
+        if let Body::Entry(_, entry) = record {
+            assert!(entry.payload.len() < COMPRESSED_FROM_BYTES);
+        }
+    }
 }
 
 /// The next append of an owner with this log, which the append extends. Replaces nothing up to
@@ -79,9 +108,14 @@ fn next_append(
         believed.truncate(believed.len() - older);
     }
     let prev = last(believed);
-    let payload = vec![1; step.payload_bytes];
     let entries: Vec<Entry> = (1..=message.added as u64)
-        .map(|offset| commit(epoch, prev.1 + offset, &payload))
+        .map(|offset| {
+            commit(
+                epoch,
+                prev.1 + offset,
+                &payload(prev.1 + offset, step.payload_bytes),
+            )
+        })
         .collect();
     believed.extend(entries.clone());
     let acked = if step.is_committing { 1_000_000 } else { 0 };
@@ -107,12 +141,13 @@ fn apply(log: &mut Vec<Entry>, append: &AppendRequest) {
 
 async fn run(steps: Vec<Step>, group_bytes: usize, tail_bytes: usize) {
     let config = Config {
+        segment_bytes: 4 * COMPRESSED_FROM_BYTES as u64,
         group_bytes,
         tail_bytes,
         ..small_config()
     };
     let mut files = registered("j1", 1);
-    let mut world = World::default();
+    let mut world = compressing_world();
     let mut node = world
         .try_start(config.clone(), "j1", Arc::new(files.clone()))
         .await
@@ -176,7 +211,7 @@ async fn run(steps: Vec<Step>, group_bytes: usize, tail_bytes: usize) {
         (committed, known_committed) = (committed.max(known), known);
         if step.is_restart {
             files = files.after_power_loss(|| false);
-            world = World::default();
+            world = compressing_world();
             known_committed = 0;
             drop(node);
             node = world
@@ -189,6 +224,7 @@ async fn run(steps: Vec<Step>, group_bytes: usize, tail_bytes: usize) {
     }
     let expected = log.iter().map(|entry| entry.timestamp).max().unwrap_or_default();
     assert_eq!(world.state("j1").await.last_commit, expected);
+    assert_large_entries_are_compressed(&files);
     drop(node);
 }
 

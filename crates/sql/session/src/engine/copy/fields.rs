@@ -1,16 +1,30 @@
 //! Splits a line of text or CSV into its fields.
 
+use std::borrow::Cow;
+
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use super::format::{Format, FormatKind, malformed};
 
-/// The fields of a line. `None` is NULL.
-pub(super) fn split(line: &[u8], format: &Format) -> SqlResult<Vec<Option<String>>> {
-    let mut fields = Vec::new();
+/// `None` is NULL. A field without quotes and escapes is a part of its line.
+pub(super) type Field<'l> = Option<Cow<'l, str>>;
+
+/// The fields of a line, of which there should be `expected`.
+pub(super) fn split<'l>(line: &'l [u8], format: &Format, expected: usize) -> SqlResult<Vec<Field<'l>>> {
+    let special = match format.kind {
+        FormatKind::Csv => format.quote,
+        _ => b'\\',
+    };
+    let mut fields = Vec::with_capacity(expected);
     let mut rest = line;
     loop {
+        let end = rest
+            .iter()
+            .position(|byte| *byte == format.delimiter || *byte == special);
+        let (plain, after) = rest.split_at(end.unwrap_or(rest.len()));
         let (value, length) = match format.kind {
+            _ if after.first() != Some(&special) => (Cow::Borrowed(plain), plain.len()),
             FormatKind::Csv => csv_field(rest, format)?,
             _ => text_field(rest, format.delimiter),
         };
@@ -38,10 +52,10 @@ pub(super) fn why_single(line: &[u8]) -> Option<&'static str> {
 }
 
 /// Applies FORCE_NOT_NULL and FORCE_NULL.
-pub(super) fn force(fields: &mut [Option<String>], format: &Format) {
+pub(super) fn force(fields: &mut [Field<'_>], format: &Format) {
     for (position, field) in fields.iter_mut().enumerate() {
         match field {
-            None if format.force_not_null.contains(&position) => *field = Some(format.null.clone()),
+            None if format.force_not_null.contains(&position) => *field = Some(format.null.clone().into()),
             Some(text) if format.force_null.contains(&position) && *text == format.null => *field = None,
             _ => {}
         }
@@ -49,7 +63,7 @@ pub(super) fn force(fields: &mut [Option<String>], format: &Format) {
 }
 
 /// The value of the first field, and its length in the line.
-fn text_field(line: &[u8], delimiter: u8) -> (Vec<u8>, usize) {
+fn text_field(line: &[u8], delimiter: u8) -> (Cow<'static, [u8]>, usize) {
     let (mut value, mut at) = (Vec::new(), 0);
     while let Some(&byte) = line.get(at).filter(|byte| **byte != delimiter) {
         at += 1;
@@ -60,7 +74,7 @@ fn text_field(line: &[u8], delimiter: u8) -> (Vec<u8>, usize) {
             at += length;
         }
     }
-    (value, at)
+    (value.into(), at)
 }
 
 /// The byte that the text after a backslash stands for, and the length of that text.
@@ -87,7 +101,7 @@ fn unescape(text: &[u8]) -> Option<(u8, usize)> {
 }
 
 /// The value of the first field, and its length in the line.
-fn csv_field(line: &[u8], format: &Format) -> SqlResult<(Vec<u8>, usize)> {
+fn csv_field(line: &[u8], format: &Format) -> SqlResult<(Cow<'static, [u8]>, usize)> {
     let (mut value, mut at, mut is_quoted) = (Vec::new(), 0, false);
     while let Some(&byte) = line
         .get(at)
@@ -107,12 +121,16 @@ fn csv_field(line: &[u8], format: &Format) -> SqlResult<(Vec<u8>, usize)> {
     }
     match is_quoted {
         true => Err(malformed("unterminated CSV quoted field")),
-        false => Ok((value, at)),
+        false => Ok((value.into(), at)),
     }
 }
 
-fn utf8(bytes: Vec<u8>) -> SqlResult<String> {
-    String::from_utf8(bytes).map_err(|_| {
+fn utf8(bytes: Cow<'_, [u8]>) -> SqlResult<Cow<'_, str>> {
+    let text = match bytes {
+        Cow::Borrowed(bytes) => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
+        Cow::Owned(bytes) => String::from_utf8(bytes).ok().map(Cow::Owned),
+    };
+    text.ok_or_else(|| {
         let what = "invalid byte sequence for encoding \"UTF8\"";
         SqlError::new(state::CHARACTER_NOT_IN_REPERTOIRE, what)
             .hint("The bytes that backslash sequences stand for must be UTF-8.")

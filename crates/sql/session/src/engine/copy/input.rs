@@ -200,11 +200,11 @@ impl CopyIn {
         if self.format.header != Header::Match {
             // An unclosed quote would make all rows a part of the header.
             if self.format.kind == FormatKind::Csv {
-                fields::split(line, &self.format)?;
+                fields::split(line, &self.format, self.types.len())?;
             }
             return Ok(());
         }
-        let fields = fields::split(line, &self.format)?;
+        let fields = fields::split(line, &self.format, self.types.len())?;
         if fields.len() != self.names.len() {
             let (found, expected) = (fields.len(), self.names.len());
             let what = format!("wrong number of fields in header line: got {found}, expected {expected}");
@@ -230,22 +230,23 @@ impl CopyIn {
         // Its fields, and the values that are made of them.
         let mut scratch = self.frame.env.context.memory.scratch();
         scratch.add(2 * line.len())?;
-        let mut fields = fields::split(line, &self.format)?;
+        let mut fields = fields::split(line, &self.format, self.types.len())?;
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
         let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line));
         fields::force(&mut fields, &self.format);
-        let value = |(field, ty): (Option<String>, &Type)| match field {
-            None => Ok(Datum::Null),
-            Some(field) => self.frame.read_text(&field, *ty),
-        };
         let explain = |error: SqlError| match cause.flatten() {
             Some(cause) => error.hint(cause),
             None => error,
         };
-        let values = fields.into_iter().zip(&self.types).map(value);
-        let row: Row = values.collect::<SqlResult<_>>().map_err(explain)?;
+        let mut row = Row::with_capacity(fields.len());
+        for (field, ty) in fields.into_iter().zip(&self.types) {
+            row.push(match field {
+                None => Datum::Null,
+                Some(field) => self.frame.read_text(&field, *ty).map_err(explain)?,
+            });
+        }
         match self.names.get(row.len()) {
             Some(name) => Err(explain(malformed(format!("missing data for column \"{name}\"")))),
             None => Ok(row),

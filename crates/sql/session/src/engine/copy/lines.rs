@@ -29,7 +29,12 @@ impl Lines {
     /// Searches data that begins with the current line. `is_last`: no more will come.
     pub(super) fn next(&mut self, data: &[u8], format: &Format, is_last: bool) -> SqlResult<Found> {
         let is_csv = format.kind == FormatKind::Csv;
+        let is_plain = |byte: &&u8| {
+            !matches!(**byte, b'\r' | b'\n' | b'\\') && **byte != format.quote && **byte != format.escape
+        };
         loop {
+            let unsearched = data.get(self.searched..).unwrap_or_default();
+            self.searched += unsearched.iter().take_while(is_plain).count();
             let at = self.searched;
             let rest = data.get(at..).unwrap_or_default();
             // The longest thing to recognize is `\.` with CR and LF.

@@ -70,6 +70,11 @@ impl TempSpace {
         self.used_bytes.load(Relaxed)
     }
 
+    /// Whether half of the quota is used, so that work which can do without files should.
+    pub fn is_scarce(&self) -> bool {
+        self.used_bytes() >= self.quota_bytes / 2
+    }
+
     /// An empty file.
     pub fn create(&self) -> Arc<dyn TempFile> {
         self.files.create()

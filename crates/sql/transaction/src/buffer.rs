@@ -142,6 +142,11 @@ impl Buffer {
         }
     }
 
+    /// An empty buffer with the same budget.
+    pub(crate) fn sibling(&self) -> Self {
+        Self::new(self.shared.clone(), self.budget.clone())
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }

@@ -414,8 +414,8 @@ impl Commit {
     }
 
     async fn send(&mut self) -> SqlResult<()> {
-        if !self.snapshot.layers.is_empty() {
-            self.workspace.shared.folds.commits_beside.fetch_add(1, Relaxed);
+        if self.settings.catalog.is_some() || !self.snapshot.layers.is_empty() {
+            self.workspace.shared.client_commits.fetch_add(1, Relaxed);
         }
         let txn = self.snapshot.txn.clone();
         self.workspace.state().committer = Some(txn.clone());

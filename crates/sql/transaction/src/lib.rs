@@ -21,6 +21,8 @@
 //! | `hot_rows` | remembers the rows on which transactions keep conflicting |
 //! | `layer` | stages a large write set, and folds it into its tables |
 //! | `load` | bulk loads, whose rows no other transaction sees |
+//! | `sorter` | makes the ascending chunks of loads and index builds |
+//! | `throttle` | lets background work give way to clients |
 //! | `lease` | numbers for keys that are garbage unless a commit keeps them |
 //! | `pipeline` | the small transactions that carry the parts of a large one |
 //! | `before_layers` | the limits, leases and checks below cluster version 5 |
@@ -42,9 +44,12 @@ mod pipeline;
 pub mod retry;
 mod run;
 mod snapshot;
+mod sorter;
+mod throttle;
 mod workspace;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -59,6 +64,8 @@ use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
 pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
 pub use self::layer::{covers_any, has_no_layers, listed_layers};
+pub use self::sorter::Sorter;
+pub use self::throttle::Throttle;
 pub use self::workspace::{Usage, Workspace};
 
 /// The first key, and the end, which is exclusive.
@@ -131,6 +138,8 @@ pub struct Transactions {
     leases: Arc<lease::Leases>,
     directories: layer::Directories,
     folds: layer::Folds,
+    /// Counts the commits of sessions, and all from snapshots with a layer.
+    client_commits: AtomicU64,
 }
 
 impl Transactions {
@@ -146,6 +155,7 @@ impl Transactions {
             leases: Arc::default(),
             directories: layer::Directories::default(),
             folds: layer::Folds::default(),
+            client_commits: AtomicU64::new(0),
         })
     }
 

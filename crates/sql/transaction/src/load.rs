@@ -5,51 +5,51 @@
 //! Each new row asks whether its unique keys are free. No other transaction writes these rows, so
 //! that is mostly known without the store.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fastbloom::BloomFilter;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Begin, Store, Transaction, pace};
 use meridian_sql_types::SqlResult;
+use meridian_types::Write;
 
 use crate::lease::Lease;
-use crate::pipeline::{Pipeline, persist, write};
+use crate::pipeline::{Pipeline, persist};
 use crate::run::hash;
-use crate::{CHUNK_BYTES, Clock, Transactions};
+use crate::sorter::{IndexId, Sorter, index_of};
+use crate::{Clock, Workspace};
 
-/// So many hashes of keys take 18 MiB.
-const MAX_HASHES: usize = 1_800_000;
+/// So many chunks are committed at once, which keeps the owner, the journal and storage busy.
+const DEPTH: usize = 3;
+/// The capacities of the Bloom filters, 21 MiB in all. The last takes all further keys.
+const FILTER_KEYS: [usize; 5] = [1 << 15, 1 << 17, 1 << 19, 1 << 21, 1 << 23];
+const FILTER_BITS_PER_KEY: usize = 16;
 
-/// `None`: a tombstone.
-type Chunk = BTreeMap<Bytes, Option<Bytes>>;
-
-/// The loads of one transaction. One chunk is committed while the next is filled.
+/// The loads of one transaction. All methods are cancel-safe.
 pub(crate) struct Chunks {
     store: Arc<dyn Store>,
     clock: Clock,
-    chunk_keys: usize,
-    next: Chunk,
-    next_bytes: usize,
-    /// Those of `next`. They must not be ended before its rows have arrived.
-    leases: Vec<Arc<Lease>>,
-    /// Only one at a time, because two chunks may write the same key.
+    unsent: Sorter,
+    /// Those of `unsent`, by their numbers. They must not be ended before its rows have arrived.
+    leases: BTreeMap<u32, Arc<Lease>>,
+    /// Invariant: no two chunks in flight write the same key.
     committing: Pipeline,
-    /// Sees all chunks before `next`.
+    /// Sees all chunks that were sent.
     reading: Option<Arc<dyn Transaction>>,
     sent: SentKeys,
 }
 
 impl Chunks {
-    pub(crate) fn new(shared: &Transactions) -> Self {
+    pub(crate) fn new(workspace: &Workspace) -> Self {
+        let shared = &workspace.shared;
         Self {
             store: shared.store().clone(),
             clock: shared.resources.clock.clone(),
-            chunk_keys: shared.resources.thresholds.chunk_keys(),
-            next: Chunk::new(),
-            next_bytes: 0,
-            leases: Vec::new(),
-            committing: Pipeline::new(shared.store().clone(), 1),
+            unsent: Sorter::new(workspace),
+            leases: BTreeMap::new(),
+            committing: Pipeline::new(shared.store().clone(), DEPTH),
             reading: None,
             sent: SentKeys::default(),
         }
@@ -71,26 +71,40 @@ impl Chunks {
             Some(lease.number),
             "a load commits a key outside its lease"
         );
-        if self.next.len() >= self.chunk_keys || self.next_bytes >= CHUNK_BYTES {
-            self.send().await?;
+        if self.unsent.is_due() {
+            Box::pin(self.send_due()).await?;
         }
-        if self.leases.last().is_none_or(|last| !Arc::ptr_eq(last, lease)) {
-            self.leases.push(lease.clone());
-        }
-        self.next_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        self.next.insert(key, value);
+        self.leases.entry(lease.number).or_insert_with(|| lease.clone());
+        self.unsent.add(key, value);
         Ok(())
     }
 
-    /// Begins to commit what was written.
-    async fn send(&mut self) -> SqlResult<()> {
-        self.committing.make_room().await?;
-        if self.next.is_empty() {
-            return Ok(());
+    /// Begins to commit the chunks that are due.
+    async fn send_due(&mut self) -> SqlResult<()> {
+        self.unsent.settle().await;
+        while self.unsent.is_due() {
+            match self.unsent.may_repeat_keys() {
+                true => self.committing.finish().await?,
+                false => self.committing.make_room().await?,
+            }
+            if let Some(chunk) = self.unsent.next_chunk().await? {
+                let count = chunk.len();
+                self.send(chunk);
+                pace(count).await;
+            }
         }
-        let (chunk, leases) = (std::mem::take(&mut self.next), std::mem::take(&mut self.leases));
-        chunk.keys().for_each(|key| self.sent.add(key));
-        (self.next_bytes, self.reading) = (0, None);
+        Ok(())
+    }
+
+    fn send(&mut self, chunk: Vec<Write>) {
+        let mut leases: Vec<Arc<Lease>> = Vec::new();
+        for writes in chunk.chunk_by(|a, b| index_of(&a.key.0) == index_of(&b.key.0)) {
+            self.sent.add(writes);
+            let number = keys::storage(&writes[0].key.0);
+            leases.extend(number.and_then(|number| self.leases.get(&number)).cloned());
+        }
+        leases.dedup_by_key(|lease| lease.number);
+        self.reading = None;
         let (store, clock) = (self.store.clone(), self.clock.clone());
         self.committing.start(async move {
             let (chunk, leases, clock) = (&chunk, &leases, &clock);
@@ -98,21 +112,21 @@ impl Chunks {
                 for lease in leases {
                     lease.keep_marked(&*txn, clock()).await?;
                 }
-                let writes = chunk.iter().map(|(key, value)| write(key.clone(), value.clone()));
-                Ok(((), writes.collect()))
+                Ok(((), chunk.clone()))
             };
             persist(&*store, work).await
         });
-        Ok(())
     }
 
     /// Commits all that was written.
     pub(crate) async fn flush(&mut self) -> SqlResult<()> {
-        self.send().await?;
+        self.unsent.drain();
+        Box::pin(self.send_due()).await?;
+        self.leases.clear();
         self.committing.finish().await
     }
 
-    /// Waits for the chunk that is in flight, and drops the next one.
+    /// Waits for the chunks that are in flight, and drops the other writes.
     pub(crate) async fn abandon(mut self) {
         // Its rows are garbage either way.
         crate::logged(self.committing.finish().await, "finish an abandoned load");
@@ -130,72 +144,92 @@ impl Chunks {
 
     /// The values of keys. `is_adopted`: another transaction has written rows under their number.
     pub(crate) async fn get(&mut self, keys: &[Bytes], is_adopted: bool) -> SqlResult<Vec<Option<Bytes>>> {
-        let is_stored = |key: &Bytes| !self.next.contains_key(key) && (is_adopted || self.sent.may_have(key));
-        let stored: Vec<Bytes> = keys.iter().filter(|key| is_stored(key)).cloned().collect();
-        let mut found = Vec::new();
-        if !stored.is_empty() {
-            found = self.committed().await?.get(stored.clone(), false).await?;
+        if self.unsent.is_due() {
+            Box::pin(self.send_due()).await?;
         }
-        let mut found = stored.iter().zip(found).peekable();
-        let value = |key: &Bytes| match found.next_if(|(read, _)| *read == key) {
-            Some((_, value)) => value,
-            None => self.next.get(key).cloned().flatten(),
-        };
-        Ok(keys.iter().map(value).collect())
+        let mut found = self.unsent.get(keys).await?;
+        let is_stored = |at: &usize| found[*at].is_none() && (is_adopted || self.sent.may_have(&keys[*at]));
+        let stored: Vec<usize> = (0..keys.len()).filter(is_stored).collect();
+        if !stored.is_empty() {
+            let asked: Vec<Bytes> = stored.iter().map(|at| keys[*at].clone()).collect();
+            let values = self.committed().await?.get(asked, false).await?;
+            for (at, value) in stored.into_iter().zip(values) {
+                found[at] = Some(value);
+            }
+        }
+        Ok(found.into_iter().map(Option::flatten).collect())
     }
 }
 
 /// Tells of most keys that no chunk had them.
 #[derive(Default)]
 struct SentKeys {
-    /// The greatest key of each index. For rows that come in ascending order, this is enough.
-    greatest: BTreeMap<IndexId, Bytes>,
-    /// Of all keys, unless there are [`MAX_HASHES`].
-    hashes: HashSet<u64>,
+    indexes: BTreeMap<IndexId, SentIndex>,
+    filters: Vec<BloomFilter>,
+    /// How many more keys the last filter is made for.
+    room: usize,
 }
 
-type IndexId = (Option<u32>, Option<u32>);
-
-fn index_of(key: &[u8]) -> IndexId {
-    (keys::storage(key), keys::index_of(key))
+#[derive(Default)]
+struct SentIndex {
+    /// For rows that come in ascending order, this is enough.
+    greatest: Bytes,
+    /// Whether the filters have its keys: only if it was read before its first chunk, as unique
+    /// indexes are.
+    is_filtered: bool,
 }
 
 impl SentKeys {
-    fn add(&mut self, key: &Bytes) {
-        let greatest = self.greatest.entry(index_of(key)).or_default();
-        if key > greatest {
-            greatest.clone_from(key);
+    /// Adds ascending writes of one index.
+    fn add(&mut self, writes: &[Write]) {
+        let Some(last) = writes.last() else { return };
+        let index = self.indexes.entry(index_of(&last.key.0)).or_default();
+        if last.key.0 > index.greatest {
+            index.greatest = Bytes::copy_from_slice(&last.key.0);
         }
-        if self.hashes.len() < MAX_HASHES {
-            self.hashes.insert(hash(key));
+        if !index.is_filtered {
+            return;
+        }
+        if self.room < writes.len()
+            && let Some(&count) = FILTER_KEYS.get(self.filters.len())
+        {
+            self.filters
+                .push(BloomFilter::with_num_bits(count * FILTER_BITS_PER_KEY).expected_items(count));
+            self.room = count;
+        }
+        self.room = self.room.saturating_sub(writes.len());
+        if let Some(filter) = self.filters.last_mut() {
+            for write in writes {
+                filter.insert_hash(hash(&write.key.0));
+            }
         }
     }
 
-    fn may_have(&self, key: &Bytes) -> bool {
-        self.greatest
-            .get(&index_of(key))
-            .is_some_and(|greatest| key <= greatest)
-            && (self.hashes.len() >= MAX_HASHES || self.hashes.contains(&hash(key)))
+    fn may_have(&mut self, key: &Bytes) -> bool {
+        let index = self.indexes.entry(index_of(key)).or_default();
+        index.is_filtered |= index.greatest.is_empty();
+        *key <= index.greatest
+            && (!index.is_filtered || self.filters.iter().any(|filter| filter.contains_hash(hash(key))))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pipeline::write;
 
     fn key(index: u32, value: u8) -> Bytes {
         [&keys::index(7, index)[..], &[value]].concat().into()
     }
 
     #[test]
-    fn without_room_for_hashes_only_greater_keys_are_known_to_be_new() {
+    fn without_a_filter_only_greater_keys_are_known_to_be_new() {
         let mut sent = SentKeys::default();
-        sent.add(&key(1, 5));
-        let asked =
-            |sent: &SentKeys| [key(1, 4), key(1, 5), key(1, 6), key(2, 0)].map(|key| sent.may_have(&key));
-        assert_eq!(asked(&sent), [false, true, false, false]);
-        sent.hashes.extend(0..MAX_HASHES as u64);
-        sent.add(&key(1, 4));
-        assert_eq!(asked(&sent), [true, true, false, false]);
+        assert!(!sent.may_have(&key(1, 5)));
+        sent.add(&[write(key(1, 5), None)]);
+        sent.add(&[write(key(2, 5), None)]);
+        let mut asked = |index| [4, 5, 6].map(|value| sent.may_have(&key(index, value)));
+        assert_eq!(asked(1), [false, true, false]);
+        assert_eq!(asked(2), [true, true, false]);
     }
 }

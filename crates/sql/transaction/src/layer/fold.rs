@@ -22,15 +22,10 @@ use super::{Layer, List, block_keys, fence_value, joined, revoke};
 use crate::block::{Block, BlockInfo};
 use crate::lease::check_mark;
 use crate::pipeline::{Pipeline, persist, write};
-use crate::{CHUNK_BYTES, Transactions, logged};
+use crate::{CHUNK_BYTES, Throttle, Transactions, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
 const IN_FLIGHT: usize = 3;
-/// After each commit of a client, so many commits of a fold give way: each takes one block, and
-/// follows a pause.
-const YIELDING_COMMITS: usize = 32;
-/// The pause has a millisecond for so many keys.
-const KEYS_PER_PAUSE_MS: usize = 200;
 
 /// A fold that this process runs. It goes on if no one waits for it.
 #[derive(Clone)]
@@ -45,8 +40,6 @@ pub(crate) struct Fold {
 #[derive(Default)]
 pub(crate) struct Folds {
     running: Mutex<BTreeMap<u32, Fold>>,
-    /// Counts the commits of this process from snapshots with a layer.
-    pub(crate) commits_beside: AtomicU64,
 }
 
 impl Fold {
@@ -126,15 +119,8 @@ async fn fold(
         // The fold is right without it.
         logged(locker.lock(request).await, "lock the fence of a fold");
     }
-    let (mut commits, mut yielding) = (shared.folds.commits_beside.load(Relaxed), 0_usize);
-    let gives_way = move || {
-        let before = std::mem::replace(&mut commits, shared.folds.commits_beside.load(Relaxed));
-        yielding = match before == commits {
-            true => yielding.saturating_sub(1),
-            false => YIELDING_COMMITS,
-        };
-        admits_writers && (yielding > 0 || is_contended.load(Relaxed))
-    };
+    let mut throttle = Throttle::new(shared);
+    let gives_way = move || admits_writers && (throttle.gives_way(shared) || is_contended.load(Relaxed));
     let folded = fold_and_remove(shared, layer, done, gives_way).await;
     if let Some(locker) = locker {
         locker.unlock_all().await;
@@ -188,14 +174,14 @@ async fn fold_in_chunks(
     while let Some(first) = blocks.first() {
         pipeline.make_room().await?;
         let (length, pause_ms) = match gives_way() {
-            true => (1, directory[*first].keys / KEYS_PER_PAUSE_MS),
+            true => (1, Throttle::pause_ms(directory[*first].keys)),
             false => (
                 chunk_length(directory, blocks, shared.resources.thresholds.chunk_keys()),
                 0,
             ),
         };
         if pause_ms > 0 {
-            shared.store().sleep(pause_ms as u64).await;
+            shared.store().sleep(pause_ms).await;
         }
         let chunk = blocks[..length].to_vec();
         blocks = &blocks[length..];

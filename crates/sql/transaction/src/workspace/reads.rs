@@ -192,7 +192,7 @@ impl Workspace {
             let is_adopted = self.state().load_of(&keys[0]).map(|load| load.is_adopted);
             if let Some(is_adopted) = is_adopted {
                 let mut chunks = self.chunks.lock().await;
-                let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+                let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(self)));
                 found.extend(chunks.get(keys, is_adopted).await?);
             } else {
                 found.extend(snapshot.get(&self.shared, keys.to_vec()).await?);
@@ -204,7 +204,7 @@ impl Workspace {
     /// A transaction of the store that sees all rows of the loads.
     async fn loaded(&self) -> SqlResult<Arc<dyn Transaction>> {
         let mut chunks = self.chunks.lock().await;
-        let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+        let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(self)));
         chunks.flush().await?;
         chunks.committed().await
     }

@@ -219,7 +219,7 @@ impl Workspace {
         value: Option<Bytes>,
     ) -> SqlResult<()> {
         let mut chunks = self.chunks.lock().await;
-        let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(&self.shared)));
+        let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(self)));
         chunks.write(lease, key, value).await
     }
 

@@ -4,6 +4,7 @@
 mod concurrent;
 mod layers;
 mod liveness;
+mod loads;
 mod model;
 mod passing;
 mod retry;

@@ -1,0 +1,268 @@
+//! Turns writes in any order into ascending chunks, which every stage of a commit handles in bulk.
+//!
+//! A key above all earlier ones of its index joins that index's *tail*, which leaves as soon as it
+//! fills a chunk. So ordered input is never sorted. Other keys wait in a write buffer, which is an
+//! external merge sort, until the sorter is *drained*.
+//!
+//! The order only saves time. A sorter that lacks memory or temporary space drains early.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_types::SqlResult;
+use meridian_types::Write;
+
+use crate::buffer::{ALL, Buffer};
+use crate::merge::Merge;
+use crate::pipeline::write;
+use crate::{CHUNK_BYTES, Transactions, Workspace};
+
+/// Writes that are larger on average cost more in temporary files than their order saves.
+const MAX_SORTED_WRITE_BYTES: usize = 4 << 10;
+
+/// A storage id and an index id. They sort like their keys.
+pub(crate) type IndexId = (Option<u32>, Option<u32>);
+
+pub(crate) fn index_of(key: &[u8]) -> IndexId {
+    (keys::storage(key), keys::index_of(key))
+}
+
+/// Sorts the rows and entries of tables. All methods are cancel-safe.
+pub struct Sorter {
+    shared: Arc<Transactions>,
+    tails: BTreeMap<IndexId, Tail>,
+    tail_bytes: usize,
+    /// Invariant: its write of a key is newer than one in a tail.
+    buffer: Arc<Buffer>,
+    buffered_keys: usize,
+    buffered_bytes: usize,
+    due: Due,
+}
+
+/// What must happen before the next write.
+enum Due {
+    Nothing,
+    Tail(IndexId),
+    Settling,
+    Drain(Box<Drain>),
+}
+
+#[derive(Default)]
+struct Tail {
+    chunk: Chunk,
+    /// The greatest key that has left it.
+    passed: Bytes,
+}
+
+#[derive(Default)]
+struct Chunk {
+    writes: Vec<Write>,
+    bytes: usize,
+}
+
+/// Merges the tails with the buffer.
+struct Drain {
+    tails: VecDeque<Write>,
+    buffered: Merge,
+    /// The next write of `buffered`.
+    head: Option<Write>,
+    chunk: Chunk,
+    has_begun: bool,
+}
+
+fn bytes_of(write: &Write) -> usize {
+    write.key.0.len() + write.value.as_ref().map_or(0, Bytes::len)
+}
+
+impl Chunk {
+    fn push(&mut self, write: Write) {
+        self.bytes += bytes_of(&write);
+        self.writes.push(write);
+    }
+}
+
+impl Tail {
+    fn is_below(&self, key: &Bytes) -> bool {
+        self.chunk.writes.last().map_or(&self.passed, |last| &last.key.0) < key
+    }
+
+    fn take(&mut self) -> Chunk {
+        if let Some(last) = self.chunk.writes.last() {
+            // A slice could keep a whole block in memory.
+            self.passed = Bytes::copy_from_slice(&last.key.0);
+        }
+        std::mem::take(&mut self.chunk)
+    }
+}
+
+impl Drain {
+    /// The next chunk, and whether it is the last.
+    async fn next(&mut self, max_keys: usize) -> SqlResult<(Vec<Write>, bool)> {
+        let mut versions = Vec::new();
+        loop {
+            if self.head.is_none() {
+                let key = self.buffered.next(&mut versions).await?;
+                self.head = key
+                    .zip(versions.pop())
+                    .map(|(key, newest)| write(key, newest.value));
+            }
+            let is_last = self.head.is_none() && self.tails.is_empty();
+            if is_last || self.chunk.writes.len() >= max_keys || self.chunk.bytes >= CHUNK_BYTES {
+                self.has_begun = true;
+                return Ok((std::mem::take(&mut self.chunk).writes, is_last));
+            }
+            let next = match (self.tails.front(), &self.head) {
+                (Some(tail), Some(head)) if tail.key.0 == head.key.0 => {
+                    self.tails.pop_front();
+                    self.head.take()
+                }
+                (Some(tail), Some(head)) if tail.key.0 < head.key.0 => self.tails.pop_front(),
+                _ => self.head.take().or_else(|| self.tails.pop_front()),
+            };
+            if let Some(next) = next {
+                self.chunk.push(next);
+            }
+        }
+    }
+}
+
+impl Sorter {
+    /// An empty sorter, whose memory and files count like the writes of this transaction.
+    pub fn new(workspace: &Workspace) -> Self {
+        Self {
+            shared: workspace.shared.clone(),
+            tails: BTreeMap::new(),
+            tail_bytes: 0,
+            buffer: Arc::new(workspace.buffer.sibling()),
+            buffered_keys: 0,
+            buffered_bytes: 0,
+            due: Due::Nothing,
+        }
+    }
+
+    /// Whether [`Self::next_chunk`] must precede the next write.
+    pub fn is_due(&self) -> bool {
+        !matches!(self.due, Due::Nothing)
+    }
+
+    /// Whether it holds writes that came out of order.
+    pub fn is_sorting(&self) -> bool {
+        self.buffered_keys > 0
+    }
+
+    /// Whether the chunks from the next one on may have keys of earlier ones.
+    pub(crate) fn may_repeat_keys(&self) -> bool {
+        self.is_sorting() && matches!(&self.due, Due::Drain(drain) if !drain.has_begun)
+    }
+
+    /// Adds a write, which replaces one of the same key that it still holds. `None` deletes.
+    pub fn add(&mut self, key: Bytes, value: Option<Bytes>) {
+        assert!(
+            !self.is_due(),
+            "a sorter gets a write before its chunks were taken"
+        );
+        let (index, write) = (index_of(&key), write(key, value));
+        let tail = self.tails.entry(index).or_default();
+        if !tail.is_below(&write.key.0) {
+            self.buffered_keys += 1;
+            self.buffered_bytes += bytes_of(&write);
+            let (_, must_settle) = self.buffer.write(write.key.0, 0, write.value);
+            if must_settle {
+                self.due = Due::Settling;
+            }
+            return;
+        }
+        self.tail_bytes += bytes_of(&write);
+        tail.chunk.push(write);
+        if tail.chunk.writes.len() >= self.shared.resources.thresholds.chunk_keys() {
+            self.due = Due::Tail(index);
+        } else if self.tail_bytes >= CHUNK_BYTES {
+            let largest = self.tails.iter().max_by_key(|(_, tail)| tail.chunk.bytes);
+            self.due = Due::Tail(largest.map_or(index, |(index, _)| *index));
+        }
+    }
+
+    /// Makes all writes due.
+    pub fn drain(&mut self) {
+        if matches!(self.due, Due::Drain(_)) || (self.tail_bytes == 0 && !self.is_sorting()) {
+            return;
+        }
+        self.tail_bytes = 0;
+        self.due = Due::Drain(Box::new(Drain {
+            tails: self
+                .tails
+                .values_mut()
+                .flat_map(|tail| tail.take().writes)
+                .collect(),
+            buffered: Merge::new(self.buffer.reading(&ALL, None).sources, &ALL, false),
+            head: None,
+            chunk: Chunk::default(),
+            has_begun: false,
+        }));
+    }
+
+    /// Whether the buffer should grow. Statements need temporary space more than a sorter does.
+    fn may_grow(&self) -> bool {
+        let resources = &self.shared.resources;
+        let is_wide = self.buffered_bytes > CHUNK_BYTES.max(self.buffered_keys * MAX_SORTED_WRITE_BYTES);
+        let has_space = resources
+            .temp_space
+            .as_ref()
+            .is_some_and(|space| !space.is_scarce());
+        !is_wide && (has_space || self.buffered_bytes < resources.thresholds.buffer_bytes)
+    }
+
+    /// Lets the buffer spill if that is due, or else drains it.
+    pub(crate) async fn settle(&mut self) {
+        if matches!(self.due, Due::Settling) {
+            // A buffer that fails to settle keeps all of its writes.
+            match self.may_grow() && self.buffer.settle().await.is_ok() {
+                true => self.due = Due::Nothing,
+                false => self.drain(),
+            }
+        }
+    }
+
+    /// The next chunk that is due. It is not empty, ascends, and fits into one commit.
+    pub async fn next_chunk(&mut self) -> SqlResult<Option<Vec<Write>>> {
+        self.settle().await;
+        match &mut self.due {
+            Due::Nothing | Due::Settling => Ok(None),
+            Due::Tail(index) => {
+                let chunk = self.tails.entry(*index).or_default().take();
+                self.tail_bytes -= chunk.bytes;
+                self.due = Due::Nothing;
+                Ok(Some(chunk.writes))
+            }
+            Due::Drain(drain) => {
+                let (writes, is_last) = drain.next(self.shared.resources.thresholds.chunk_keys()).await?;
+                if is_last {
+                    self.buffer.clear();
+                    (self.due, self.buffered_keys, self.buffered_bytes) = (Due::Nothing, 0, 0);
+                }
+                Ok(Some(writes))
+            }
+        }
+    }
+
+    /// For each key, the write that it holds. No drain may be under way.
+    pub(crate) async fn get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Option<Bytes>>>> {
+        let in_tail = |key: &Bytes| {
+            let tail = self
+                .tails
+                .get(&index_of(key))
+                .filter(|tail| !tail.is_below(key))?;
+            let writes = &tail.chunk.writes;
+            let position = writes.binary_search_by(|write| write.key.0.cmp(key)).ok()?;
+            Some(writes[position].value.clone())
+        };
+        let mut buffered = self.buffer.get(keys, None, false).await?.into_iter();
+        let newest = |key: &Bytes| match buffered.next().flatten() {
+            Some(version) => Some(version.value),
+            None => in_tail(key),
+        };
+        Ok(keys.iter().map(newest).collect())
+    }
+}

@@ -1,0 +1,58 @@
+//! Bulk loads, and the sorter that makes their chunks.
+
+use bytes::Bytes;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::temp::TempSpace;
+use meridian_sql_transaction::Sorter;
+
+use crate::store::TestStore;
+use crate::{begin, number, process, row, values};
+
+/// The numbers below 101, beginning with the greatest.
+fn shuffled() -> impl Iterator<Item = u16> {
+    (0..101).map(|n| (100 + n * 37) % 101)
+}
+
+async fn take_due(sorter: &mut Sorter, keys: &mut Vec<Bytes>) {
+    while let Some(chunk) = sorter.next_chunk().await.unwrap() {
+        assert!(matches!(chunk.len(), 1..=2));
+        keys.extend(chunk.into_iter().map(|write| write.key.0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_keys_that_come_out_of_order_wait_in_files() {
+    let space = TempSpace::in_memory(u64::MAX);
+    let txn = begin(&process(&TestStore::default(), &space)).await;
+    let (mut sorter, mut keys) = (Sorter::new(&txn), Vec::new());
+    for (ordered, other) in (0..).zip(shuffled()) {
+        for key in [row(7, ordered), row(8, other)] {
+            sorter.add(key, Some(number(1)));
+            take_due(&mut sorter, &mut keys).await;
+        }
+    }
+    assert_eq!((keys.len(), space.used_bytes() > 0), (100, true));
+    sorter.drain();
+    take_due(&mut sorter, &mut keys).await;
+    assert!(keys.is_sorted_by(|a, b| a < b));
+    assert_eq!((keys.len(), space.used_bytes()), (202, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_keeps_the_last_write_of_each_key_with_any_temporary_space() {
+    for quota_bytes in [0, 1_000, u64::MAX] {
+        let transactions = process(&TestStore::default(), &TempSpace::in_memory(quota_bytes));
+        let txn = begin(&transactions).await;
+        let storage = txn.begin_bulk_load().await.unwrap().unwrap();
+        for (old, new) in [(None, 1), (Some(1), 2)] {
+            for id in (0..20).chain(shuffled().map(|id| id + 20)) {
+                let found = txn.get(vec![row(storage, id)], false).await.unwrap();
+                assert_eq!(found, [old.map(number)], "{id} with {quota_bytes} bytes");
+                txn.put(row(storage, id), number(new)).await.unwrap();
+            }
+        }
+        txn.delete(row(storage, 3)).await.unwrap();
+        txn.commit().await.unwrap();
+        assert_eq!(values(&*begin(&transactions).await, storage).await, [2; 120]);
+    }
+}

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
-    Acting, Entry, ExecutionContext, KeySet, Writer, check_entry, deferrable_prefix, entries, index_entries,
-    not_unique, rest_of_key, row_key,
+    Acting, BATCH, BATCH_BYTES, Entry, ExecutionContext, KeySet, Writer, check_entry, deferrable_prefix,
+    entries, index_entries, not_unique, pace, rest_of_key, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row, eval_all};
 use meridian_sql_ir::plan::{TableRules, TableScan};
+use meridian_sql_types::memory::size;
 use meridian_sql_types::types::order;
 use meridian_sql_types::{Datum, SqlResult};
 
@@ -34,6 +35,8 @@ struct IndexLoader<'t> {
     env: Acting,
     /// The position of the first new index.
     first: usize,
+    /// The unique keys that a bulk load cannot be asked for: those of a table that stays in its
+    /// storage, and the prefixes of deferrable constraints.
     unique_keys: KeySet,
 }
 
@@ -60,25 +63,66 @@ impl IndexLoader<'_> {
         Ok(new)
     }
 
-    async fn add(&mut self, run: &ExecutionContext, row: &Row) -> SqlResult<()> {
-        for mut entry in self.entries(row)? {
-            if entry.index == 0 {
-                entry.value = run.store_row(self.table, entry.value, &self.env).await?;
+    /// Writes the entries of rows.
+    async fn add(&mut self, run: &ExecutionContext, rows: &[Row]) -> SqlResult<()> {
+        let (mut asked, mut bytes) = (Vec::new(), 0);
+        for row in rows {
+            pace(1).await;
+            for mut entry in self.entries(row)? {
+                if entry.index == 0 {
+                    entry.value = run.store_row(self.table, entry.value, &self.env).await?;
+                }
+                check_entry(self.table, &entry)?;
+                let unique_key = match entry.is_unique {
+                    true if self.first == 0 => {
+                        bytes += entry.key.len() + entry.value.len();
+                        asked.push((entry, row));
+                        continue;
+                    }
+                    true => Some(entry.key.clone()),
+                    false => deferrable_prefix(self.table, entry.index, row),
+                };
+                if let Some(key) = unique_key
+                    && !self.unique_keys.insert(&key).await?
+                {
+                    return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
+                }
+                run.txn.put(entry.key, entry.value).await?;
             }
-            check_entry(self.table, &entry)?;
-            let unique_key = match entry.is_unique {
-                true => Some(entry.key.clone()),
-                false => deferrable_prefix(self.table, entry.index, row),
-            };
-            if let Some(key) = unique_key
-                && !self.unique_keys.insert(&key).await?
-            {
-                return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
+            if asked.len() >= BATCH || bytes >= BATCH_BYTES {
+                self.add_unique(run, std::mem::take(&mut asked)).await?;
+                bytes = 0;
             }
+        }
+        self.add_unique(run, asked).await
+    }
+
+    /// Writes unique entries of a rewrite. Its bulk load knows of nearly all keys that they are
+    /// free, and of ascending ones by one comparison.
+    async fn add_unique(&self, run: &ExecutionContext, entries: Vec<(Entry, &Row)>) -> SqlResult<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let wanted: Vec<Bytes> = entries.iter().map(|(entry, _)| entry.key.clone()).collect();
+        let repeated = first_repeated(&wanted);
+        let taken = run.txn.get(wanted, false).await?.iter().position(Option::is_some);
+        let first = taken.into_iter().chain(repeated).min();
+        if let Some((entry, row)) = first.and_then(|at| entries.get(at)) {
+            return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
+        }
+        for (entry, _) in entries {
             run.txn.put(entry.key, entry.value).await?;
         }
         Ok(())
     }
+}
+
+/// The position of the first key that equals an earlier one.
+fn first_repeated(keys: &[Bytes]) -> Option<usize> {
+    let mut sorted: Vec<(&Bytes, usize)> = keys.iter().zip(0..).collect();
+    sorted.sort_unstable();
+    let pairs = sorted.iter().zip(sorted.iter().skip(1));
+    pairs.filter(|(a, b)| a.0 == b.0).map(|(_, later)| later.1).min()
 }
 
 impl Ddl<'_> {
@@ -194,9 +238,7 @@ impl Ddl<'_> {
         self.show_phase(table, "building index");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
-            for row in batch {
-                loader.add(self.run, &row).await?;
-            }
+            loader.add(self.run, &batch).await?;
         }
         Ok(())
     }
@@ -251,6 +293,7 @@ impl Ddl<'_> {
         self.show_phase(new, "rewriting table");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
+            let (mut copies, mut bytes) = (Vec::with_capacity(batch.len()), 0);
             for row in batch {
                 let mut copy = Row::with_capacity(sources.len());
                 for (id, position) in &sources {
@@ -268,12 +311,21 @@ impl Ddl<'_> {
                 }
                 generator.complete(&mut copy)?;
                 match null_violation(new, &copy, &env) {
-                    None => loader.add(self.run, &copy).await?,
+                    None => {
+                        bytes += copy.iter().map(size::heap).sum::<usize>();
+                        copies.push(copy);
+                    }
                     // For a new key alone, PostgreSQL reports duplicates before NULLs.
                     Some(error) if values.is_empty() => null_error = null_error.or(Some(error)),
                     Some(error) => return Err(error),
                 }
+                // New values may be far larger than the old ones.
+                if bytes >= BATCH_BYTES {
+                    loader.add(self.run, &std::mem::take(&mut copies)).await?;
+                    bytes = 0;
+                }
             }
+            loader.add(self.run, &copies).await?;
         }
         null_error.map_or(Ok(changed), Err)
     }

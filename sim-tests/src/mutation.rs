@@ -198,6 +198,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::TableVersion => "SQL: writers do not check that the table's definition is still the same",
         Rule::MirroredWrites => "R36: a schema change reaches only the first range of its table",
         Rule::SameResults => "SQL: replayed transactions commit whatever their results are",
+        Rule::BackfillSuspects => "SQL: a backfill writes entries that their rows have lost",
         Rule::RowsFirst => "SQL: a table is published before the rows that were loaded into it",
         Rule::EmptyTable => "SQL: a bulk load replaces rows that others add to its empty table meanwhile",
         Rule::TableLock => "SQL: migrations and LOCK TABLE do not notice writers that commit first",

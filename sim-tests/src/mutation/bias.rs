@@ -171,6 +171,7 @@ impl Mutation {
                 sql::changing_schema,
             ),
             Self::Rule(Rule::SameResults) => ("SQL clients that compute values themselves", sql::computing),
+            Self::Rule(Rule::BackfillSuspects) => ("SQL clients, index builds in chunks", sql::backfilling),
             Self::Rule(Rule::RowsFirst) => ("SQL clients that load tables", sql::loading),
             Self::Rule(Rule::EmptyTable) => (
                 "SQL clients that load tables, an old cluster version",

@@ -188,6 +188,8 @@ pub enum Rule {
     /// SQL: the rows of a bulk load are durable before the table that shows them (broken: after
     /// it).
     RowsFirst,
+    /// SQL: a backfill computes an entry again if its key was written since its row was read.
+    BackfillSuspects,
     /// SQL: a large load replaces the rows of a table only if it is still empty at the commit.
     EmptyTable,
     /// SQL: the holder of a table lock checks at its commit that no other transaction has written
@@ -352,7 +354,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 154] = [
+    pub const ALL: [Self; 155] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -428,6 +430,7 @@ impl Rule {
         Self::MirroredWrites,
         Self::SameResults,
         Self::RowsFirst,
+        Self::BackfillSuspects,
         Self::EmptyTable,
         Self::TableLock,
         Self::RowLock,
@@ -587,6 +590,7 @@ impl Rule {
             Self::MirroredWrites => "mirrored-writes",
             Self::SameResults => "same-results",
             Self::RowsFirst => "rows-first",
+            Self::BackfillSuspects => "backfill-suspects",
             Self::EmptyTable => "empty-table",
             Self::TableLock => "table-lock",
             Self::RowLock => "row-lock",

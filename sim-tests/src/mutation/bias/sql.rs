@@ -17,6 +17,14 @@ pub(super) fn validated(plan: &mut Plan) {
     large_with(plan, 4_000, 0);
 }
 
+pub(super) fn backfilling(plan: &mut Plan) {
+    large(plan);
+    if let Some(sql) = &mut plan.sql {
+        sql.works = vec![Work::Transfers, Work::Lots];
+        sql.change_every = Some(Duration::from_millis(400));
+    }
+}
+
 pub(super) fn short_leases(plan: &mut Plan) {
     large_with(plan, 1, 120_000);
 }

@@ -31,14 +31,18 @@
 //! | module | purpose |
 //! |---|---|
 //! | `step` | one transaction of a builder |
-//! | `batches` | pipelined transactions, while there are no conflicts |
+//! | `pass` | sorts the entries of many rows, and commits them in chunks |
+//! | `chunk` | finds the entries of a chunk that writers have not outdated |
+//! | `ahead` | backfills beyond a locked row |
 //! | `locks` | what a builder locks, and whom it waits for |
 //! | `entries` | the entries for some rows |
 //! | `statement` | CREATE INDEX, and what happens if it is cancelled |
 
-mod batches;
+mod ahead;
+mod chunk;
 mod entries;
 mod locks;
+mod pass;
 mod statement;
 mod step;
 
@@ -54,6 +58,7 @@ use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlResult};
 
 use self::locks::Waiter;
+use self::pass::Passes;
 use self::step::{Ending, Obstacle, Step, Work};
 use super::Engine;
 use super::locks::rows_of;
@@ -117,10 +122,13 @@ impl Engine {
         let background = waiter.is_none().then_some(&self.jobs.indexes);
         let concurrent = waiter.filter(|waiter| waiter.is_concurrent);
         let runner = OnceLock::new();
+        let mut passes = Passes::new();
+        // A step should fit into one commit of the store.
+        let fitting = (self.options.transactions.commit_keys / 2).max(1) as u64;
         let mut work = Work {
             index,
             runner: &runner,
-            pace: Pace::new(self.options.index_rows),
+            pace: Pace::new(self.options.index_rows.min(fitting)),
             total: None,
             is_scanned: false,
             obstacle: None,
@@ -129,7 +137,7 @@ impl Engine {
         };
         let (mut begin, mut failures) = (Begin::default(), 0);
         loop {
-            let step = self.build_step(begin, work).await;
+            let step = self.build_step(begin, work, &mut passes).await;
             if let (Some(waiter), Err(error)) = (concurrent, &step)
                 && let Some(Refusal::Locked(key)) = error.refusal()
             {

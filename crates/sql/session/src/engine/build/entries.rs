@@ -4,18 +4,24 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use meridian_sql_executor::{
     Acting, Entry, check_entry, decode, index_entries, load_row, not_unique, rest_of_key,
 };
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
+use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{KeyValue, Scan, Transaction, pace};
 use meridian_sql_types::encoding::row::large;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 use super::super::Engine;
+use super::super::locks::rows_of;
 use super::super::transaction::TransactionState;
+use super::step::fail_if_locked;
 
 /// Reading ends with the row that brings the rows to so many bytes.
 const MAX_BYTES: usize = 4 << 20;
@@ -25,16 +31,73 @@ const MAX_ENTRIES: usize = 8_000;
 /// How many entries are looked up at once.
 const CHUNK: usize = 500;
 
+/// Computes the entries of one index from stored rows, of which it decodes only what it needs.
+pub(super) struct EntryMaker {
+    env: Acting,
+    rules: TableRules,
+    /// That of the index.
+    position: usize,
+    /// The positions of the columns that it needs.
+    used: Vec<usize>,
+    decoder: RowDecoder,
+}
+
+/// The memory of one row after the other.
+pub(super) struct Scratch {
+    row: Row,
+    loaded: Held,
+}
+
+impl EntryMaker {
+    /// The inner error is about the row, and is permanent.
+    pub(super) async fn entries(
+        &self,
+        txn: &dyn Transaction,
+        table: &Table,
+        (key, stored): &KeyValue,
+        Scratch { row, loaded }: &mut Scratch,
+    ) -> SqlResult<SqlResult<Vec<Entry>>> {
+        let plain = self.load(txn, table, stored, loaded).await?;
+        Ok(self.decoder.decode(key, &plain, row).and_then(|()| {
+            let found = index_entries(
+                table,
+                &self.rules,
+                self.position,
+                &rest_of_key(key),
+                row,
+                &self.env,
+            )?;
+            found.iter().try_for_each(|entry| check_entry(table, entry))?;
+            Ok(found)
+        }))
+    }
+
+    async fn load(
+        &self,
+        txn: &dyn Transaction,
+        table: &Table,
+        stored: &Bytes,
+        held: &mut Held,
+    ) -> SqlResult<Bytes> {
+        held.clear();
+        load_row(txn, table, stored.clone(), &|at| self.used.contains(&at), held).await
+    }
+}
+
 impl Engine {
-    /// The entries to write for these rows. Leaves those rows out that would make them too many for
-    /// one commit of the store. The inner error is about the rows, and is permanent.
-    pub(in crate::engine) async fn missing_entries(
+    pub(super) fn entry_scratch(&self) -> Scratch {
+        Scratch {
+            row: Row::new(),
+            loaded: self.memory().hold(),
+        }
+    }
+
+    pub(super) fn entry_maker(
         &self,
         open: &TransactionState,
         table: &Table,
         index: Oid,
-        rows: &mut Vec<KeyValue>,
-    ) -> SqlResult<Result<Vec<KeyValue>, SqlError>> {
+    ) -> SqlResult<EntryMaker> {
         let binding = Arc::new(Context {
             database: self.options.database.clone(),
             ..Context::default()
@@ -47,31 +110,56 @@ impl Engine {
         let env = Acting::restricted_owner(table, &env);
         let position = table.indexes.iter().position(|known| known.oid == index);
         let position = position.unwrap_or(table.indexes.len());
-        let rules = meridian_sql_pg_catalog::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table);
-        let rules = match rules {
-            Ok(rules) => rules,
-            Err(error) => return Ok(Err(error)),
-        };
+        let rules =
+            meridian_sql_pg_catalog::binder(&env.catalog, &binding, &[], "", Vec::new()).rules(table)?;
         let used = rules.entry_columns(table, position);
         let needed: Vec<bool> = (0..table.columns.len()).map(|at| used.contains(&at)).collect();
         let decoder = RowDecoder::of_index(table, 0, Some(&needed), &env.catalog);
-        let (mut loaded, is_used) = (self.memory().hold(), |at| used.contains(&at));
-        let (mut wanted, mut row) = (Vec::with_capacity(rows.len()), Row::new());
-        let mut taken = 0;
-        for (key, stored) in rows.iter() {
+        Ok(EntryMaker {
+            env,
+            rules,
+            position,
+            used,
+            decoder,
+        })
+    }
+
+    /// Begins to commit entries. Like a writer's, the commit fails if the descriptor has changed.
+    pub(super) fn commit_entries(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        entries: Vec<KeyValue>,
+    ) -> BoxFuture<'static, SqlResult<()>> {
+        fail_if_locked(open);
+        let (txn, version) = (open.txn.clone(), keys::table_version(table.storage));
+        let commit = async move {
+            txn.check_at_commit(version).await?;
+            put_all(&*txn, entries).await?;
+            txn.commit().await
+        };
+        self.store.spawn(commit.boxed())
+    }
+
+    /// The entries to write for these rows. Leaves those rows out that would make them too many for
+    /// one commit of the store. The inner error is about the rows, and is permanent.
+    pub(in crate::engine) async fn missing_entries(
+        &self,
+        open: &TransactionState,
+        table: &Table,
+        index: Oid,
+        rows: &mut Vec<KeyValue>,
+    ) -> SqlResult<Result<Vec<KeyValue>, SqlError>> {
+        let maker = match self.entry_maker(open, table, index) {
+            Ok(maker) => maker,
+            Err(error) => return Ok(Err(error)),
+        };
+        let (mut scratch, mut taken) = (self.entry_scratch(), 0);
+        let mut wanted: Vec<(Entry, &Bytes)> = Vec::with_capacity(rows.len());
+        for row in rows.iter() {
             pace(1).await;
-            loaded.clear();
-            let plain = load_row(&*open.txn, table, stored.clone(), &is_used, &mut loaded).await?;
-            let found = decoder
-                .decode(key, &plain, &mut row)
-                .and_then(|()| index_entries(table, &rules, position, &rest_of_key(key), &row, &env))
-                .and_then(|found| {
-                    found
-                        .iter()
-                        .try_for_each(|it| check_entry(table, it))
-                        .map(|()| found)
-                });
-            let found = match found {
+            let (key, stored) = row;
+            let found = match maker.entries(&*open.txn, table, row, &mut scratch).await? {
                 Ok(found) => found,
                 Err(error) => return Ok(Err(error)),
             };
@@ -85,7 +173,10 @@ impl Engine {
             wanted.extend(found.into_iter().map(|found| (found, stored)));
             taken += 1;
         }
-        let mut holders = holders(&*open.txn, &wanted).await?;
+        let unique: Vec<Bytes> = (wanted.iter().filter(|(entry, _)| entry.is_unique))
+            .map(|(entry, _)| entry.key.clone())
+            .collect();
+        let mut holders = holders(&*open.txn, unique).await?;
         let mut missing = Vec::with_capacity(wanted.len());
         for (entry, row) in wanted {
             if entry.is_unique {
@@ -93,9 +184,15 @@ impl Engine {
                     // A writer has added it.
                     Some(holder) if *holder == entry.value => continue,
                     Some(_) => {
-                        let plain = load_row(&*open.txn, table, row.clone(), &is_used, &mut loaded).await?;
-                        let row = decode(table, &plain, &env.catalog)?;
-                        return Ok(Err(not_unique(table, &rules, position, &row, &env)));
+                        let plain = maker.load(&*open.txn, table, row, &mut scratch.loaded).await?;
+                        let row = decode(table, &plain, &maker.env.catalog)?;
+                        return Ok(Err(not_unique(
+                            table,
+                            &maker.rules,
+                            maker.position,
+                            &row,
+                            &maker.env,
+                        )));
                     }
                     None => holders.insert(entry.key.clone(), entry.value.clone()),
                 };
@@ -107,10 +204,8 @@ impl Engine {
     }
 }
 
-/// The values that the unique keys among these entries have already.
-async fn holders(txn: &dyn Transaction, wanted: &[(Entry, &Bytes)]) -> SqlResult<HashMap<Bytes, Bytes>> {
-    let unique = wanted.iter().filter(|(entry, _)| entry.is_unique);
-    let keys: Vec<Bytes> = unique.map(|(entry, _)| entry.key.clone()).collect();
+/// The values that these keys have already.
+pub(super) async fn holders(txn: &dyn Transaction, keys: Vec<Bytes>) -> SqlResult<HashMap<Bytes, Bytes>> {
     if keys.is_empty() {
         return Ok(HashMap::new());
     }
@@ -145,18 +240,28 @@ pub(super) async fn put_all(txn: &dyn Transaction, mut entries: Vec<KeyValue>) -
     Ok(())
 }
 
-/// The rows after a position.
+/// The least key after this one.
+pub(super) fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// The range of the rows after a position.
+pub(super) fn rows_after(table: &Table, position: &[u8]) -> (Bytes, Bytes) {
+    let (start, end) = rows_of(table);
+    match position.is_empty() {
+        true => (start, end),
+        false => (successor(position), end),
+    }
+}
+
+/// The first of these rows.
 pub(super) async fn next_rows(
     txn: &dyn Transaction,
     table: &Table,
     position: &[u8],
     limit: u64,
 ) -> SqlResult<Vec<KeyValue>> {
-    let primary = table.primary().map_or(0, |index| index.id);
-    let (mut start, end) = keys::entries(table.storage, primary);
-    if !position.is_empty() {
-        start = [position, &[0]].concat().into();
-    }
+    let (start, end) = rows_after(table, position);
     let scan = Scan {
         start,
         end,

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::{Either, select};
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{self, Job, JobState, Object, Table, keys};
@@ -18,9 +19,10 @@ use super::super::Engine;
 use super::super::locks::UNTIMED;
 use super::super::transaction::TransactionState;
 use super::Pace;
-use super::batches::AHEAD_ROWS;
+use super::ahead::AHEAD_ROWS;
 use super::entries::{absent, next_rows, put_all};
 use super::locks::{Stage, excludes_writers, lock_next_row, lock_table, try_share};
+use super::pass::Passes;
 
 /// How many conflicts a step tolerates before it gives up the lock of the table.
 const LOCKED_CONFLICTS: usize = 20;
@@ -119,7 +121,12 @@ impl Obstacle {
 
 impl Engine {
     /// Backfills the next rows.
-    pub(super) async fn build_step(&self, begin: Begin, mut work: Work<'_>) -> SqlResult<Step> {
+    pub(super) async fn build_step(
+        &self,
+        begin: Begin,
+        mut work: Work<'_>,
+        passes: &mut Passes,
+    ) -> SqlResult<Step> {
         let mut open = self.open(begin).await?;
         let mut rows = work.pace.rows;
         if work.pace.is_starving()
@@ -130,7 +137,7 @@ impl Engine {
         }
         let (mut is_locked, mut conflicts) = (false, 0);
         let result = loop {
-            let (step, changed) = match self.write_step(&open, work, rows, is_locked).await? {
+            let (step, changed) = match self.write_step(&open, work, passes, rows, is_locked).await? {
                 Written::Nothing(step) => break Ok(step),
                 Written::Job(step) => (step, None),
                 Written::Descriptor(step, storage) => (step, Some(storage)),
@@ -170,6 +177,7 @@ impl Engine {
         &self,
         open: &TransactionState,
         work: Work<'_>,
+        passes: &mut Passes,
         rows: u64,
         is_locked: bool,
     ) -> SqlResult<Written> {
@@ -223,16 +231,23 @@ impl Engine {
             }
             Some((table, ..)) => {
                 job.rows_total = total.unwrap_or(job.rows_total);
-                // Batches are transactions of their own, which would wait for the step's lock.
-                let is_pipelined = pace.is_steady() && !is_locked && obstacle.is_none();
+                // Chunks are transactions of their own, which would wait for the step's lock.
+                let is_bulk =
+                    pace.is_steady() && !is_locked && obstacle.is_none() && open.workspace.is_unlimited();
                 let last = if is_scanned {
                     Some(complete(open, table, &mut job).await?)
-                } else if is_pipelined && self.add_batches(table, &mut job, rows).await? {
+                } else if (is_bulk && self.continue_pass(passes, table, &mut job, rows).boxed().await?)
+                    || passes.skip(txn, table, &mut job).await?
+                {
                     None
                 } else {
                     self.add_next(open, table, &mut job, Pace { rows, ..pace })
                         .await?
                 };
+                if job.rows_total > 0 {
+                    // The rows that a pass has left or lost are counted again.
+                    job.rows_done = job.rows_done.min(job.rows_total);
+                }
                 let is_stuck = matches!(obstacle, Some(Obstacle::Other)) && rows <= AHEAD_ROWS;
                 if is_stuck && last.is_none() && !is_locked {
                     let ahead = Box::pin(self.write_ahead(table, &job)).await;

@@ -1,0 +1,210 @@
+//! Brings entries that were computed in an earlier snapshot up to that of their transaction.
+//!
+//! Invariant: a builder writes an entry only if its row has it in the transaction's snapshot, and
+//! no other row holds its key there.
+//!
+//! Whoever takes an entry from a row writes its key, even if it is not there yet. So an entry whose
+//! key is unwritten since the earlier snapshot is still right, and storage tells that for a whole
+//! chunk at once (R28). Only the other entries, the *suspects*, are computed again.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_sql_ir::catalog::{Index, Table, keys};
+use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation, pace, read_all};
+use meridian_sql_transaction::{covers_any, logged};
+use meridian_sql_types::SqlResult;
+use meridian_sql_types::error::Refusal;
+use meridian_types::mutation::{Rule, is_broken};
+
+use super::super::Engine;
+use super::super::locks::rows_of;
+use super::super::transaction::TransactionState;
+use super::entries::{EntryMaker, holders, successor};
+
+/// How many rows of suspects are read at once.
+const SUSPECT_ROWS: usize = 256;
+/// After each so many changes in a chunk, one more neighbour of the next is suspected unasked.
+const CHANGES_PER_NEIGHBOUR: usize = 8;
+
+/// Where entries were computed.
+pub(super) struct Origin {
+    /// Keeps the snapshot pinned, and with it the later tombstones.
+    pub(super) txn: Arc<dyn Transaction>,
+    pub(super) snapshot: u64,
+    pub(super) table: Table,
+    pub(super) index: Index,
+    pub(super) maker: EntryMaker,
+}
+
+/// A chunk that is ready for its commit.
+pub(super) struct Checked {
+    pub(super) open: TransactionState,
+    pub(super) missing: Vec<KeyValue>,
+    /// The entries whose keys other rows hold.
+    pub(super) duplicates: Vec<KeyValue>,
+    /// How many entries were computed again.
+    pub(super) recomputed: usize,
+}
+
+impl Origin {
+    /// The end of the key of an entry's row.
+    pub(super) fn rest_of<'e>(&self, (_, value): &'e KeyValue) -> &'e [u8] {
+        match self.index.is_inverted() {
+            true => value,
+            false => self.index.split_entry(value).0,
+        }
+    }
+
+    /// The key of an entry's row.
+    pub(super) fn row_of(&self, entry: &KeyValue) -> Bytes {
+        [&rows_of(&self.table).0[..], self.rest_of(entry)].concat().into()
+    }
+
+    /// For each entry, whether its key may have been written since.
+    async fn suspects(
+        &self,
+        txn: &dyn Transaction,
+        chunk: &[KeyValue],
+        is_dense: bool,
+    ) -> SqlResult<Vec<bool>> {
+        if is_broken(Rule::BackfillSuspects) {
+            return Ok(vec![false; chunk.len()]);
+        }
+        // Storage knows the writes of a layer only after its fold.
+        let layers = txn.get(vec![keys::layers()], false).await?.pop().flatten();
+        let has_layer = covers_any(layers.as_ref(), || vec![rows_of(&self.table).0]);
+        let mut found = None;
+        if !has_layer
+            && let Some(storage) = txn.validation()
+            && storage.snapshot() >= Some(self.snapshot)
+        {
+            let changed = changed(storage, self.snapshot, chunk, is_dense).await;
+            found = logged(changed, "find the index entries that writers have changed");
+        }
+        Ok(found.unwrap_or_else(|| vec![true; chunk.len()]))
+    }
+}
+
+/// The range of the keys of ascending entries.
+fn span_of(entries: &[KeyValue]) -> Option<(Bytes, Bytes)> {
+    Some((entries.first()?.0.clone(), successor(&entries.last()?.0)))
+}
+
+fn keys_of(entries: &[KeyValue]) -> Vec<Bytes> {
+    let mut keys: Vec<Bytes> = entries.iter().map(|(key, _)| key.clone()).collect();
+    keys.dedup();
+    keys
+}
+
+/// Marks at least the entries whose keys were written after `since`. Storage names one key at a
+/// time, so the search goes on at both of its sides. `is_dense`: their range has too many other
+/// keys to be searched.
+async fn changed(
+    storage: &dyn Validation,
+    since: u64,
+    chunk: &[KeyValue],
+    is_dense: bool,
+) -> SqlResult<Vec<bool>> {
+    let mut marks = vec![false; chunk.len()];
+    let (mut parts, mut changes) = (vec![(0, chunk.len())], 0);
+    while let Some((start, end)) = parts.pop() {
+        let part = &chunk[start..end];
+        let (keys, spans) = match span_of(part) {
+            None => continue,
+            Some(_) if is_dense => (keys_of(part), Vec::new()),
+            Some(span) => (Vec::new(), vec![span]),
+        };
+        if let Some((key, _)) = storage.first_change(since, keys, spans).await? {
+            let first = (start + part.partition_point(|entry| entry.0 < key)).min(end - 1);
+            let after = end.min(first + 1 + changes / CHANGES_PER_NEIGHBOUR);
+            marks[first..after].fill(true);
+            parts.extend([(after, end), (start, first)]);
+            changes += 1;
+        }
+    }
+    Ok(marks)
+}
+
+impl Engine {
+    /// Begins the transaction of ascending entries, and finds those that it must write.
+    pub(super) async fn check_chunk(
+        &self,
+        origin: &Origin,
+        chunk: &[KeyValue],
+        begin: Begin,
+    ) -> SqlResult<Checked> {
+        let open = self.open(begin).await?;
+        let is_current = open.catalog.table(origin.table.oid) == Some(&origin.table);
+        let Some((start, end)) = span_of(chunk).filter(|_| is_current) else {
+            return Err(Refusal::Outdated.error());
+        };
+        let txn = &*open.txn;
+        // Usually, the range has only the few entries of writers.
+        let scan = Scan {
+            start,
+            end,
+            limit: chunk.len() as u64 + 1,
+            ..Scan::default()
+        };
+        let stored = read_all(txn, scan).await?;
+        let is_dense = stored.len() > chunk.len();
+        let stored: HashMap<Bytes, Bytes> = match is_dense && origin.index.is_unique {
+            true => holders(txn, keys_of(chunk)).await?,
+            false => stored.into_iter().collect(),
+        };
+        let mut is_gone = origin.suspects(txn, chunk, is_dense).await?;
+        let recomputed = self.clear_suspects(txn, origin, chunk, &mut is_gone).await?;
+        let (mut missing, mut duplicates) = (Vec::<KeyValue>::with_capacity(chunk.len()), Vec::new());
+        for (entry, _) in chunk.iter().zip(is_gone).filter(|(_, is_gone)| !is_gone) {
+            let adjacent = missing.last().filter(|last| last.0 == entry.0);
+            match adjacent.map(|last| &last.1).or_else(|| stored.get(&entry.0)) {
+                None => missing.push(entry.clone()),
+                Some(holder) if *holder == entry.1 => {}
+                Some(_) => duplicates.push(entry.clone()),
+            }
+        }
+        Ok(Checked {
+            open,
+            missing,
+            duplicates,
+            recomputed,
+        })
+    }
+
+    /// Unmarks the suspects that their rows still have. Returns how many entries it has computed.
+    async fn clear_suspects(
+        &self,
+        txn: &dyn Transaction,
+        origin: &Origin,
+        chunk: &[KeyValue],
+        marks: &mut [bool],
+    ) -> SqlResult<usize> {
+        let rows: BTreeSet<Bytes> = (chunk.iter().zip(marks.iter()))
+            .filter(|(_, is_suspect)| **is_suspect)
+            .map(|(entry, _)| origin.row_of(entry))
+            .collect();
+        let (rows, mut scratch, mut count) = (Vec::from_iter(rows), self.entry_scratch(), 0);
+        for keys in rows.chunks(SUSPECT_ROWS) {
+            let found = txn.get(keys.to_vec(), false).await?;
+            for (key, stored) in keys.iter().zip(found) {
+                let Some(stored) = stored else { continue };
+                let row = (key.clone(), stored);
+                let entries = origin
+                    .maker
+                    .entries(txn, &origin.table, &row, &mut scratch)
+                    .await??;
+                count += entries.len();
+                pace(entries.len()).await;
+                for entry in entries {
+                    let first = chunk.partition_point(|known| known.0 < entry.key);
+                    for at in (first..chunk.len()).take_while(|at| chunk[*at].0 == entry.key) {
+                        marks[at] &= chunk[at].1 != entry.value;
+                    }
+                }
+            }
+        }
+        Ok(count)
+    }
+}

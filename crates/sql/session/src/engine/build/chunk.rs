@@ -193,7 +193,7 @@ impl Engine {
                 let row = (key.clone(), stored);
                 let entries = origin
                     .maker
-                    .entries(txn, &origin.table, &row, &mut scratch)
+                    .entries(txn, &origin.table, &row, &[], &mut scratch)
                     .await??;
                 count += entries.len();
                 pace(entries.len()).await;

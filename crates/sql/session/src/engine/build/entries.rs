@@ -1,13 +1,14 @@
 //! Reads the next rows of a table, and computes the entries that an index lacks for them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::{
-    Acting, Entry, check_entry, decode, index_entries, load_row, not_unique, rest_of_key,
+    Acting, BATCH_BYTES, Entry, LargeReader, check_entry, decode, index_entries, loaded_bytes, not_unique,
+    rest_of_key,
 };
 use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
@@ -45,6 +46,8 @@ pub(super) struct EntryMaker {
 /// The memory of one row after the other.
 pub(super) struct Scratch {
     row: Row,
+    /// The next rows with large values: as they are stored, and as plain ones.
+    ahead: VecDeque<(Bytes, Bytes)>,
     loaded: Held,
 }
 
@@ -55,9 +58,11 @@ impl EntryMaker {
         txn: &dyn Transaction,
         table: &Table,
         (key, stored): &KeyValue,
-        Scratch { row, loaded }: &mut Scratch,
+        following: &[KeyValue],
+        scratch: &mut Scratch,
     ) -> SqlResult<SqlResult<Vec<Entry>>> {
-        let plain = self.load(txn, table, stored, loaded).await?;
+        let plain = self.load(txn, table, stored, following, scratch).await?;
+        let row = &mut scratch.row;
         Ok(self.decoder.decode(key, &plain, row).and_then(|()| {
             let found = index_entries(
                 table,
@@ -72,15 +77,46 @@ impl EntryMaker {
         }))
     }
 
+    /// A stored row as a plain one. The same request reads the large values of following rows.
     async fn load(
         &self,
         txn: &dyn Transaction,
         table: &Table,
         stored: &Bytes,
-        held: &mut Held,
+        following: &[KeyValue],
+        Scratch { ahead, loaded, .. }: &mut Scratch,
     ) -> SqlResult<Bytes> {
-        held.clear();
-        load_row(txn, table, stored.clone(), &|at| self.used.contains(&at), held).await
+        if !large::has_references(stored) {
+            return Ok(stored.clone());
+        }
+        if let Some((_, plain)) = ahead.pop_front().filter(|(known, _)| known == stored) {
+            return Ok(plain);
+        }
+        ahead.clear();
+        loaded.clear();
+        let is_used = |at: usize| self.used.contains(&at);
+        let (mut reader, mut bytes) = (
+            LargeReader::new(txn, table),
+            loaded_bytes(table, stored, &is_used),
+        );
+        reader.announce_row(stored, &is_used);
+        let mut further = Vec::new();
+        for (_, row) in following {
+            bytes = bytes.saturating_add(loaded_bytes(table, row, &is_used));
+            if bytes > BATCH_BYTES {
+                break;
+            }
+            if large::has_references(row) {
+                reader.announce_row(row, &is_used);
+                further.push(row);
+            }
+        }
+        let first = reader.load(stored.clone(), &is_used, loaded).await?;
+        for row in further {
+            let plain = reader.load(row.clone(), &is_used, loaded).await?;
+            ahead.push_back((row.clone(), plain));
+        }
+        Ok(first)
     }
 }
 
@@ -88,6 +124,7 @@ impl Engine {
     pub(super) fn entry_scratch(&self) -> Scratch {
         Scratch {
             row: Row::new(),
+            ahead: VecDeque::new(),
             loaded: self.memory().hold(),
         }
     }
@@ -154,12 +191,15 @@ impl Engine {
             Ok(maker) => maker,
             Err(error) => return Ok(Err(error)),
         };
-        let (mut scratch, mut taken) = (self.entry_scratch(), 0);
+        let (mut scratch, mut taken) = (self.entry_scratch(), 0_usize);
         let mut wanted: Vec<(Entry, &Bytes)> = Vec::with_capacity(rows.len());
         for row in rows.iter() {
             pace(1).await;
             let (key, stored) = row;
-            let found = match maker.entries(&*open.txn, table, row, &mut scratch).await? {
+            let found = match maker
+                .entries(&*open.txn, table, row, &rows[taken + 1..], &mut scratch)
+                .await?
+            {
                 Ok(found) => found,
                 Err(error) => return Ok(Err(error)),
             };
@@ -184,7 +224,7 @@ impl Engine {
                     // A writer has added it.
                     Some(holder) if *holder == entry.value => continue,
                     Some(_) => {
-                        let plain = maker.load(&*open.txn, table, row, &mut scratch.loaded).await?;
+                        let plain = maker.load(&*open.txn, table, row, &[], &mut scratch).await?;
                         let row = decode(table, &plain, &maker.env.catalog)?;
                         return Ok(Err(not_unique(
                             table,

@@ -178,7 +178,9 @@ impl Pass {
         } = &self.origin;
         if may_go_on
             && self.rows_read < self.max_rows
-            && let Ok(entries) = maker.entries(&**txn, table, &row, &mut self.scratch).await?
+            && let Ok(entries) = maker
+                .entries(&**txn, table, &row, self.rows.as_slice(), &mut self.scratch)
+                .await?
         {
             pace(entries.len().max(1)).await;
             self.rows_read += 1;

@@ -74,6 +74,7 @@ impl Reading {
         let began = Instant::now();
         let mut stepped = self.job.step(&*shared.store, self.at, chunk);
         if let (Job::Scan(scan), Ok(step)) = (&mut self.job, &mut stepped) {
+            slow *= scan.work_factor;
             slow = slow.max(SLOW_KEY * scan.look_up_rows(step, shared, self.at)?);
         }
         let took = began.elapsed();

@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use super::scan::STREAM_FACTOR;
+use super::scan::{STREAM_FACTOR, stream_chunk};
 use crate::shared::Shared;
 use crate::store::{Direction, VersionStore};
 
@@ -67,13 +67,8 @@ impl Lookup {
                 direction: Direction::Forward,
                 steps,
             } if store.is_streamed(&keys.start) => {
-                let _ =
-                    store.walk_borrowed(
-                        keys,
-                        at,
-                        steps * STREAM_FACTOR,
-                        &mut |_| ControlFlow::Continue(()),
-                    );
+                let steps = steps * STREAM_FACTOR;
+                let _ = stream_chunk(store, keys, at, steps, |_| ControlFlow::Continue(()));
                 Took::Chunk(began.elapsed())
             }
             Self::Chunk {

@@ -1,5 +1,7 @@
 //! Reads one page of a scan in chunks.
 
+use std::ops::ControlFlow;
+
 use bytes::{Bytes, BytesMut};
 use meridian_protocol::events;
 use meridian_protocol::visibility::Consulted;
@@ -26,8 +28,26 @@ const RANGE_STEPS: usize = 8;
 const WORK_PER_STEP: usize = 16;
 /// A streamed chunk is so many times as long: its start costs more, and its rows cost less.
 pub(super) const STREAM_FACTOR: usize = 4;
+/// A streamed chunk also ends after so many bytes. Otherwise each page of long values would
+/// prefetch those of many pages again.
+const STREAM_BYTES: usize = 256 << 10;
 /// Streamed rows are copied to buffers of this size.
 const BUFFER_BYTES: usize = 32 << 10;
+
+/// Walks a streamed chunk, for a read or its prefetch. Returns where the range continues.
+pub(super) fn stream_chunk(
+    store: &dyn VersionStore,
+    range: &KeyRange,
+    at: Timestamp,
+    steps: usize,
+    mut visit: impl FnMut(VersionRef<'_>) -> ControlFlow<()>,
+) -> Result<Option<Key>, StoreError> {
+    let mut bytes = 0_usize;
+    store.walk_borrowed(range, at, steps, &mut |version| {
+        bytes += version.key.len() + version.value.map_or(0, <[u8]>::len);
+        stop_if(visit(version).is_break() || bytes >= STREAM_BYTES)
+    })
+}
 
 /// One page of a scan.
 pub(super) struct Scan {
@@ -47,6 +67,8 @@ pub(super) struct Scan {
     progress: Progress,
     /// The room for further streamed rows.
     buffer: BytesMut,
+    /// How many times the usual work the program could do in the last step.
+    pub work_factor: u32,
     consulted: Consulted,
 }
 
@@ -122,6 +144,7 @@ impl Scan {
             progress: Progress::new(&first, config.page_keys),
             first,
             buffer: BytesMut::new(),
+            work_factor: 1,
             consulted: Consulted::new(),
         })
     }
@@ -162,8 +185,12 @@ impl Scan {
         steps: usize,
     ) -> Result<Step, StoreError> {
         let mut steps = steps.clamp(1, self.progress.keys_left.max(1));
+        self.work_factor = 1;
         while let Some(range) = self.next_range() {
             let is_streamed = self.direction == Direction::Forward && store.is_streamed(&range.start);
+            if is_streamed && self.is_evaluating() {
+                self.work_factor = STREAM_FACTOR as u32;
+            }
             let chunk = match is_streamed {
                 true => steps
                     .saturating_mul(STREAM_FACTOR)
@@ -237,7 +264,7 @@ impl Scan {
             stop_if(self.is_full() || work >= steps * WORK_PER_STEP)
         };
         let resume = if is_streamed {
-            store.walk_borrowed(range, at, steps, &mut |version| visit(version, None))
+            stream_chunk(store, range, at, steps, |version| visit(version, None))
         } else {
             store.walk_values(range, at, direction, steps, &mut |key, version| {
                 let lent = VersionRef {
@@ -340,5 +367,25 @@ impl Scan {
         }
         self.buffer.extend_from_slice(bytes);
         self.buffer.split().freeze()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{MemoryStore, VersionWrite};
+
+    #[test]
+    fn a_streamed_chunk_of_long_values_ends_early() {
+        let key = |number: u8| Key::from(vec![number]);
+        let versions = [0, 1, 2, 3].map(|number| VersionWrite {
+            key: key(number),
+            timestamp: Timestamp(1),
+            value: Some(vec![number; STREAM_BYTES / 2].into()),
+        });
+        let store = MemoryStore::new();
+        store.load(&versions).unwrap();
+        let resume = stream_chunk(&store, &KeyRange::all(), Timestamp(1), 2_048, |_| stop_if(false));
+        assert_eq!(resume.unwrap(), Some(key(1).successor()));
     }
 }

@@ -1,6 +1,7 @@
 //! Long scans: what streams read, and which scans are streamed.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fjall::AbstractTree;
@@ -24,10 +25,13 @@ fn writes(numbers: impl Iterator<Item = u32>, timestamp: u64, exists: bool) -> A
 }
 
 fn stepped(dir: &Path) -> FjallStore {
-    FjallStore::open_stepped(dir, 64 << 20, Duration::from_secs(60)).unwrap()
+    let store = FjallStore::open_stepped(dir, 64 << 20, Duration::from_secs(60)).unwrap();
+    // Until then, compactions move no superseded versions.
+    store.release(Timestamp::ZERO, Timestamp::ZERO).unwrap();
+    store
 }
 
-fn streamed(store: &dyn VersionStore, mut rest: KeyRange, at: u64, max_steps: usize) -> Vec<Row> {
+pub(super) fn streamed(store: &dyn VersionStore, mut rest: KeyRange, at: u64, max_steps: usize) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     loop {
         let resume = store.stream(&rest, Timestamp(at), max_steps, &mut |version| {
@@ -77,7 +81,78 @@ fn a_stream_reads_what_a_walk_reads_wherever_the_versions_are() {
             .unwrap();
         store.compact().unwrap();
     }
+    let list_and_runs = fs::read_dir(dir.path().join("fjall/superseded")).unwrap();
+    assert!(list_and_runs.count() > 1);
     compare();
+}
+
+#[test]
+fn an_ingested_file_hides_earlier_removals() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = stepped(dir.path());
+    for _ in 0..2 {
+        store.load(&writes(0..50, 10, true).versions).unwrap();
+        assert_eq!(streamed(&store, KeyRange::all(), 10, 500).len(), 50);
+        store.purge(&KeyRange::all(), Timestamp(15), 500).unwrap();
+        store.write_out().unwrap();
+        assert!(streamed(&store, KeyRange::all(), 10, 500).is_empty());
+    }
+}
+
+#[test]
+fn a_stream_outlasts_flushes_ingestions_and_compactions() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = stepped(dir.path());
+    store.load(&writes(0..200, 10, true).versions).unwrap();
+    store.load(&writes(200..400, 10, true).versions).unwrap();
+    store.apply(&writes(400..500, 10, true)).unwrap();
+    store.flush().unwrap();
+    store.apply(&writes(500..700, 10, true)).unwrap();
+    let mut rows: Vec<VersionWrite> = Vec::new();
+    let resume = store.stream(&KeyRange::all(), Timestamp(10), usize::MAX, &mut |version| {
+        if rows.len() < 3 {
+            let later = 20 + 2 * rows.len() as u64;
+            store.apply(&writes((0..700).step_by(3), later, false)).unwrap();
+            store.write_out().unwrap();
+            store.load(&writes(100..600, later + 1, true).versions).unwrap();
+            store.compact().unwrap();
+        }
+        rows.push(version.into());
+        stop_if(false)
+    });
+    assert_eq!(resume.unwrap(), None);
+    assert_eq!(rows, writes(0..700, 10, true).versions);
+}
+
+/// Loads 600 rows as two files, and returns the second one.
+fn load_two_files(store: &FjallStore) -> PathBuf {
+    store.load(&writes(0..300, 10, true).versions).unwrap();
+    store.load(&writes(300..600, 10, true).versions).unwrap();
+    let version = store.tree.engine().versions.tree.current_version();
+    let last = version.iter_tables().max_by_key(|table| table.global_seqno());
+    last.unwrap().path.to_path_buf()
+}
+
+#[test]
+fn a_stream_that_cannot_open_a_file_leaves_its_rest_to_the_engine() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = stepped(dir.path());
+    let file = load_two_files(&store);
+    let walked = walk_all(&store, KeyRange::all(), 10, Direction::Forward, 500, usize::MAX);
+    fs::remove_file(file).unwrap();
+    assert_eq!(streamed(&store, KeyRange::all(), 10, 500), walked);
+}
+
+#[test]
+fn a_stream_reports_a_damaged_block() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = stepped(dir.path());
+    let file = load_two_files(&store);
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[100] ^= 1;
+    fs::write(file, bytes).unwrap();
+    let read = store.stream(&KeyRange::all(), Timestamp(10), 1_000, &mut |_| stop_if(false));
+    assert!(matches!(read, Err(StoreError::Damaged { .. })), "{read:?}");
 }
 
 #[test]

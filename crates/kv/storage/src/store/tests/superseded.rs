@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use meridian_protocol::deletions::RangeDeletion;
 
 use super::deletions::{Model, check, key, keys, purge};
+use super::streams::streamed;
 use super::*;
 use crate::store::cached::CachedStore;
 use crate::store::superseded::{Mover, PERIOD, Superseded};
@@ -383,6 +384,8 @@ fn reads_of_the_past_are_right_while_compactions_move_their_versions() {
             let ticks = newest() - 1;
             let found = store.newest(&key(0).0, at(ticks)).unwrap();
             assert_eq!(found.unwrap().timestamp, at(ticks));
+            let rows = streamed(&store, KeyRange::all(), at(ticks).0, 500);
+            assert_eq!(rows, [(key(0), at(ticks).0, write(0, ticks).value)]);
         }
     });
 }
@@ -503,6 +506,10 @@ impl World {
     }
 
     fn check(&self) {
+        for Timestamp(time) in [self.horizon, self.horizon.midpoint(self.now), self.now].map(at) {
+            let walked = walk_all(&*self.engine, KeyRange::all(), time, Direction::Forward, 500, 500);
+            assert_eq!(streamed(&*self.engine, KeyRange::all(), time, 3), walked);
+        }
         let mut stores: Vec<(Arc<dyn VersionStore>, u64)> = vec![(self.engine.clone(), 0)];
         for horizon in [0, self.now.saturating_sub(3), self.now] {
             let restored = MemoryStore::new();

@@ -7,9 +7,7 @@ use fjall::Slice;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::walk::{KeyVersions, tree_bounds};
-use super::{Result, Tree, TreeStore};
-use crate::error::StoreError;
-use crate::store::fjall_store::FjallTree;
+use super::{Fault, Result, Tree, TreeStore};
 use crate::store::stream::Stream;
 use crate::store::{Direction, VersionRef, VersionStore, VisitVersion, encoding, rest_after};
 
@@ -29,7 +27,15 @@ impl<T: Tree> TreeStore<T> {
             return self.walk_borrowed(range, at, max_steps, visit);
         };
         let (mut steps, mut current, mut key) = (0, KeyVersions::default(), Vec::new());
-        while let Some((encoded, value)) = stream.next_record().map_err(|error| self.broken_stream(error))? {
+        loop {
+            let (encoded, value) = match stream.next_record() {
+                Ok(Some(record)) => record,
+                Ok(None) => return Ok(None),
+                // A stream opens files of its own, for which the process may have no descriptor
+                // left. The ordinary walk meets any other failure again.
+                Err(lsm_tree::Error::Io(_)) => break,
+                Err(error) => return Err(self.faulty(Fault::Damage, &error)),
+            };
             steps += 1;
             let (prefix, timestamp) = self.split(encoded)?;
             if prefix != current.prefix {
@@ -40,15 +46,10 @@ impl<T: Tree> TreeStore<T> {
             }
             if current.done || timestamp > at {
                 current.skipped += 1;
-                if current.skipped <= MAX_SKIPPED {
-                    continue;
+                if current.skipped > MAX_SKIPPED {
+                    break;
                 }
-                let hot = self.key(prefix)?;
-                let rest = KeyRange {
-                    start: if current.done { hot.successor() } else { hot },
-                    end: range.end.clone(),
-                };
-                return self.walk_borrowed(&rest, at, max_steps.saturating_sub(steps), visit);
+                continue;
             }
             current.done = true;
             let version = VersionRef {
@@ -60,7 +61,13 @@ impl<T: Tree> TreeStore<T> {
                 return Ok(rest_after(range, &self.key(prefix)?, Direction::Forward));
             }
         }
-        Ok(None)
+        drop(stream);
+        let mut rest = range.clone();
+        if !current.prefix.is_empty() {
+            let last = self.key(&current.prefix)?;
+            rest.start = if current.done { last.successor() } else { last };
+        }
+        self.walk_borrowed(&rest, at, max_steps.saturating_sub(steps), visit)
     }
 
     /// The same records as [`Self::range_at`].
@@ -78,10 +85,5 @@ impl<T: Tree> TreeStore<T> {
             stream.overlay(moved.map(|record| record.map(|(key, value)| (key, Some(value)))));
         }
         Some(stream)
-    }
-
-    fn broken_stream(&self, error: lsm_tree::Error) -> StoreError {
-        let error = fjall::Error::from(error);
-        self.faulty(FjallTree::fault(&error), &error)
     }
 }

@@ -8,6 +8,7 @@
 //! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
 //! not synced. What a crash loses is read from the journal again.
 
+mod catch_up;
 mod reclaim;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use super::superseded::{Mover, Superseded};
 use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
 use super::{Direction, Reclaim};
 use crate::error::StoreError;
+use catch_up::CatchUp;
 use reclaim::{FullCompaction, Inflow, interrupted};
 
 /// The directory of fjall, beside the checkpoint's.
@@ -87,6 +89,8 @@ pub type FjallStore = TreeStore<Buffered<FjallTree>>;
 
 /// The keyspace of fjall. Dropping it waits for fjall's threads, then releases the directory.
 pub struct FjallTree {
+    /// `None` if fjall has no threads.
+    catch_up: Option<CatchUp>,
     pub(super) filters: KeyFilters,
     pub(super) versions: Keyspace,
     database: Database,
@@ -263,6 +267,7 @@ impl FjallTree {
         let mut filters = KeyFilters::new(versions.tree.clone(), filters)?;
         filters.files.sharers = budget.sharers.clone();
         Ok(Self {
+            catch_up: (workers > 0).then(CatchUp::default),
             filters,
             sharers: budget.sharers.clone(),
             versions,
@@ -293,8 +298,20 @@ impl FjallTree {
         Ok(())
     }
 
+    /// Fails if a flush or a compaction in the background has failed.
+    fn check_threads(&self) -> fjall::Result<()> {
+        self.database.persist(PersistMode::Buffer)?;
+        self.catch_up.as_ref().map_or(Ok(()), CatchUp::check)
+    }
+
+    fn start_due_compactions(&self) -> fjall::Result<()> {
+        let start = |catch_up: &CatchUp| catch_up.start(&self.database, &self.versions);
+        self.catch_up.as_ref().map_or(Ok(()), start)
+    }
+
     /// Waits for the turn of a commit or an ingestion.
     fn admit(&self) -> fjall::Result<MutexGuard<'_, Inflow>> {
+        self.check_threads()?;
         self.wait_for_room()?;
         let inflow = self.inflow.lock();
         if inflow.is_barred {
@@ -317,8 +334,10 @@ impl FjallTree {
         }
         let (mut before, mut since) = (waiting(), Instant::now());
         while before.0 >= WAITING_TABLES || before.1 >= WAITING_RUNS {
-            // Fails if one of fjall's threads has failed.
-            self.database.persist(PersistMode::Buffer)?;
+            self.check_threads()?;
+            if before.1 >= WAITING_RUNS {
+                self.start_due_compactions()?;
+            }
             if self.mode == Mode::Paused {
                 return Err(interrupted("the disk has no room for a compaction"));
             }
@@ -413,8 +432,6 @@ impl Tree for FjallTree {
     /// of the changes, or all of them and all earlier batches.
     fn ingest<K: AsRef<[u8]>>(&self, changes: impl Iterator<Item = (K, Option<Slice>)>) -> fjall::Result<()> {
         let mut inflow = self.admit()?;
-        // Fails if one of fjall's threads has failed.
-        self.database.persist(PersistMode::Buffer)?;
         if self.mode == Mode::Threads {
             // Only a flush by fjall's threads replaces a long log.
             self.versions.rotate_memtable()?;
@@ -431,6 +448,7 @@ impl Tree for FjallTree {
             }
         }
         files.finish()?;
+        self.start_due_compactions()?;
         // fjall would keep flushed memtables and compacted files until its next compaction.
         self.release_below(self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
     }

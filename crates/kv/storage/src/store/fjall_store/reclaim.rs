@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Instant;
 
-use fjall::{AbstractTree, PersistMode, Slice};
+use fjall::{AbstractTree, Database, PersistMode, Slice};
 use meridian_files::Space;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -107,11 +107,16 @@ pub(super) fn has_room_for_threads(path: &Path) -> bool {
         .is_none_or(|space| space.spare() >= MAX_THREAD_BYTES || space.spare() >= allocated_bytes(path))
 }
 
+/// Has fjall look for its oldest snapshot, and returns a sequence number below that.
+pub(super) fn unread_below(database: &Database) -> u64 {
+    (0..SNAPSHOTS_TO_COLLECT).for_each(|_| drop(database.snapshot()));
+    database.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
+}
+
 impl FjallTree {
     /// Returns whether it has compacted.
     pub(super) fn free_space(&self, garbage_bytes: u64, conditions: &Reclaim) -> fjall::Result<bool> {
-        // Fails if one of fjall's threads has failed.
-        self.database.persist(PersistMode::Buffer)?;
+        self.check_threads()?;
         if self.mode == Mode::Paused && has_room_for_threads(&self.path) {
             return Err(interrupted("the disk has room for compactions again"));
         }
@@ -187,8 +192,7 @@ impl FjallTree {
     fn collect_snapshots(&self) -> fjall::Result<u64> {
         // That number stays below the last one.
         self.write_marks(&[], 1)?;
-        (0..SNAPSHOTS_TO_COLLECT).for_each(|_| drop(self.database.snapshot()));
-        Ok(self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
+        Ok(unread_below(&self.database))
     }
 
     /// Commits records that mean nothing.
@@ -261,9 +265,24 @@ impl FjallTree {
 mod tests {
     use std::time::Duration;
 
-    use super::super::{FULL_COMPACTION_STALL, WAITING_TABLES};
+    use super::super::{FULL_COMPACTION_STALL, WAITING_TABLES, WORKERS};
     use super::*;
     use crate::store::budget::Budget;
+
+    #[test]
+    fn a_waiting_commit_starts_the_compaction_that_it_needs() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut tree = FjallTree::open(dir.path(), &Budget::new(1 << 20), WORKERS).unwrap();
+        tree.stall_timeout = Duration::from_secs(30);
+        for _ in 0..WAITING_RUNS {
+            tree.write_marks(&[], 1).unwrap();
+            // fjall's threads do not hear of this file.
+            tree.versions.tree.flush_active_memtable(0).unwrap();
+        }
+        assert_eq!(tree.versions.tree.l0_run_count(), WAITING_RUNS);
+        tree.wait_for_room().unwrap();
+        assert_eq!(tree.versions.tree.l0_run_count(), 0);
+    }
 
     #[test]
     fn a_commit_waits_for_a_full_compaction_while_the_disk_has_room() {

@@ -77,6 +77,11 @@ impl Content {
         }
     }
 
+    /// Whether its frames may be compressed.
+    pub fn is_compressed(self) -> bool {
+        matches!(self, Self::CompressedWhole | Self::CompressedPart)
+    }
+
     /// That of a whole checkpoint with these deletions.
     pub fn whole(deletions: &[RangeDeletion]) -> Self {
         match deletions.is_empty() {
@@ -311,8 +316,7 @@ impl Versions {
     /// The body for a file of this format: compressed, if it may be and that saves an eighth.
     pub fn into_body_for(self, content: Content) -> Vec<u8> {
         let length = self.body.len();
-        let may_compress = matches!(content, Content::CompressedWhole | Content::CompressedPart);
-        if !may_compress || length < MIN_COMPRESSED_BYTES {
+        if !content.is_compressed() || length < MIN_COMPRESSED_BYTES {
             return self.body;
         }
         let block = lz4_flex::block::compress(&self.body);

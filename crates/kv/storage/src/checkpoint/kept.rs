@@ -63,8 +63,14 @@ impl Checkpoints {
     async fn join(&self, checkpoint: &Checkpoint) -> Result<(), WriteError> {
         let mut merged = Merged::open(&checkpoint.parts)?;
         let deletions = Merged::deletions(&checkpoint.parts, &checkpoint.header.keys);
+        // The disk's reserve has room for the parts only as they are stored.
+        let mut formats = checkpoint.parts.iter().map(|part| part.header.content);
+        let content = match formats.any(Content::is_compressed) {
+            true => Content::CompressedWhole,
+            false => Content::whole(&deletions),
+        };
         let header = Header {
-            content: Content::whole(&deletions),
+            content,
             ..checkpoint.header.clone()
         };
         let mut out = Output::create(self, NEXT, &header, &deletions, usize::MAX)?;

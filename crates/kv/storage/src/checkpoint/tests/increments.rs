@@ -520,16 +520,26 @@ async fn a_checkpoint_without_one_of_its_parts_does_not_count() {
 
 #[tokio::test(start_paused = true)]
 async fn a_kept_checkpoint_is_one_file() {
-    let node = Node::with_base(100, config()).await;
-    node.write(0..10, false);
-    node.delete(50..60);
-    node.checkpoint().await;
-    let (checkpoints, figures) = (&node.node.shared.checkpoints, &node.node.shared.figures);
-    checkpoints.keep(&checkpoints.verified().unwrap()).await.unwrap();
-    let names = node.files.list().unwrap();
-    assert!(names.len() == 1 && names[0].starts_with("kept-"), "{names:?}");
-    assert!(checkpoints.take_back(&names[0], figures).await.unwrap().is_some());
-    node.assert_restores(0..100).await;
+    for known_version in [ClusterVersion::ELASTIC, ClusterVersion::LARGE_DATA] {
+        let config = Config {
+            known_version,
+            checkpoint_chunk: 50,
+            ..config()
+        };
+        let node = Node::with_base(100, config).await;
+        node.write(0..10, false);
+        node.delete(50..60);
+        node.checkpoint().await;
+        let (checkpoints, figures) = (&node.node.shared.checkpoints, &node.node.shared.figures);
+        let size = node.size();
+        checkpoints.keep(&checkpoints.verified().unwrap()).await.unwrap();
+        let names = node.files.list().unwrap();
+        assert!(names.len() == 1 && names[0].starts_with("kept-"), "{names:?}");
+        assert!(checkpoints.take_back(&names[0], figures).await.unwrap().is_some());
+        let kept = node.files.content(CHECKPOINT).unwrap().len() as u64;
+        assert!(kept < size * 2, "{kept} for {size}");
+        node.assert_restores(0..100).await;
+    }
 }
 
 /// Files that were written by release 0.1.13, and must be readable for ever.

@@ -37,6 +37,38 @@ const MIN_LOG_BYTES: u64 = 1 << 20;
 const MAX_THREAD_BYTES: u64 = 512 << 20;
 /// A cautious guess at the speed of a compaction.
 const COMPACTED_BYTES_PER_S: u64 = 20_000_000;
+/// fjall compresses blocks of this size.
+const BLOCK_BYTES: usize = 4 << 10;
+/// About what a block's header and its entry in the index take.
+const BLOCK_OVERHEAD: usize = 128;
+/// About what a record's lengths and its sequence number take.
+const RECORD_OVERHEAD: usize = 4;
+
+/// Estimates what records take after a full compaction, which compresses them in every store.
+#[derive(Default)]
+struct CompactedSize {
+    full_blocks: usize,
+    block: Vec<u8>,
+    records_in_block: usize,
+}
+
+impl CompactedSize {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.block.extend_from_slice(key);
+        self.block.extend_from_slice(value);
+        self.records_in_block += 1;
+        if self.block.len() >= BLOCK_BYTES {
+            let overhead = BLOCK_OVERHEAD + std::mem::take(&mut self.records_in_block) * RECORD_OVERHEAD;
+            let compressed = lz4_flex::block::compress(&self.block).len() + overhead;
+            self.full_blocks += compressed.min(self.block.len());
+            self.block.clear();
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.full_blocks + self.block.len()) as u64
+    }
+}
 
 /// The commits of a store: how many bytes they have inserted since some moment.
 pub(super) struct Inflow {
@@ -156,11 +188,11 @@ impl FjallTree {
             return Ok(false);
         }
         // The garbage was counted uncompressed, so it may be a smaller part than it seems.
-        let mut kept = 0;
+        let mut kept = CompactedSize::default();
         for record in self.versions.iter() {
             let (key, value) = record.into_inner()?;
-            kept += (key.len() + value.len()) as u64;
-            if kept >= conditions.spare_bytes || conditions.stop.is_cancelled() {
+            kept.add(&key, &value);
+            if kept.bytes() >= conditions.spare_bytes || conditions.stop.is_cancelled() {
                 return Ok(false);
             }
         }

@@ -75,3 +75,21 @@ fn a_compaction_waits_for_room_for_what_it_keeps_also_across_a_restart() {
     assert!(store.disk_bytes() < 3 * MIB, "{}", store.disk_bytes());
     assert_eq!(all_versions(&store, 1_000).len(), 32);
 }
+
+#[test]
+fn a_compaction_needs_room_only_for_the_compressed_size_of_what_it_keeps() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FjallStore::open(dir.path(), CACHE_BYTES).unwrap();
+    let value = " ".repeat(64 << 10);
+    for number in 0..20 {
+        let key = format!("kept{number}");
+        store
+            .apply(&batch(&[(key.as_str(), 9, Some(value.as_str()))]))
+            .unwrap();
+    }
+    load(&store, "dropped", 10);
+    remove(&store, "dropped", 11);
+    assert!(reclaim(&store, MIB / 2));
+    assert!(store.disk_bytes() < MIB / 2, "{}", store.disk_bytes());
+    assert_eq!(all_versions(&store, 1_000).len(), 20);
+}

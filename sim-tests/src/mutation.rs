@@ -223,6 +223,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LockedCommit => "R24: commits pass the locks of other sessions",
         Rule::LockQueue => "R23: requests overtake those that wait for a conflicting lock",
         Rule::LostLock => "R23a: a transaction goes on after it has lost a requested lock",
+        Rule::PackedLock => "R23d: packed locks hold up nobody",
         Rule::LockExclusion => "R23: conflicting locks are granted together",
         Rule::GrantNewest => "R23: a grant does not name the newest write of its keys",
         Rule::DeadlockCycle => "R23: a long wait counts as a deadlock",

@@ -14,6 +14,7 @@ pub mod limits;
 mod lock;
 mod members;
 pub mod mutation;
+mod packed_locks;
 mod program;
 mod range_map;
 mod role;
@@ -38,6 +39,7 @@ pub use members::{
     JournalShape, Member, MemberChange, MemberState, Members, Placement, PlacementChange, PlacementStep,
     RemovalRefused, Replica,
 };
+pub use packed_locks::{KeyPage, LockList, MAX_PACKED_BYTES, PackedLocks};
 pub use program::{Program, StartProgram};
 pub use range_map::{
     Adjudicators, Balance, ChangeRefused, MAX_CARRIED_BARS, RangeMap, RangeMapEntry, Rebalance, Reshape,

@@ -115,19 +115,33 @@ impl LockerId {
     pub const CAUTIOUS_SCOPE: u64 = u64::from_be_bytes(*b"cautious");
 
     const BYSTANDER_SCOPES: u64 = u64::from_be_bytes(*b"waits\0\0\0");
-    const BYSTANDER_NUMBERS: u64 = 0xff_ffff;
+    const BULK_SCOPES: u64 = u64::from_be_bytes(*b"packs\0\0\0");
+    const NUMBERS: u64 = 0xff_ffff;
 
     /// A *bystander* takes no lock and holds up nobody. Its request is done when the firm locks
     /// that conflicted with it on arrival have ended (R23c). It needs cluster version 13, and a new
     /// `number` for each wait.
     pub fn bystander(session: u64, number: u64) -> Self {
-        let scope = Self::BYSTANDER_SCOPES | (number & Self::BYSTANDER_NUMBERS);
+        let scope = Self::BYSTANDER_SCOPES | (number & Self::NUMBERS);
         Self { session, scope }
     }
 
     /// Whether it is a [bystander](Self::bystander).
     pub fn is_bystander(self) -> bool {
-        self.scope & !Self::BYSTANDER_NUMBERS == Self::BYSTANDER_SCOPES
+        self.scope & !Self::NUMBERS == Self::BYSTANDER_SCOPES
+    }
+
+    /// A *bulk locker* holds the row locks of a SQL engine's large statements. They are firm, take
+    /// a few bytes each, and are renewed and released as a whole (R23d). If one is promised, all
+    /// are. It needs cluster version 14, and must not lock a table's control keys.
+    pub fn bulk(session: u64, number: u64) -> Self {
+        let scope = Self::BULK_SCOPES | (number & Self::NUMBERS);
+        Self { session, scope }
+    }
+
+    /// Whether it is a [bulk locker](Self::bulk).
+    pub fn is_bulk(self) -> bool {
+        self.scope & !Self::NUMBERS == Self::BULK_SCOPES
     }
 }
 

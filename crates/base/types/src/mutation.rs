@@ -240,6 +240,8 @@ pub enum Rule {
     LostLock,
     /// R23: a lock is not granted while another session holds a conflicting one.
     LockExclusion,
+    /// R23d: a packed lock holds up requests and commits like any other.
+    PackedLock,
     /// R23: a grant names the newest write of its keys.
     GrantNewest,
     /// R23: only a member of a cycle gets a deadlock (broken: every request that waits for long).
@@ -354,7 +356,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 155] = [
+    pub const ALL: [Self; 156] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -455,6 +457,7 @@ impl Rule {
         Self::LockQueue,
         Self::LostLock,
         Self::LockExclusion,
+        Self::PackedLock,
         Self::GrantNewest,
         Self::DeadlockCycle,
         Self::AdditionLatest,
@@ -615,6 +618,7 @@ impl Rule {
             Self::LockQueue => "lock-queue",
             Self::LostLock => "lost-lock",
             Self::LockExclusion => "lock-exclusion",
+            Self::PackedLock => "packed-lock",
             Self::GrantNewest => "grant-newest",
             Self::DeadlockCycle => "deadlock-cycle",
             Self::AdditionLatest => "addition-latest",

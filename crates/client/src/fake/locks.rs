@@ -52,6 +52,10 @@ impl Locks {
         };
         let watched: Vec<KeyRange> = request.watched.into_iter().map(Into::into).collect();
         match step {
+            LockStep::Done(grant) if action == LockAction::Renew && asked.locker.is_bulk() => {
+                response.set_status(Status::Done);
+                response.newest = grant.newest.0;
+            }
             LockStep::Done(grant) if !table.awaits_layer(asked.locker, &watched) => {
                 let is_try = matches!(action, LockAction::Take(LockWait::Never { .. }));
                 let locks = asked.locks.iter().enumerate();

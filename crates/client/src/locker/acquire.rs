@@ -65,6 +65,7 @@ pub(super) async fn acquire(
     waited: &(dyn Fn(Key, Duration) + Sync),
 ) -> Result<LockOutcome> {
     request.locks.iter().try_for_each(|lock| check_key(&lock.key))?;
+    let _asking = holder.begin_asking();
     let mut acquisition = Acquisition {
         holder,
         request,

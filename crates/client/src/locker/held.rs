@@ -5,6 +5,8 @@
 //! interrupts its earlier requests, and sends no renewal and begins no request while a release is
 //! under way.
 
+mod bulk;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use self::bulk::Bulk;
 use super::calls::{error_of, fitting, lock_response};
 use super::promises::Promises;
 use crate::client::Inner;
@@ -49,6 +52,8 @@ struct State {
     held: BTreeMap<Lock, bool>,
     /// Those of them whose loss it must notice.
     promises: Promises,
+    /// A bulk locker has this instead of those two, from its first request on.
+    bulk: Option<Box<Bulk>>,
     /// Locks and queued requests that are not wanted any more, but that owners may still have.
     abandoned: BTreeSet<Lock>,
     /// That of the last request.
@@ -73,6 +78,18 @@ enum Renewed {
 }
 
 impl State {
+    fn holds(&self, lock: &Lock) -> bool {
+        self.held.contains_key(lock) || self.bulk.as_ref().is_some_and(|bulk| bulk.locks.contains(lock))
+    }
+
+    fn holds_any(&self) -> bool {
+        !self.held.is_empty() || self.bulk.as_ref().is_some_and(|bulk| !bulk.locks.is_empty())
+    }
+
+    fn has_abandoned(&self) -> bool {
+        !self.abandoned.is_empty() || self.bulk.as_ref().is_some_and(|bulk| !bulk.abandoned.is_empty())
+    }
+
     /// Returns the locks that are not promised: those that yield, and the firm ones.
     fn begin_renewal(&mut self) -> [Vec<Lock>; 2] {
         self.renewals += 1;
@@ -90,7 +107,9 @@ impl State {
 
     fn on_removed(&mut self) {
         self.promises.retain(|lock| self.held.contains_key(lock));
-        if let Some(renewer) = self.renewer.take_if(|_| self.held.is_empty()) {
+        if !self.holds_any()
+            && let Some(renewer) = self.renewer.take()
+        {
             renewer.abort();
         }
     }
@@ -108,19 +127,21 @@ impl Holder {
     }
 
     pub(crate) fn holds(&self, lock: &Lock) -> bool {
-        self.state.lock().held.contains_key(lock)
+        self.state.lock().holds(lock)
     }
 
     pub(super) fn is_promised(&self, lock: &Lock) -> bool {
-        self.state.lock().promises.has(lock)
+        let state = self.state.lock();
+        state.promises.has(lock) || state.bulk.as_ref().is_some_and(|bulk| bulk.is_promised(lock))
     }
 
     pub(super) fn is_certain(&self) -> bool {
-        self.state.lock().promises.is_certain(Instant::now())
+        let (state, now) = (self.state.lock(), Instant::now());
+        state.promises.is_certain(now) && state.bulk.as_ref().is_none_or(|bulk| bulk.is_certain(now))
     }
 
     pub(crate) fn holds_any(&self) -> bool {
-        !self.state.lock().held.is_empty()
+        self.state.lock().holds_any()
     }
 
     /// To be taken before a commit is sent. `None` while a renewal is under way.
@@ -147,7 +168,7 @@ impl Holder {
     pub(super) async fn prepare_request(&self, locks: &[Lock]) -> Vec<Lock> {
         let _order = self.order.lock().await;
         let mut state = self.state.lock();
-        let is_new = |lock: &&Lock| !state.held.contains_key(lock);
+        let is_new = |lock: &&Lock| !state.holds(lock);
         let new: Vec<Lock> = locks.iter().filter(is_new).cloned().collect();
         for lock in &new {
             state.abandoned.remove(lock);
@@ -165,12 +186,16 @@ impl Holder {
     ) {
         let mut state = self.state.lock();
         for lock in locks {
+            if let Some(bulk) = &mut state.bulk {
+                bulk.hold(lock, promised_at);
+                continue;
+            }
             *state.held.entry(lock.clone()).or_default() |= is_firm;
             if let Some(at) = promised_at {
                 state.promises.add(lock, at);
             }
         }
-        if state.renewer.is_none() && !state.held.is_empty() {
+        if state.renewer.is_none() && state.holds_any() {
             let due = promised_at.unwrap_or_else(Instant::now) + RENEW_EVERY;
             state.renewer = Some(tokio::spawn(self.clone().keep_renewing(due)).abort_handle());
         }
@@ -181,6 +206,9 @@ impl Holder {
         let mut state = self.state.lock();
         for lock in locks {
             state.held.remove(&lock);
+            if let Some(bulk) = &mut state.bulk {
+                bulk.locks.remove(&lock);
+            }
             state.abandoned.insert(lock);
         }
         state.on_removed();
@@ -192,6 +220,9 @@ impl Holder {
     }
 
     pub(super) fn abandon_all(&self) {
+        if self.id.is_bulk() {
+            self.with_bulk(Bulk::abandon_all);
+        }
         let held = std::mem::take(&mut self.state.lock().held);
         self.abandon(held.into_keys());
         self.state.lock().promises = Promises::default();
@@ -199,7 +230,7 @@ impl Holder {
 
     /// Without a runtime, the locks end with their lease.
     pub(super) fn release_in_background(self: &Arc<Self>) {
-        if !self.state.lock().abandoned.is_empty()
+        if self.state.lock().has_abandoned()
             && let Ok(runtime) = Handle::try_current()
         {
             let holder = self.clone();
@@ -224,7 +255,10 @@ impl Holder {
             Some(locks) => self.abandon_held(locks),
             None => self.abandon_all(),
         }
-        if unconfirmed + held > 0 {
+        if self.id.is_bulk() {
+            // Its digest says nothing while a release is unconfirmed.
+            self.send_release(0).await;
+        } else if unconfirmed + held > 0 {
             let is_awaited = locks.is_some() && unconfirmed > MAX_UNCONFIRMED;
             self.send_release(if is_awaited { 0 } else { UNAWAITED }).await;
         }
@@ -235,6 +269,9 @@ impl Holder {
         let Ok(_order) = timeout_at(deadline, self.order.lock()).await else {
             return;
         };
+        if self.id.is_bulk() {
+            Box::pin(self.release_bulk(deadline)).await;
+        }
         let locks: Vec<Lock> = self.state.lock().abandoned.iter().cloned().collect();
         for part in parts(&locks) {
             let request = v1::LockRequest {
@@ -267,6 +304,9 @@ impl Holder {
 
     /// Whether it has held its promised locks without a gap.
     pub(super) async fn confirm(&self) -> bool {
+        if self.id.is_bulk() {
+            return Box::pin(self.confirm_bulk()).await;
+        }
         let is_broken = || self.state.lock().promises.detect_loss(Instant::now());
         while !is_broken() && !self.state.lock().promises.is_empty() && !self.renew(Renewed::Promised).await {
             sleep(RETRY_AFTER).await;
@@ -284,6 +324,9 @@ impl Holder {
     }
 
     async fn try_renew(&self, renewed: Renewed) -> Result<bool, Failure> {
+        if self.id.is_bulk() {
+            return Box::pin(self.renew_bulk()).await;
+        }
         let session = self
             .session(Action::Renew, Instant::now() + RENEWAL_TIMEOUT)
             .await?;

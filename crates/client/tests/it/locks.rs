@@ -237,3 +237,26 @@ async fn a_promised_lock_is_lost_while_the_cluster_does_not_answer() {
     holder.unlock(&request(["a"], LockWait::Patiently).locks).await;
     assert!(!holder.confirm().await, "a release hides no loss");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_locker_takes_lost_locks_again_unless_they_are_promised() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let [firm, promised] = [1, 2].map(|session| client.locker(LockerId::bulk(session, 0)));
+    take(&firm, &["a", "b"]).await;
+    let wanted = request(["c", "d", "e"], LockWait::Patiently);
+    promised
+        .lock_promised(wanted.clone(), None, &|_, _| {})
+        .await
+        .unwrap();
+    promised.unlock(&wanted.locks[..1]).await;
+    sleep(2 * LOCK_LEASE).await;
+    assert!(promised.is_certain() && promised.confirm().await);
+    assert_eq!(listed(&client).await, ["a1", "d2"]);
+    cluster.forget_locks();
+    sleep(LOCK_LEASE).await;
+    assert!(!promised.is_certain() && !promised.confirm().await);
+    assert_eq!(listed(&client).await, ["a1"]);
+    drop(firm);
+    assert!(listed(&client).await.is_empty());
+}

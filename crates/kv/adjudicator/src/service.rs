@@ -48,6 +48,8 @@ pub const ROLE: &str = "adjudicator";
 const MAX_ANSWERS: usize = 512;
 /// The limit on votes in a handover, in bytes, in addition to the recent writes.
 const VOTE_BYTES: usize = 128 << 20;
+/// The same for packed locks.
+const PACKED_LOCK_BYTES: usize = 512 << 20;
 /// How long a question may wait for a takeover. Then the caller has to ask again.
 const QUESTION_TIMEOUT: Duration = Duration::from_millis(1_800);
 
@@ -315,7 +317,11 @@ impl AdjudicatorService {
     /// Puts the parts of a handover together. Refuses more than [`VOTE_BYTES`] in addition to the
     /// recent writes.
     async fn assemble(&self, mut parts: Streaming<HandOverPart>) -> Result<HandedOver, Status> {
-        let max_bytes = self.ctx.config.recent_bytes.saturating_add(VOTE_BYTES);
+        let max_bytes = self
+            .ctx
+            .config
+            .recent_bytes
+            .saturating_add(VOTE_BYTES + PACKED_LOCK_BYTES);
         let mut assembly = Assembly::default();
         while let Some(part) = parts.message().await? {
             if let Some(whole) = assembly.add(part, max_bytes)? {

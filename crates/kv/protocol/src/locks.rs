@@ -16,6 +16,7 @@
 //!
 //! The table has no clock: call [`LockTable::advance`] before anything else in a step.
 
+mod bulk;
 mod commits;
 mod confirmations;
 mod deadlock;
@@ -27,7 +28,9 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_types::{Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, Timestamp, is_table_key};
+use meridian_types::{
+    Grant, Key, LOCK_LEASE, Lock, LockMode, LockWait, LockerId, PackedLocks, Timestamp, is_table_key,
+};
 
 pub use commits::CommitKeys;
 pub use queues::OVERTAKEN_FOR;
@@ -62,12 +65,15 @@ pub struct LockerRequest {
 pub enum LockAction {
     /// Takes the locks.
     Take(LockWait),
-    /// Takes those again that were lost, unless another session has them.
+    /// Takes those again that were lost, unless another session has them. For a bulk locker,
+    /// [`Grant::newest`] is the [digest](PackedLocks::digest) of all its locks.
     Renew,
     /// Keeps those that the locker has held without a gap. [`Grant::taken`] names the others.
     Confirm,
     /// Ends the locks and the waits for them; all of the locker if none is named.
     Release,
+    /// Only in a handover: the key of its one lock is an encoded page of packed locks.
+    Adopt,
 }
 
 /// What became of a [`LockerRequest`].
@@ -139,6 +145,8 @@ pub struct LockTable {
     queues: BTreeMap<Key, BTreeSet<(WaitId, LockMode)>>,
     waits: BTreeMap<WaitId, Wait>,
     lockers: BTreeMap<LockerId, Locker>,
+    /// The locks of those of them that are bulk lockers.
+    packed: BTreeMap<LockerId, PackedLocks>,
     expiries: BTreeSet<(Duration, LockerId)>,
     /// When something yields that holds up a wait.
     retries: BTreeSet<(Duration, WaitId)>,
@@ -184,12 +192,12 @@ impl LockTable {
 
     /// Whether it may have granted locks without recording them. That begins near half the limit.
     pub fn is_short_of_memory(&self) -> bool {
-        self.size_bytes > self.limit_bytes / 3
+        self.size_bytes > self.limit_bytes / 3 || !self.has_room_to_pack()
     }
 
-    /// About how many bytes are in use; at most the limit.
+    /// About how many bytes are in use. Packed locks have a limit of their own.
     pub fn size_bytes(&self) -> usize {
-        self.size_bytes
+        self.size_bytes + self.packed_bytes()
     }
 
     /// Sets the time: silent lockers lose everything, and locks yield.
@@ -218,7 +226,7 @@ impl LockTable {
         let mut requester = Requester {
             locker,
             is_patient: true,
-            is_firm: request.is_firm,
+            is_firm: request.is_firm || locker.is_bulk(),
             since: self.now,
             goes_ahead: locker.is_bystander(),
         };
@@ -253,10 +261,17 @@ impl LockTable {
             LockAction::Renew => {
                 requester.goes_ahead = true;
                 self.take_free(requester, locks, locks.len(), |_| None);
+                if let Some(packed) = self.packed.get(&locker) {
+                    step = LockStep::Done(Grant {
+                        newest: Timestamp(packed.digest()),
+                        ..Grant::default()
+                    });
+                }
             }
             LockAction::Confirm => step = LockStep::Done(self.confirm(requester, locks)),
             LockAction::Release if locks.is_empty() => self.remove_locker(locker),
             LockAction::Release => self.release(locker, locks),
+            LockAction::Adopt => self.adopt(request),
         }
         self.expire_after(locker, LOCK_LEASE);
         self.move_queues();
@@ -345,6 +360,7 @@ impl LockTable {
         let (waits, held) = (locker.waits.clone(), locker.held.clone());
         waits.into_iter().for_each(|wait| self.leave(wait));
         held.iter().for_each(|lock| self.unhold(id, lock));
+        self.drop_packed(id);
         self.expire_after(id, Duration::ZERO);
     }
 
@@ -354,7 +370,7 @@ impl LockTable {
             return;
         };
         self.expiries.remove(&(locker.expires, id));
-        if locker.held.is_empty() && locker.waits.is_empty() {
+        if locker.held.is_empty() && locker.waits.is_empty() && !self.packed.contains_key(&id) {
             self.lockers.remove(&id);
         } else {
             locker.expires = self.now.saturating_add(lease);

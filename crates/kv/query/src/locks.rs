@@ -151,7 +151,8 @@ impl Processor {
         self.tell(request, &steps, limits).await
     }
 
-    /// Joins the answers of these steps. Only those to a confirmation say more than DONE (R23a).
+    /// Joins the answers of these steps. Only those to a confirmation (R23a) and to the renewal of
+    /// a bulk locker (R23d) say more than DONE.
     async fn tell(
         &self,
         request: &LockRequest,
@@ -168,6 +169,7 @@ impl Processor {
             if answer.status() != Status::Done {
                 return Ok(answer);
             }
+            whole.newest = whole.newest.wrapping_add(answer.newest);
             let lost = answer.taken.iter();
             whole
                 .taken

@@ -29,6 +29,16 @@ pub(super) fn short_leases(plan: &mut Plan) {
     large_with(plan, 1, 120_000);
 }
 
+pub(super) fn packing(plan: &mut Plan) {
+    large(plan);
+    plan.sql = Some(SqlClients::waiting(&[Work::Lots]));
+    plan.faults.lock_loss = None;
+    if let Some(large) = &mut plan.large {
+        // An update of lots locks seven rows and their table.
+        large.thresholds.commit_keys = 7;
+    }
+}
+
 fn large_with(plan: &mut Plan, lease_ms: u64, owner_window_ms: u64) {
     plan.make_large(&mut StdRng::seed_from_u64(plan.seed), false);
     plan.sql = Some(SqlClients {

@@ -56,12 +56,15 @@ impl LockTable {
     }
 
     fn first_locked_key(&mut self, commit: &CommitKeys<'_>) -> Option<Key> {
-        if self.holders.is_empty() {
+        if self.holders.is_empty() && self.packed.is_empty() {
             return None;
         }
         let in_range = |range: &KeyRange| self.holders.range::<[u8], _>(range.bounds());
         let deleted = commit.deleted.iter().flat_map(in_range);
-        let deleted: Vec<Key> = deleted.map(|(key, _)| key.clone()).collect();
+        let mut deleted: Vec<Key> = deleted.map(|(key, _)| key.clone()).collect();
+        for range in commit.deleted {
+            deleted.extend(self.packed_in(range));
+        }
         let mut locked = None;
         for key in commit.written.iter().chain(&deleted) {
             // The key's own owner votes too, and knows who may write it.
@@ -109,13 +112,24 @@ impl LockTable {
     fn has_mode(&self, commit: &CommitKeys<'_>, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
         commit.locker.is_some_and(|locker| {
             let holders = self.holders.get(key);
-            holders.is_some_and(|holders| holders.modes_of(locker.session).any(is_wanted))
+            holders.is_some_and(|holders| holders.modes_of(locker.session).any(&is_wanted))
+                || !self.packed.is_empty()
+                    && self
+                        .packed_on(key)
+                        .any(|(own, mode)| own.session == locker.session && is_wanted(mode))
         })
     }
 
     /// Whether another session holds the key in such a mode, and that lock has not yielded.
     fn meets(&mut self, commit: &CommitKeys<'_>, key: &Key, is_wanted: impl Fn(LockMode) -> bool) -> bool {
         let locker = commit.locker.unwrap_or_default();
+        if !self.packed.is_empty()
+            && self
+                .packed_on(key)
+                .any(|(other, mode)| other.session != locker.session && is_wanted(mode))
+        {
+            return true;
+        }
         // By then every lock that is not firm has yielded.
         let at = match commit.has_waited {
             true => self.now.saturating_add(LOCK_YIELDS_AFTER),

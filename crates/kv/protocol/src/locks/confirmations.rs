@@ -102,7 +102,7 @@ impl LockTable {
             LockAction::Take(_) => request.is_firm && self.grace.is_some(),
             // The predecessor may not know that it is replaced, and still give the locks away.
             LockAction::Confirm => self.grace_left() > LOCK_CERTAIN_FOR,
-            LockAction::Renew | LockAction::Release => false,
+            LockAction::Renew | LockAction::Release | LockAction::Adopt => false,
         }
     }
 

@@ -91,6 +91,9 @@ impl Holders {
 
 impl LockTable {
     pub(super) fn holds(&self, locker: LockerId, lock: &Lock) -> bool {
+        if locker.is_bulk() {
+            return self.packed.get(&locker).is_some_and(|locks| locks.contains(lock));
+        }
         let locker = self.lockers.get(&locker);
         locker.is_some_and(|locker| locker.held.contains(lock))
     }
@@ -101,7 +104,7 @@ impl LockTable {
             let mut conflicting = holders.of(|mode| mode.conflicts_with(lock.mode));
             conflicting.any(|(_, hold)| obstructs(hold.locker, locker))
         });
-        !is_held && !self.queues.contains_key(&lock.key)
+        !is_held && !self.queues.contains_key(&lock.key) && !self.meets_packed(locker, lock)
     }
 
     /// A brief wait meets the holders that conflict with the lock. Returns when the last yields.
@@ -115,7 +118,11 @@ impl LockTable {
 
     /// Records a new lock, if there is room.
     pub(super) fn hold(&mut self, requester: Requester, lock: &Lock) {
-        if self.has_room(requester.locker, std::slice::from_ref(lock)) {
+        if requester.locker.is_bulk() {
+            if self.has_room_to_pack() {
+                self.record(requester, lock.clone());
+            }
+        } else if self.has_room(requester.locker, std::slice::from_ref(lock)) {
             self.record(requester, copy(lock));
         }
     }
@@ -129,6 +136,14 @@ impl LockTable {
             let is_ahead = self.may_pass_waiters(requester, &lock.key);
             self.log(locker, &lock, LockChange::Granted { is_firm, is_ahead });
         }
+        if !locker.is_bulk() {
+            self.add_holder(locker, lock, is_firm);
+        } else if self.packed_of(locker).insert(&lock) && self.queues.contains_key(&lock.key) {
+            self.add_holder(locker, copy(&lock), is_firm);
+        }
+    }
+
+    pub(super) fn add_holder(&mut self, locker: LockerId, lock: Lock, is_firm: bool) {
         if !self.lockers.entry(locker).or_default().held.insert(lock.clone()) {
             return;
         }
@@ -148,11 +163,15 @@ impl LockTable {
     }
 
     pub(super) fn unhold(&mut self, id: LockerId, lock: &Lock) {
+        let was_packed = id.is_bulk() && self.remove_packed(id, lock);
         if !self
             .lockers
             .get_mut(&id)
             .is_some_and(|locker| locker.held.remove(lock))
         {
+            if was_packed {
+                self.log(id, lock, LockChange::Released);
+            }
             return;
         }
         self.size_bytes -= lock_bytes(lock);

@@ -29,7 +29,8 @@ enum Place {
 }
 
 impl LockTable {
-    /// The waits, and then the locks that are held, up to about `max_bytes`.
+    /// The waits, and then the locks that are held, up to about `max_bytes`. Of a bulk locker, it
+    /// has only the first lock in each table, and those that others have waited for.
     pub fn list(&self, only_waiting: bool, max_bytes: usize) -> Vec<LockEntry> {
         let waits = self.waits.iter().filter(|(_, wait)| wait.turn.is_none());
         let waiting = waits.flat_map(|(id, wait)| {
@@ -57,7 +58,12 @@ impl LockTable {
             bytes += ENTRY_BYTES + entry.lock.key.0.len() + 16 * sessions;
             bytes <= max_bytes
         };
-        waiting.chain(held).take_while(fits).collect()
+        let samples = if only_waiting {
+            Vec::new()
+        } else {
+            self.packed_samples()
+        };
+        waiting.chain(held).chain(samples).take_while(fits).collect()
     }
 
     /// The key that holds up a request, after it was applied and is not done.
@@ -132,7 +138,8 @@ impl LockTable {
     /// Requests that rebuild the table when they are applied in their order. Turns are left out. A
     /// lock that has yielded is lost if another session has taken it.
     pub fn hand_over(&self) -> Vec<LockerRequest> {
-        let held = self.held().map(|(lock, hold)| {
+        let single = self.held().filter(|(_, hold)| !hold.locker.is_bulk());
+        let held = single.map(|(lock, hold)| {
             let place = match hold.is_firm {
                 true => Place::Firm(hold.after),
                 false if hold.has_yielded(self.now) => Place::Yielded,
@@ -165,7 +172,8 @@ impl LockTable {
         // The sort is stable, so a bystander precedes the holders that came right after it.
         let mut all: Vec<_> = waits.chain(held).collect();
         all.sort_by_key(|(place, _)| *place);
-        all.into_iter().map(|(_, request)| request).collect()
+        let requests = all.into_iter().map(|(_, request)| request);
+        self.hand_over_packed().chain(requests).collect()
     }
 }
 
@@ -173,6 +181,9 @@ impl LockerRequest {
     /// The part of a request from [`LockTable::hand_over`] that a range inherits in a split or
     /// merge. `source`: the keys of the range that has handed it over.
     pub fn inherited(&self, source: &KeyRange, heir: &KnownKeys<'_>) -> Option<Self> {
+        if self.action == LockAction::Adopt {
+            return self.adoption_within(heir.own);
+        }
         let is_inherited = |lock: &&Lock| {
             let key = lock.key.as_ref();
             if heir.own.contains(key) {

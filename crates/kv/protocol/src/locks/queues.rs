@@ -145,6 +145,9 @@ impl LockTable {
         lock: &Lock,
     ) -> Option<Duration> {
         let now = self.now;
+        if self.meets_packed(requester.locker, lock) {
+            return Some(Duration::MAX);
+        }
         if let Some(holders) = self.holders.get(&lock.key)
             && !is_broken(Rule::LockExclusion)
         {
@@ -226,9 +229,10 @@ impl LockTable {
         if waits.is_some_and(|waits| waits >= MAX_WAITS) || !self.has_room(requester.locker, locks) {
             return None;
         }
+        let locks: Vec<Lock> = locks.iter().map(copy).collect();
+        locks.iter().for_each(|lock| self.unpack(&lock.key));
         self.last_wait.0 += 1;
         let id = self.last_wait;
-        let locks: Vec<Lock> = locks.iter().map(copy).collect();
         for lock in &locks {
             self.size_bytes += lock_bytes(lock);
             self.queues

@@ -39,6 +39,7 @@ pub fn arm() {
     break_rule(all.find(|rule| rule.name() == name).expect("a rule's name"));
 }
 
+const PACKED: &str = "locks::model::bulk_lockers_wait_and_exclude_like_others";
 const DISKS: &str = "journal::a_replaced_disk_votes_only_in_younger_streams";
 
 /// The model's error about the broken rule, found in another process; `None` if it finds nothing.
@@ -59,7 +60,10 @@ pub fn seen(model: &str, rule: Rule, (variable, value): (&str, &str)) -> Option<
 fn every_broken_rule_is_noticed() {
     let mut missed = Vec::new();
     let rules = RULES.map(|rule| (MODEL, rule));
-    for (model, rule) in rules.into_iter().chain([(DISKS, Rule::YoungerStream)]) {
+    for (model, rule) in rules
+        .into_iter()
+        .chain([(DISKS, Rule::YoungerStream), (PACKED, Rule::PackedLock)])
+    {
         match seen(model, rule, ("MERIDIAN_SEEDS", "5000")) {
             Some(said) => println!("{}: {said}", rule.name()),
             None => missed.push(rule),

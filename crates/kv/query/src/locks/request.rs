@@ -6,7 +6,9 @@ use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::shorten::ShortKey;
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::{KeySpan, Lock, LockRequest};
-use meridian_types::{Key, KeyRange, LockMode, Mirror, RangeMap, StreamId, TableKey, is_table_key, limits};
+use meridian_types::{
+    Key, KeyRange, LockMode, LockerId, Mirror, RangeMap, StreamId, TableKey, is_table_key, limits,
+};
 
 use crate::buffer::{check_bound, check_key};
 
@@ -16,6 +18,12 @@ pub(crate) fn is_wait(action: Action) -> bool {
         action,
         Action::WaitPatiently | Action::WaitBriefly | Action::WaitTogether
     )
+}
+
+fn is_bulk(request: &LockRequest) -> bool {
+    request
+        .locker
+        .is_some_and(|locker| LockerId::try_from(locker).is_ok_and(LockerId::is_bulk))
 }
 
 /// Refuses a request that is malformed or too large, or that the user may not make.
@@ -52,7 +60,7 @@ pub(crate) fn check_request(request: &LockRequest, rights: &Rights) -> KvResult<
         check_bound(end)?;
     }
     let locks_tables = request.locks.iter().any(|lock| is_table_key(&lock.key));
-    if request.is_firm || locks_tables || !request.watched.is_empty() {
+    if request.is_firm || locks_tables || is_bulk(request) || !request.watched.is_empty() {
         rights.change_tables()?;
     }
     for lock in &request.locks {
@@ -137,8 +145,12 @@ pub(super) fn by_range(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// The steps of a renewal or release, which concern the mirrors too.
+/// The steps of a renewal or release, which concern the mirrors too. A bulk locker that names no
+/// lock means all that it has at the owners of the watched keys (R23d).
 pub(super) fn with_mirrors(map: &RangeMap, request: &LockRequest) -> KvResult<Vec<Step>> {
+    if request.locks.is_empty() && is_bulk(request) {
+        return Ok(watch(map, request, &mut []));
+    }
     let mut all = steps(map, request)?;
     let copies: Vec<Step> = all
         .iter()

@@ -50,6 +50,9 @@ pub(in crate::connection) fn check_locks(
         .map(KeyRange::from)
         .collect();
     let request = lock_messages::from_wire(message).map_err(|error| invalid(error.to_string()))?;
+    if request.action == LockAction::Adopt {
+        return Err(invalid("only a handover carries packed locks"));
+    }
     let mut bytes = KEY_OVERHEAD_BYTES;
     // R36: only the key's own owner has a queue.
     let may_be_mirror = !matches!(request.action, LockAction::Take(_));

@@ -25,7 +25,7 @@ use crate::request::{
 };
 use crate::stream::parked::{Granted, LostConflict, Parked, Queued};
 
-/// The memory for the locks of a range: about 150,000 of them.
+/// The memory for the locks of a range: about 150,000 of them, besides the packed ones.
 pub(super) const TABLE_BYTES: usize = 64 << 20;
 /// The size of a listing.
 const MESSAGE_BYTES: usize = 4 << 20;
@@ -143,9 +143,10 @@ impl Owner {
     fn answer_when_voted(&mut self, call: LockCall, grant: Grant, reply: ReplyTo) {
         let names_newest = match call.request.action {
             LockAction::Take(_) => true,
+            LockAction::Renew if call.request.locker.is_bulk() => false,
             // R36: the copy of a grant. It must not spare that grant the wait for a grace period.
             LockAction::Renew => !call.watched.is_empty() && self.locks.grace_left().is_zero(),
-            LockAction::Confirm | LockAction::Release => false,
+            LockAction::Confirm | LockAction::Release | LockAction::Adopt => false,
         };
         if !names_newest {
             return reply.done(done_response(&grant, false));

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_protocol::locks::{LockAction, LockChange, LockEvent, LockTable, LockerRequest};
-use meridian_types::{Key, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockWait, Timestamp};
+use meridian_protocol::locks::{CommitKeys, LockAction, LockChange, LockEvent, LockTable, LockerRequest};
+use meridian_types::{
+    Key, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockWait, LockerId, Timestamp,
+};
 
 use super::{Range, locker};
 use crate::rng::{Rng, for_each_seed};
@@ -244,5 +246,68 @@ fn a_successor_has_the_same_locks_and_queues() {
             successor.list(true, usize::MAX),
             range.table.list(true, usize::MAX)
         );
+    });
+}
+
+/// Two tables get the same firm requests, but in one of them half of the lockers are bulk lockers.
+#[test]
+fn bulk_lockers_wait_and_exclude_like_others() {
+    #[cfg(feature = "mutation")]
+    crate::broken_rules::arm();
+    let mixed: fn(u64) -> LockerId = |session| match session % 2 {
+        0 => LockerId::bulk(session, 0),
+        _ => locker(session),
+    };
+    for_each_seed(40, |seed| {
+        let run = |name: fn(u64) -> LockerId| {
+            let (mut rng, mut table) = (Rng::new(seed), LockTable::new(usize::MAX, false));
+            let mut seen = Vec::new();
+            for _ in 0..150 {
+                let session = 1 + rng.below(SESSIONS) as u64;
+                let mut request = random_request(&mut rng, session);
+                (request.locker, request.is_firm) = (name(session), true);
+                // With several modes held on a key, their order would decide which of two cycles is
+                // found first.
+                for lock in &mut request.locks {
+                    lock.mode = if session < 4 {
+                        LockMode::ForShare
+                    } else {
+                        LockMode::ForUpdate
+                    };
+                }
+                let waits = table.list(true, usize::MAX);
+                if waits.iter().any(|wait| wait.locker.session == session) || rng.one_in(4) {
+                    table.release_all(request.locker);
+                } else if rng.one_in(5) {
+                    request.action = LockAction::Release;
+                }
+                table.apply(&request, |_| Timestamp::ZERO);
+                if rng.one_in(10) && table.list(true, usize::MAX).len() < 2 {
+                    let handed = table.hand_over();
+                    table = LockTable::new(usize::MAX, false);
+                    for request in &handed {
+                        table.apply(request, |_| Timestamp::ZERO);
+                    }
+                }
+                request.action = LockAction::Confirm;
+                let lacking = table.apply(&request, |_| Timestamp::ZERO);
+                let locked = table.locked_key(&CommitKeys {
+                    locker: Some(locker(session)),
+                    written: std::slice::from_ref(&request.locks[0].key),
+                    ..CommitKeys::default()
+                });
+                let waits = table.list(true, usize::MAX).into_iter();
+                let waits: Vec<_> = waits
+                    .map(|wait| (wait.locker.session, wait.lock, wait.waiting))
+                    .collect();
+                seen.push((lacking, locked, waits));
+            }
+            table.advance(LOCK_LEASE);
+            assert!(table.is_empty() && table.size_bytes() == 0);
+            seen
+        };
+        for (found, expected) in run(mixed).into_iter().zip(run(locker)) {
+            assert_eq!(found, expected);
+        }
     });
 }

@@ -46,6 +46,10 @@ pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;
 use crate::foreign_keys::is_enforced;
 
+/// Each attempt of a long statement may find new rows that change before it locks them. After so
+/// many, it escalates.
+const PACKED_ATTEMPTS: usize = 6;
+
 /// How a statement locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Locking {
@@ -61,6 +65,8 @@ pub struct Locking {
     pub notes_changed_rows: bool,
     /// Its transaction has added foreign keys, so others may delete their rows without guard keys.
     pub has_new_parents: bool,
+    /// With more locks, its transaction packs those on rows (R23d). `None`: it cannot.
+    pub packs_beyond: Option<usize>,
 }
 
 /// A lock on a key.
@@ -157,6 +163,18 @@ impl ExecutionContext {
         self.locking.since
     }
 
+    /// Whether the statement packs the locks for which it has no other room.
+    fn may_pack(&self) -> bool {
+        self.locking.packs_beyond.is_some() && self.attempt < PACKED_ATTEMPTS
+    }
+
+    /// Has the commit enforce a lock on a row. Returns `false` if it escalates to the table.
+    pub(crate) fn enforce_row(&self, key: Bytes, mode: LockMode) -> bool {
+        self.transaction
+            .locks
+            .lock_row(key, mode, self.since(), self.may_pack())
+    }
+
     /// Waits for locks that the client has asked for. If their keys or the watched ones have
     /// changed since the snapshot, the statement is [outdated](HeldLocks::take_outdated).
     pub(crate) async fn wait_for(
@@ -233,7 +251,12 @@ impl ExecutionContext {
         }
         watch_fences(locks.iter(), &mut watched);
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
+        let packs = self
+            .locking
+            .packs_beyond
+            .is_some_and(|limit| held.count() + locks.len() > limit);
         let grant = match is_awaited {
+            true if packs => Box::pin(held.take_packed(locks, watched, waiting)).await?,
             true => held.take(locks, watched, waiting).await?,
             false => held.take_unawaited(locks, watched, waiting).await?,
         };
@@ -249,6 +272,7 @@ impl ExecutionContext {
         {
             let held = &self.transaction.held;
             held.note_outdated(grant.newest.0);
+            held.note_outdated_snapshot(self.since());
             if let Some((observer, key)) = held.observer.as_ref().zip(key) {
                 observer.found_outdated(&key);
             }

@@ -60,6 +60,8 @@ pub struct CommitSettings {
     pub catalog: Option<Arc<Catalog>>,
     /// The session that holds the transaction's locks; 0: it has none.
     pub session: u64,
+    /// Holds those of its promised locks that are packed (R23d).
+    pub bulk_locker: Option<Arc<dyn Locker>>,
     /// It has not asked for the locks on some keys that it writes, so any lock there refuses it
     /// (R24). After a refusal, [`Submission::end_caution`] must precede the next attempt.
     pub is_cautious: bool,
@@ -238,6 +240,14 @@ impl Commit {
         }
         // Staging and waiting can outlast the engine's last look at the locks (R23a).
         if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
+            committed = locker.confirm().await.and(committed);
+        }
+        if let Some(locker) = self
+            .settings
+            .bulk_locker
+            .as_ref()
+            .filter(|locker| !locker.is_certain())
+        {
             committed = locker.confirm().await.and(committed);
         }
         let is_sent = committed.is_ok();

@@ -44,6 +44,7 @@ pub struct Workspace {
     pub(crate) shared: Arc<Transactions>,
     pub(crate) begin: Begin,
     has_weak_locks: bool,
+    has_packed_locks: bool,
     pub(crate) buffer: Arc<Buffer>,
     /// From the first bulk load on.
     pub(crate) chunks: futures::lock::Mutex<Option<Box<Chunks>>>,
@@ -163,6 +164,7 @@ impl Workspace {
         };
         let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
         let has_weak_locks = begin.at.is_none() && Feature::WeakLocks.is_enabled(&*snapshot.txn);
+        let has_packed_locks = snapshot.has_layers && Feature::LargeData.is_enabled(&*snapshot.txn);
         let mut state = State {
             first_snapshot: snapshot.timestamp.unwrap_or_default(),
             snapshot,
@@ -192,6 +194,7 @@ impl Workspace {
             shared: shared.clone(),
             begin,
             has_weak_locks,
+            has_packed_locks,
             buffer: Arc::new(Buffer::new(shared.clone(), budget)),
             chunks: futures::lock::Mutex::default(),
             has_events: AtomicBool::new(false),
@@ -237,6 +240,13 @@ impl Workspace {
     /// version that rises later does not tell, and an imported snapshot may be older than it.
     pub fn has_weak_locks(&self) -> bool {
         self.has_weak_locks
+    }
+
+    /// With more locks than a commit has keys, a transaction packs them (R23d). `None`: the cluster
+    /// version of its first snapshot does not allow that.
+    pub fn packs_locks_beyond(&self) -> Option<usize> {
+        self.has_packed_locks
+            .then_some(self.shared.resources.thresholds.commit_keys)
     }
 
     /// The present snapshot without the transaction's own writes. Its reads do not join the read

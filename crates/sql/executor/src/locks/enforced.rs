@@ -8,16 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, WrittenBy, keys};
 use meridian_sql_types::Oid;
-use meridian_types::LockMode;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
+use meridian_types::{Key, LockList, LockMode, MAX_PACKED_BYTES, PackedLocks};
 use parking_lot::Mutex;
 
-/// Beyond these, row locks escalate to table locks. The commit must be able to check every locked
+use super::lock_on;
+
+/// Beyond these, row locks are packed or escalate. The commit must be able to check every other
 /// row, each with two bounds, beside the keys that it checks for other reasons.
 const MAX_ROWS: usize = MAX_TXN_READS / 10 * 9;
 const MAX_KEY_BYTES: usize = MAX_TXN_READ_BYTES / 3;
 /// The same for the referenced rows of foreign keys that are validated.
 const MAX_PARENTS: usize = MAX_TXN_READS / 2;
+/// The commit unpacks so many bytes of locks at a time.
+const LIST_BYTES: usize = 16 << 10;
 /// With more rows, the markers of their tables are checked as a whole.
 pub const MAX_MARKED_ROWS: usize = 100;
 
@@ -32,6 +36,14 @@ struct State {
     /// The position of the last entry for each row.
     strongest: BTreeMap<Bytes, usize>,
     key_bytes: usize,
+    /// The further row locks.
+    packed: PackedLocks,
+    /// The same in their order, with their snapshots.
+    packed_rows: Vec<(u64, LockList)>,
+    /// The sum of the sizes of these lists.
+    packed_bytes: usize,
+    /// Those of these locks whose rows it has written since.
+    packed_written: PackedLocks,
     tables: Vec<LockedTable>,
     /// The locks on tables and views that its schema changes have yet to wait for.
     schema: Vec<SchemaLock>,
@@ -153,6 +165,38 @@ impl State {
         }
     }
 
+    fn pack(&mut self, key: Bytes, mode: LockMode, since: u64) {
+        let lock = lock_on(key, mode);
+        if !self.packed.insert(&lock) {
+            return;
+        }
+        let is_open = |(known, list): &mut (u64, LockList)| *known == since && list.size_bytes() < LIST_BYTES;
+        let (_, mut list) = self.packed_rows.pop_if(is_open).unwrap_or_default();
+        self.packed_bytes -= list.size_bytes();
+        list.push(&lock);
+        self.packed_bytes += list.size_bytes();
+        self.packed_rows.push((since, list));
+    }
+
+    /// Forgets the locks that were packed since their lists had this size.
+    fn truncate_packed(&mut self, bytes: usize) {
+        while self.packed_bytes > bytes
+            && let Some((since, mut list)) = self.packed_rows.pop()
+        {
+            self.packed_bytes -= list.size_bytes();
+            for lock in list.locks() {
+                self.packed.remove(&lock);
+            }
+            list.truncate(bytes.saturating_sub(self.packed_bytes));
+            for lock in list.locks() {
+                self.packed.insert(&lock);
+            }
+            self.packed_bytes += list.size_bytes();
+            self.packed_rows
+                .extend((!list.is_empty()).then_some((since, list)));
+        }
+    }
+
     fn row(&mut self, key: &[u8]) -> Option<&mut LockedRow> {
         self.rows.get_mut(*self.strongest.get(key)?)
     }
@@ -165,7 +209,7 @@ impl Locks {
     }
 
     /// Locks a row. Returns `false` if there are too many, and the lock escalates to its table.
-    pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64) -> bool {
+    pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64, may_pack: bool) -> bool {
         let mut state = self.0.lock();
         let row = match state.row(&key).cloned() {
             Some(known) if known.mode >= mode => return true,
@@ -173,6 +217,10 @@ impl Locks {
             Some(known) if known.mode == LockMode::ForKeyShare => LockedRow { mode, since, ..known },
             Some(known) => LockedRow { mode, ..known },
             None if state.strongest.len() >= MAX_ROWS || state.key_bytes + key.len() > MAX_KEY_BYTES => {
+                if may_pack && state.packed_bytes < MAX_PACKED_BYTES {
+                    state.pack(key, mode, since);
+                    return true;
+                }
                 state.lock_table(
                     keys::storage(&key).unwrap_or_default(),
                     LockMode::Exclusive,
@@ -366,8 +414,14 @@ impl Locks {
 
     /// The transaction has written the row with this key.
     pub(crate) fn note_written(&self, key: &Bytes) {
-        if let Some(row) = self.0.lock().row(key) {
+        let state = &mut *self.0.lock();
+        if let Some(row) = state.row(key) {
             row.is_written = true;
+        } else if !state.packed.is_empty() {
+            let row = Key(key.clone());
+            for mode in state.packed.modes_of(&row) {
+                state.packed_written.insert(&lock_on(key.clone(), mode));
+            }
         }
     }
 
@@ -411,7 +465,27 @@ impl Locks {
 
     /// Whether the row with this key is locked.
     pub fn has_row(&self, key: &Bytes) -> bool {
-        self.0.lock().strongest.contains_key(key)
+        let state = self.0.lock();
+        state.strongest.contains_key(key)
+            || !state.packed.is_empty() && state.packed.modes_of(&Key(key.clone())).next().is_some()
+    }
+
+    /// Whether it has locked more rows than [`Self::rows`] returns.
+    pub fn has_packed_rows(&self) -> bool {
+        !self.0.lock().packed.is_empty()
+    }
+
+    /// One of the parts of these further locks, which count from 0. Its rows have one snapshot.
+    pub fn packed_rows(&self, part: usize) -> Option<Vec<LockedRow>> {
+        let state = self.0.lock();
+        let (since, list) = state.packed_rows.get(part)?;
+        let rows = list.locks().map(|lock| LockedRow {
+            is_written: state.packed_written.contains(&lock),
+            key: lock.key.0,
+            mode: lock.mode,
+            since: *since,
+        });
+        Some(rows.collect())
     }
 
     /// The strongest lock on the row with this key.
@@ -437,7 +511,7 @@ impl Locks {
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub fn mark(&self) -> [usize; 6] {
+    pub fn mark(&self) -> [usize; 7] {
         let state = self.0.lock();
         [
             state.rows.len(),
@@ -446,11 +520,12 @@ impl Locks {
             state.markers.len(),
             state.schema.len(),
             state.uses.len(),
+            state.packed_bytes,
         ]
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub fn release_since(&self, [rows, tables, guards, markers, schema, uses]: [usize; 6]) {
+    pub fn release_since(&self, [rows, tables, guards, markers, schema, uses, packed]: [usize; 7]) {
         let state = &mut *self.0.lock();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
@@ -458,6 +533,8 @@ impl Locks {
         state.markers.truncate(markers);
         state.schema.truncate(schema);
         state.uses.truncate(uses);
+        state.truncate_packed(packed);
+        state.packed_written = PackedLocks::default();
         if state.is_refit_undoable {
             state.require_refit();
         }
@@ -481,11 +558,11 @@ mod tests {
     #[test]
     fn a_rollback_releases_later_locks_and_forgets_writes() {
         let locks = Locks::default();
-        locks.lock_row(row(1, "early"), LockMode::ForShare, 5);
+        locks.lock_row(row(1, "early"), LockMode::ForShare, 5, false);
         locks.lock_table(2, LockMode::RowExclusive, 5);
         let (mark, rows, tables) = (locks.mark(), locks.rows(), locks.tables());
-        locks.lock_row(row(1, "early"), LockMode::ForUpdate, 6);
-        locks.lock_row(row(1, "late"), LockMode::ForUpdate, 6);
+        locks.lock_row(row(1, "early"), LockMode::ForUpdate, 6, false);
+        locks.lock_row(row(1, "late"), LockMode::ForUpdate, 6, false);
         locks.lock_table(2, LockMode::RowExclusive, 6);
         locks.lock_table(2, LockMode::Exclusive, 6);
         locks.note_written(&row(1, "early"));
@@ -499,13 +576,19 @@ mod tests {
     }
 
     #[test]
-    fn too_many_row_locks_become_a_table_lock() {
+    fn too_many_row_locks_are_packed_or_become_a_table_lock() {
         let locks = Locks::default();
         for number in 0..MAX_ROWS {
-            assert!(locks.lock_row(row(1, &number.to_string()), LockMode::ForUpdate, 0));
+            assert!(locks.lock_row(row(1, &number.to_string()), LockMode::ForUpdate, 0, false));
         }
+        assert!(locks.lock_row(row(7, "early"), LockMode::ForUpdate, 3, true));
+        let (mark, early) = (locks.mark(), locks.packed_rows(0));
+        assert!(locks.lock_row(row(7, "late"), LockMode::ForUpdate, 3, true));
+        locks.release_since(mark);
+        assert!(locks.has_row(&row(7, "early")) && !locks.has_row(&row(7, "late")));
+        assert_eq!(locks.packed_rows(0), early);
         assert_eq!(locks.tables(), []);
-        assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3));
+        assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3, false));
         let escalated = LockedTable {
             storage: 7,
             mode: LockMode::Exclusive,

@@ -1,6 +1,7 @@
 //! The locks that a transaction or a session holds at the owners of their keys (R23).
 
 mod ahead;
+mod bulk;
 pub(super) mod expiry;
 mod guarded;
 mod holders;
@@ -20,6 +21,8 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Lock, LockMode, LockWait, LockerId};
 use parking_lot::Mutex;
+
+use self::bulk::Bulk;
 
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,6 +107,8 @@ pub struct HeldLocks {
     pub busy_names: Mutex<BTreeSet<(Oid, String)>>,
     /// How many removal keys its statements have wanted, including those that were undone.
     pub(super) removals: AtomicUsize,
+    /// How many locks its large changes have taken, including those that were undone.
+    pub(super) of_large_changes: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -111,11 +116,17 @@ struct State {
     /// Made for the first request.
     locker: Option<Arc<dyn Locker>>,
     held: BTreeMap<Lock, Hold>,
+    /// The further locks of a large transaction.
+    bulk: Vec<Bulk>,
     next: usize,
     outdated: Option<u64>,
+    /// The snapshots of the statements that have locked something newer.
+    outdated_snapshots: BTreeSet<u64>,
     /// The numbers of the locks that earlier attempts of the running statement have taken. Those
     /// that the present one asks for get a new number.
     spare: Range<usize>,
+    /// The mark of the last statement that ran again.
+    restart_mark: usize,
     /// The locks that were sent without awaiting the grant, in their order (R23b). No savepoint is
     /// older than they are.
     unconfirmed: Vec<Lock>,
@@ -164,6 +175,7 @@ impl State {
         of_key
             .filter(|(_, hold)| !self.spare.contains(&hold.number) && hold.tenure >= tenure)
             .any(|(held, _)| held.mode == wanted.mode || !is_shown && covers(held.mode, wanted.mode))
+            || self.bulk.iter().any(|bulk| bulk.covers(wanted, tenure))
     }
 
     /// Whether it holds a lock that is requested.
@@ -194,6 +206,7 @@ impl HeldLocks {
             generated_names: Mutex::default(),
             busy_names: Mutex::default(),
             removals: AtomicUsize::new(0),
+            of_large_changes: AtomicUsize::new(0),
         }
     }
 
@@ -204,16 +217,14 @@ impl HeldLocks {
 
     /// Whether it holds this lock.
     pub fn has(&self, wanted: &Lock) -> bool {
-        self.state.lock().held.contains_key(wanted)
+        let state = self.state.lock();
+        state.held.contains_key(wanted) || state.has_packed(wanted, Tenure::Firm)
     }
 
     /// Whether it holds this lock securely enough for a request with this tenure.
     pub(crate) fn has_for(&self, wanted: &Lock, tenure: Tenure) -> bool {
-        self.state
-            .lock()
-            .held
-            .get(wanted)
-            .is_some_and(|hold| hold.serves(tenure))
+        let state = self.state.lock();
+        state.held.get(wanted).is_some_and(|hold| hold.serves(tenure)) || state.has_packed(wanted, tenure)
     }
 
     /// Leaves the locks that a statement still has to ask for.
@@ -231,6 +242,10 @@ impl HeldLocks {
     pub fn has_promised(&self) -> bool {
         let state = self.state.lock();
         state.held.values().any(|hold| hold.tenure == Tenure::Promised)
+            || state
+                .bulk
+                .iter()
+                .any(|bulk| bulk.tenure == Tenure::Promised && bulk.count > 0)
     }
 
     /// The keys of its advisory locks.
@@ -248,17 +263,26 @@ impl HeldLocks {
 
     /// Fails if it has lost a promised lock. Asks the owners only if their last answer is too old.
     pub async fn check(&self) -> SqlResult<()> {
-        let is_certain = self
-            .state
-            .lock()
-            .locker
-            .as_ref()
-            .is_none_or(|locker| locker.is_certain());
+        let is_certain = {
+            let state = self.state.lock();
+            state.locker.as_ref().is_none_or(|locker| locker.is_certain())
+                && state.bulk.iter().all(|bulk| bulk.locker.is_certain())
+        };
         if is_certain { Ok(()) } else { self.confirm().await }
     }
 
     /// The same, but it always asks the owners of promised locks.
     pub async fn confirm(&self) -> SqlResult<()> {
+        let of_bulk: Vec<_> = self
+            .state
+            .lock()
+            .bulk
+            .iter()
+            .map(|bulk| bulk.locker.clone())
+            .collect();
+        for locker in of_bulk {
+            locker.confirm().await?;
+        }
         let locker = self.state.lock().locker.clone();
         match locker {
             Some(locker) => locker.confirm().await,
@@ -269,10 +293,11 @@ impl HeldLocks {
     /// How many locks it may hold.
     pub fn count(&self) -> usize {
         let state = self.state.lock();
-        state.held.len() + state.unconfirmed.len()
+        state.held.len() + state.unconfirmed.len() + state.count_packed()
     }
 
-    /// The same without those that only an earlier attempt of the running statement has asked for.
+    /// The same without packed ones, and those that only an earlier attempt of the running
+    /// statement has asked for.
     pub fn count_claimed(&self) -> usize {
         let state = self.state.lock();
         let spare = match state.spare.is_empty() {
@@ -292,10 +317,13 @@ impl HeldLocks {
     }
 
     /// A statement runs again. It keeps the locks since this mark, which it may no longer need,
-    /// unless it has to wait for another one.
+    /// unless it has to wait for another one. With packed ones it keeps them in any case: giving up
+    /// only the others would leave gaps in its order.
     pub fn restart_statement(&self, mark: usize) {
         let state = &mut *self.state.lock();
-        state.spare = mark..state.next;
+        state.restart_mark = mark;
+        let has_packed = state.bulk.iter().any(|bulk| bulk.has_grant_since(mark));
+        state.spare = if has_packed { 0..0 } else { mark..state.next };
     }
 
     /// Releases those that its last attempt has not asked for. Tentative ones are asked for once.
@@ -313,6 +341,16 @@ impl HeldLocks {
         state.outdated = state.outdated.max(Some(newest));
     }
 
+    /// A statement with this snapshot has locked something newer.
+    pub(crate) fn note_outdated_snapshot(&self, snapshot: u64) {
+        self.state.lock().outdated_snapshots.insert(snapshot);
+    }
+
+    /// Whether a row that was locked in this snapshot may have changed before its grant.
+    pub fn is_outdated_snapshot(&self, snapshot: u64) -> bool {
+        self.state.lock().outdated_snapshots.contains(&snapshot)
+    }
+
     /// The timestamp that a snapshot needs in order to show what was locked since the last call.
     pub fn take_outdated(&self) -> Option<u64> {
         self.state.lock().outdated.take()
@@ -327,11 +365,13 @@ impl HeldLocks {
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;
         self.release_ahead().await;
+        self.release_packed(None, mark).await;
         self.release_if(|_, hold| hold.number >= mark).await;
     }
 
     /// Releases those of these locks that were first taken after a mark.
     pub async fn release(&self, locks: &[Lock], mark: usize) {
+        self.release_packed(Some(locks), mark).await;
         let locks: BTreeSet<&Lock> = locks.iter().collect();
         self.release_if(|held, hold| hold.number >= mark && locks.contains(held))
             .await;
@@ -378,6 +418,10 @@ impl HeldLocks {
     /// Releases all locks. Later requests of this node find them free. It keeps its locker, whose
     /// repeated release would end the locks of a new one with the same name.
     pub async fn release_all(&self) {
+        let packed = std::mem::take(&mut self.state.lock().bulk);
+        for bulk in packed {
+            bulk.locker.unlock_all().await;
+        }
         if let Some(locker) = self.forget_all() {
             locker.unlock_all().await;
         }
@@ -392,6 +436,7 @@ impl HeldLocks {
     fn forget_all(&self) -> Option<Arc<dyn Locker>> {
         let mut state = self.state.lock();
         state.held.clear();
+        state.bulk.clear();
         state.unconfirmed.clear();
         state.ahead.clear();
         state.stray.clear();

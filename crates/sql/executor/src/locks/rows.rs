@@ -163,7 +163,7 @@ impl ExecutionContext {
                 } else {
                     &mut *tried
                 };
-                if enforced.lock_row(key.clone(), *mode, self.since()) {
+                if self.enforce_row(key.clone(), *mode) {
                     let markers = enforced.exclude_sharers(&key, *mode, self.since());
                     if !clause.is_private {
                         wanted.locks.extend(clause.locks(&key));
@@ -178,6 +178,19 @@ impl ExecutionContext {
                     wanted.locks.push(clause.escalated());
                     wanted.watched.push(span(keys::table_contents(table.storage)));
                 }
+            }
+        }
+        // A large commit writes these rows back, and no gate keeps it from holders of SHARE.
+        for Clause { lock, .. } in clauses.iter().filter(|clause| !clause.is_private) {
+            if lock.mode > LockMode::ForShare && enforced.has_packed_rows() {
+                let wanted = if lock.wait == LockWait::Wait {
+                    &mut *waited
+                } else {
+                    &mut *tried
+                };
+                wanted
+                    .locks
+                    .push(table_lock(lock.table.storage, LockMode::RowExclusive));
             }
         }
         Ok(())
@@ -394,10 +407,7 @@ impl ExecutionContext {
                     self.transaction
                         .locks
                         .exclude_sharers(&key, clause.lock.mode, self.since());
-                    fits &= self
-                        .transaction
-                        .locks
-                        .lock_row(key, clause.lock.mode, self.since());
+                    fits &= self.enforce_row(key, clause.lock.mode);
                 }
             }
             if !fits && !clause.is_private {

@@ -3,9 +3,9 @@
 //! The statement runs first, and asks for all of them at its end, in one round trip. If one of
 //! their keys has changed since its snapshot, it runs again while it holds them.
 //!
-//! Their number is limited. Keys beyond that are not locked, and of two transactions that write
-//! one, the later commit has a conflict. To spare a large change that, it escalates to a table
-//! lock:
+//! Beyond a limit they are packed (R23d), except those of a statement that only adds rows. Keys
+//! that cannot be packed are not locked, and of two transactions that write one, the later commit
+//! has a conflict. To spare a large change that, it escalates to a table lock:
 //!
 //! | the transaction | the lock on the table |
 //! |---|---|
@@ -25,14 +25,14 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
-use meridian_types::limits::MAX_TXN_KEYS;
-use meridian_types::{KeyRange, Lock, LockMode};
+use meridian_types::limits::{MAX_BATCH_KEYS, MAX_TXN_KEYS};
+use meridian_types::{KeyRange, Lock, LockList, LockMode, MAX_PACKED_BYTES};
 
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 use crate::run::StatementScope;
 
-/// A statement locks so many changed rows one by one.
+/// A statement notes so many changed rows without packing them.
 const MAX_CHANGED_ROWS: usize = MAX_TXN_KEYS;
 /// A transaction with so many locks takes no more for new keys and referenced rows, and with twice
 /// as many none for changed rows.
@@ -53,6 +53,8 @@ pub(crate) struct WriteLocks {
     locks: Vec<Lock>,
     /// So many of them have gone with earlier requests of the statement.
     asked: usize,
+    /// The locks that follow them, for which they have no room.
+    further: LockList,
     /// Those on tables. COPY and cascades want them again and again.
     of_tables: Vec<Lock>,
     /// The next locking clause to start may ask for its locks after its last row.
@@ -103,7 +105,27 @@ impl ExecutionContext {
         // Removal keys have their own room, so that they cause no escalation.
         let limit = limit + held.removals.load(Relaxed).min(MAX_REMOVALS);
         // The locks of an earlier attempt must be asked for, or they end.
-        wanted + held.count() < limit || wanted < limit && self.attempt > 0 && held.has(new)
+        wanted + held.count_limited() < limit || wanted < limit && self.attempt > 0 && held.has(new)
+    }
+
+    /// Notes a lock, and packs it if the others have no room for it. Returns whether it is noted.
+    fn note_lock(&self, locks: &mut Vec<Lock>, further: &mut LockList, new: Lock, has_room: bool) -> bool {
+        if has_room && further.is_empty() {
+            locks.push(new);
+            return true;
+        }
+        if !self.may_pack() {
+            return false;
+        }
+        let held = &self.transaction.held;
+        if held.has_packed(&new) {
+            return true;
+        }
+        let fits = further.size_bytes() + held.packed_bytes() < MAX_PACKED_BYTES;
+        if fits {
+            further.push(&new);
+        }
+        fits
     }
 
     /// Comes before ON CONFLICT, or a block with exception handlers.
@@ -133,8 +155,9 @@ impl ExecutionContext {
         if noted.handlers > 0 && mode == LockMode::ForUpdate {
             self.transaction.premises.lock().note_handled(key);
         }
-        if self.has_room(noted.locks.len(), MAX_LOCKS, &new) {
-            noted.locks.push(new);
+        let has_room = self.has_room(noted.locks.len(), MAX_LOCKS, &new);
+        if has_room || noted.handlers > 0 || !noted.tables.is_empty() {
+            self.note_lock(&mut noted.locks, &mut noted.further, new, has_room);
         }
     }
 
@@ -176,7 +199,12 @@ impl ExecutionContext {
     }
 
     fn want_row_lock(&self, new: Lock) {
-        let WriteLocks { locks, tables, .. } = &mut *self.statement.write_locks.lock();
+        let WriteLocks {
+            locks,
+            further,
+            tables,
+            ..
+        } = &mut *self.statement.write_locks.lock();
         let storage = keys::storage(&new.key.0).unwrap_or_default();
         if tables.iter().all(|table| table.storage != storage) {
             tables.push(Changed {
@@ -187,9 +215,8 @@ impl ExecutionContext {
         }
         if let Some(table) = tables.iter_mut().find(|table| table.storage == storage) {
             table.rows += 1;
-            table.has_overflowed |=
-                table.rows > MAX_CHANGED_ROWS || !self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
-            locks.extend((!table.has_overflowed).then_some(new));
+            let has_room = table.rows <= MAX_CHANGED_ROWS && self.has_room(locks.len(), 2 * MAX_LOCKS, &new);
+            table.has_overflowed = table.has_overflowed || !self.note_lock(locks, further, new, has_room);
         }
     }
 
@@ -200,7 +227,7 @@ impl ExecutionContext {
             self.want_row_lock(lock_on(key.clone(), mode));
         } else if mode == LockMode::ForUpdate && self.transaction.locks.has_row(key) {
             // The commit upgrades the lock at the owner.
-            self.transaction.locks.lock_row(key.clone(), mode, self.since());
+            self.enforce_row(key.clone(), mode);
         }
         // Without the cluster version with locks, holders of shared locks write the row instead.
         if self.locking.since > 0
@@ -261,16 +288,16 @@ impl ExecutionContext {
         }
         let noted = &mut *self.statement.write_locks.lock();
         let new = lock_on(keys::removal(row), LockMode::RowExclusive);
-        if self.has_room(noted.locks.len(), MAX_REMOVALS, &new) {
-            noted.locks.push(new);
+        let has_room = self.has_room(noted.locks.len(), MAX_REMOVALS, &new);
+        if self.note_lock(&mut noted.locks, &mut noted.further, new, has_room) {
             self.transaction.held.removals.fetch_add(1, Relaxed);
         }
     }
 
-    /// What [`Self::lock_writes`] would ask for. `None`: it may escalate.
+    /// What [`Self::lock_writes`] would ask for. `None`: they are too many.
     pub fn needed_locks(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> Option<NeededLocks> {
         let noted = self.statement.write_locks.lock();
-        if noted.tables.iter().any(|table| table.has_overflowed) {
+        if noted.tables.iter().any(|table| table.has_overflowed) || !noted.further.is_empty() {
             return None;
         }
         let mut locks = noted.locks.clone();
@@ -293,13 +320,18 @@ impl ExecutionContext {
         let WriteLocks {
             mut locks,
             mut watched,
+            further,
             tables,
             ..
         } = std::mem::take(&mut *self.statement.write_locks.lock());
         retain_shared(&mut locks, &is_shared);
         let waiting = Waiting::of(&env.context);
-        let may_wait = self.transaction.held.count() == 0;
+        let mut may_wait = self.transaction.held.count() == 0;
+        if self.attempt > 0 && !self.may_pack() && tables.iter().any(|table| table.has_overflowed) {
+            may_wait |= Box::pin(self.transaction.held.give_up_rows()).await;
+        }
         let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
+        let mut escalated = Vec::new();
         for Changed {
             storage,
             has_overflowed,
@@ -311,9 +343,14 @@ impl ExecutionContext {
                 && (may_wait || Box::pin(self.try_table(storage, waiting)).await?)
             {
                 locks.retain(|lock| keys::storage(&lock.key.0) != Some(storage));
+                escalated.push(storage);
                 locks.insert(0, table_lock(storage, LockMode::Exclusive));
                 watched.extend(may_wait.then(|| span(keys::table_contents(storage))));
             }
+        }
+        if !further.is_empty() {
+            let is_wanted = move |storage: u32| is_shared(storage) && !escalated.contains(&storage);
+            return Box::pin(self.lock_in_parts(locks, &further, watched, is_wanted, env)).await;
         }
         let held = &self.transaction.held;
         held.retain_uncovered(&mut locks, waiting.tenure);
@@ -330,6 +367,37 @@ impl ExecutionContext {
                 .keys
                 .extend(held.unconfirmed().into_iter().map(|lock| lock.key.0));
         }
+        Ok(())
+    }
+
+    /// Waits for the locks of a large statement, and unpacks only those of one request at a time.
+    async fn lock_in_parts(
+        &self,
+        mut locks: Vec<Lock>,
+        further: &LockList,
+        watched: Vec<KeyRange>,
+        is_wanted: impl Fn(u32) -> bool,
+        env: &Env,
+    ) -> SqlResult<()> {
+        let (mut rest, mut is_last) = (further.locks(), false);
+        let held = &self.transaction.held;
+        let before = held.count();
+        while !is_last {
+            let mut part: Vec<Lock> = rest.by_ref().take(MAX_BATCH_KEYS).collect();
+            is_last = part.len() < MAX_BATCH_KEYS;
+            retain_shared(&mut part, &is_wanted);
+            locks.append(&mut part);
+            self.add_sequence_locks(&mut locks, &env.catalog);
+            self.wait_as(
+                std::mem::take(&mut locks),
+                watched.clone(),
+                Waiting::of(&env.context),
+                env,
+            )
+            .await?;
+        }
+        held.of_large_changes
+            .fetch_add(held.count().saturating_sub(before), Relaxed);
         Ok(())
     }
 }

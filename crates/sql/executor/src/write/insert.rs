@@ -380,7 +380,7 @@ impl Writer<'_> {
         }
         // As in PostgreSQL, the row is locked even if WHERE leaves it as it is.
         let mode = meridian_types::LockMode::ForNoKeyUpdate;
-        run.transaction.locks.lock_row(key.clone(), mode, run.since());
+        run.enforce_row(key.clone(), mode);
         let stored = match holders.get(&key) {
             Some(Some(stored)) if !stored.is_empty() => stored.clone(),
             _ => {

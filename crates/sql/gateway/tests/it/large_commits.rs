@@ -504,3 +504,48 @@ async fn a_row_lock_in_the_last_step_of_a_large_commit_returns_the_new_row() {
         rows(&b, "COMMIT").await;
     }
 }
+
+#[tokio::test]
+async fn packed_locks_hold_up_only_the_writers_of_their_rows() {
+    let waiters = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    let (_cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    for statement in [
+        "UPDATE t SET n = n + 1 WHERE id % 4 = 0",
+        "SELECT FROM t WHERE id % 4 = 0 FOR UPDATE",
+        "SELECT FROM t WHERE id % 4 = 0 FOR SHARE",
+        "INSERT INTO t SELECT 4 * generate_series(1, 50) ON CONFLICT (id) DO UPDATE SET n = t.n + 1",
+    ] {
+        rows(&b, "BEGIN; SELECT FROM t WHERE id = 100 FOR UPDATE").await;
+        let holder = async {
+            eventually(&b, waiters, "1").await;
+            rows(&b, "SELECT FROM t WHERE id = 104 FOR UPDATE NOWAIT; ROLLBACK").await
+        };
+        join(rows(&a, &format!("BEGIN; {statement}")), holder).await;
+        rows(&b, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 199; COMMIT").await;
+        rows(&b, "UPDATE t SET n = n + 1 WHERE id % 4 = 1").await;
+        let commit = async {
+            eventually(&a, waiters, "1").await;
+            rows(&a, "COMMIT").await
+        };
+        join(
+            rows(&b, "BEGIN; UPDATE t SET n = n + 1 WHERE id = 200; COMMIT"),
+            commit,
+        )
+        .await;
+    }
+    assert_eq!(rows(&a, SUMS).await, ["200|508"]);
+}
+
+#[tokio::test]
+async fn a_large_commit_waits_for_packed_locks_until_their_savepoint_is_undone() {
+    let (_cluster, a, b) = Cluster::open("").await;
+    rows(&b, "BEGIN; SELECT FROM t WHERE id <= 50 FOR UPDATE").await;
+    rows(&b, "SAVEPOINT s; SELECT FROM t WHERE id <= 100 FOR UPDATE").await;
+    let holder = async {
+        eventually(&b, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await;
+        rows(&b, "ROLLBACK TO s").await
+    };
+    join(rows(&a, "UPDATE t SET n = 2 WHERE id >= 100"), holder).await;
+    let kept = "BEGIN; SELECT FROM t WHERE id = 50 FOR UPDATE NOWAIT";
+    assert_eq!(answer(&a, kept).await, "error 55P03");
+}

@@ -177,6 +177,7 @@ impl EngineSession {
         open.workspace.begin_commit(CommitSettings {
             catalog: Some(open.before.clone()),
             session: open.scope.held.session(),
+            bulk_locker: open.scope.held.promised_bulk_locker(),
             is_cautious,
             touches_fences: open.changes_publications(),
             is_patient: waiting.wait == LockWait::Patiently,

@@ -9,7 +9,8 @@
 //! | a row, exclusively or by changing it | the row | the row's markers |
 //! | a row, exclusively, beside a holder of SHARE | a marker of the row | the row and its markers |
 //! | a row, shared | a marker of the row | the row |
-//! | more rows than it can write | the version key and a marker | the rows |
+//! | a row, shared and packed | a marker of the row | the row, only if its grant was outdated |
+//! | more rows than it can write, below cluster version 14 | the version key and a marker | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
 //! | a schema change in such a mode | the version key | the same, if it has read the table |
@@ -48,6 +49,11 @@ pub(super) const UNTIMED: Waiting = Waiting {
 };
 
 impl TransactionState {
+    /// With how many locks it packs those on rows, if it can (R23d).
+    pub(super) fn packs_beyond(&self) -> Option<usize> {
+        self.locking_snapshot().and(self.workspace.packs_locks_beyond())
+    }
+
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
     /// transaction with COMMIT, so it may have relied on the locks between its statements.
     pub(super) async fn enforce_locks(&self, is_block: bool) -> SqlResult<()> {
@@ -78,11 +84,11 @@ impl TransactionState {
                 *known = since.min(*known);
             }
         }
-        rows.retain(|row| {
-            let storage = keys::storage(&row.key);
-            let is_covered = |storage| covered.get(&storage).is_some_and(|since| *since <= row.since);
-            storage.is_some_and(|storage| !is_covered(storage) && self.shared_table(storage).is_some())
-        });
+        rows.retain(|row| self.needs_enforcing(row, &covered));
+        // Their writes decide whether the commit is large.
+        if self.scope.locks.has_packed_rows() {
+            Box::pin(self.enforce_packed_rows(&covered)).await?;
+        }
         let is_by_row = self.refined.checks_markers_by_row && !self.workspace.is_large();
         for (markers, since) in self.scope.locks.markers() {
             match keys::storage(&markers.0).filter(|storage| self.is_open_to_others(*storage)) {
@@ -110,9 +116,31 @@ impl TransactionState {
         }
         rows.retain(|row| !row.is_written);
         if !rows.is_empty() {
-            Box::pin(self.enforce_row_locks(&rows)).await?;
+            Box::pin(self.enforce_row_locks(&rows, true)).await?;
         }
         self.write_guards().await
+    }
+
+    /// `covered`: the tables that it has locked as a whole, and since when.
+    async fn enforce_packed_rows(&self, covered: &BTreeMap<u32, u64>) -> SqlResult<()> {
+        let (held, mut part) = (&self.scope.held, 0);
+        while let Some(mut rows) = self.scope.locks.packed_rows(part) {
+            rows.retain(|row| self.needs_enforcing(row, covered));
+            // So many checks are merged into ranges, which the writers of other rows would fail.
+            let is_checked = rows
+                .first()
+                .is_some_and(|row| held.is_outdated_snapshot(row.since));
+            rows.retain(|row| is_checked || !row.is_written);
+            self.enforce_row_locks(&rows, is_checked).await?;
+            part += 1;
+        }
+        Ok(())
+    }
+
+    fn needs_enforcing(&self, row: &LockedRow, covered: &BTreeMap<u32, u64>) -> bool {
+        let is_covered = |storage| covered.get(&storage).is_some_and(|since| *since <= row.since);
+        keys::storage(&row.key)
+            .is_some_and(|storage| !is_covered(storage) && self.shared_table(storage).is_some())
     }
 
     /// What a mode that excludes writers amounts to. The markers of older nodes show no mode, and
@@ -149,8 +177,9 @@ impl TransactionState {
     fn narrow_markers(&self, storage: u32) {
         let mut locked = self.scope.locks.rows();
         locked.retain(|row| keys::storage(&row.key) == Some(storage) && row.mode >= LockMode::ForNoKeyUpdate);
+        let writes_back = self.packs_beyond().is_some() && !self.is_beside_share(storage);
         if let Some(primary) = self.shared_table(storage).and_then(|table| table.primary())
-            && locked.iter().all(|row| row.is_written)
+            && (writes_back || !self.scope.locks.has_packed_rows() && locked.iter().all(|row| row.is_written))
             && !self.workspace.has_written_version(storage)
         {
             let with_key_share = self.scope.locks.removes_keys(storage)
@@ -271,16 +300,18 @@ impl TransactionState {
         self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
     }
 
-    /// Writes locked rows back as they are, or their markers, as long as they fit.
-    async fn enforce_row_locks(&self, rows: &[LockedRow]) -> SqlResult<()> {
+    /// Writes locked rows back as they are, or their markers, as long as they fit. `is_checked`:
+    /// whether the commit checks the rows under shared locks.
+    async fn enforce_row_locks(&self, rows: &[LockedRow], is_checked: bool) -> SqlResult<()> {
         // Older nodes do not check the marker of an exclusive lock.
         let may_mark = self.workspace.has_weak_locks();
+        let is_limited = self.packs_beyond().is_none();
         let mut done = 0;
         'fitting: for chunk in rows.chunks(CHUNK).filter(|_| !is_broken(Rule::RowLock)) {
             let keys = chunk.iter().map(|row| row.key.clone()).collect();
             for (row, value) in chunk.iter().zip(self.workspace.get(keys, false).await?) {
                 let LockedRow { key, since, .. } = row;
-                if !self.has_room(key.len() + value.as_ref().map_or(0, Bytes::len)) {
+                if is_limited && !self.has_room(key.len() + value.as_ref().map_or(0, Bytes::len)) {
                     break 'fitting;
                 }
                 let storage = keys::storage(key).unwrap_or_default();
@@ -289,8 +320,10 @@ impl TransactionState {
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
-                    self.workspace.check_key_since(key.clone(), *since);
-                    if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
+                    if is_checked {
+                        self.workspace.check_key_since(key.clone(), *since);
+                    }
+                    if is_checked && row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);
                     }

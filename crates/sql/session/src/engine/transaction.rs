@@ -298,6 +298,7 @@ impl Engine {
             since: open.workspace.snapshot().unwrap_or_default(),
             is_read_committed: open.is_read_committed(),
             locks_writes: open.locks_writes(),
+            packs_beyond: open.packs_beyond(),
             notes_changed_rows: open.concurrency == Concurrency::Optimistic && !self.hot_rows.is_empty(),
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),

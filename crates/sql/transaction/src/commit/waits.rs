@@ -3,6 +3,8 @@
 //!
 //! A commit that holds fences waits for nothing but further fences, in their order.
 
+mod all_rows;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -44,8 +46,10 @@ pub(super) struct Waits {
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
     pub(super) newest: u64,
     row_lock_rounds: usize,
-    /// It has locked the tables of its layer, and with them all rows.
-    has_tables: bool,
+    /// It has locked all rows of its layer, or their tables.
+    has_all_rows: bool,
+    /// Holds these rows.
+    bulk_locker: Option<Arc<dyn Locker>>,
 }
 
 impl Waits {
@@ -62,7 +66,8 @@ impl Waits {
 
     /// Releases what stops the writers of other rows, unless holders of its rows would starve it.
     pub(super) async fn admit_writers(&mut self) {
-        match self.has_tables && self.row_lock_rounds < ROW_LOCK_ROUNDS {
+        let has_tables = self.has_all_rows && self.bulk_locker.is_none();
+        match has_tables && self.row_lock_rounds < ROW_LOCK_ROUNDS {
             true => self.end().await,
             false => self.unlock_fences().await,
         }
@@ -70,7 +75,10 @@ impl Waits {
 
     pub(super) async fn end(&mut self) {
         self.fences.clear();
-        self.has_tables = false;
+        self.has_all_rows = false;
+        if let Some(locker) = self.bulk_locker.take() {
+            locker.unlock_all().await;
+        }
         if let Some(locker) = self.locker.take() {
             locker.unlock_all().await;
         }
@@ -112,6 +120,15 @@ impl Commit {
         let Some(locker) = self.waits.locker.clone() else {
             return Ok(true);
         };
+        self.lock_with(locker, request, is_promised).await
+    }
+
+    async fn lock_with(
+        &mut self,
+        locker: Arc<dyn Locker>,
+        request: LockRequest,
+        is_promised: bool,
+    ) -> SqlResult<bool> {
         let wait = request.wait;
         let observer = self.options.observer.clone();
         let watch = LockWatch::new(observer.as_deref());
@@ -212,18 +229,21 @@ impl Commit {
         else {
             return Ok(false);
         };
-        if !self.waits.has_tables {
+        if !self.waits.has_all_rows {
             self.hold_back_grants(&layer).await?;
             if self.wait_for_listed(&layer).await? {
                 return Ok(true);
             }
         }
-        if let Some(locker) = self.waits.locker.clone().filter(|locker| !locker.is_certain())
-            && logged(locker.confirm().await, "keep the locks of a commit").is_none()
-        {
-            // The next attempt takes all of them anew.
-            self.waits.end().await;
-            return Err(Refusal::LocksUnavailable.error());
+        for locker in [self.waits.locker.clone(), self.waits.bulk_locker.clone()] {
+            let Some(locker) = locker.filter(|locker| !locker.is_certain()) else {
+                continue;
+            };
+            if logged(locker.confirm().await, "keep the locks of a commit").is_none() {
+                // The next attempt takes all of them anew.
+                self.waits.end().await;
+                return Err(Refusal::LocksUnavailable.error());
+            }
         }
         Ok(false)
     }
@@ -247,27 +267,17 @@ impl Commit {
         let listed = logged(shared.store().locks().await, "list the locks");
         let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
         let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
-            let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
-            self.wait_for_holders(tables).await?;
-            self.waits.has_tables = true;
-            return Ok(true);
+            return self.lock_tables(layer).await.map(|()| true);
         };
+        if all_rows::meets_packed(&entries, shared.resources.database, self.waits.session, layer) {
+            return Box::pin(self.lock_all_rows(layer)).await.map(|()| true);
+        }
         let locked = locked_by_others(&entries, shared.resources.database, self.waits.session, layer);
         let written = self.workspace.buffer.get(&locked, None, false).await?;
-        let lock = |key: Bytes, is_deleted: bool| Lock {
-            mode: if keys::index_of(&key) == Some(0) {
-                LockMode::Exclusive
-            } else if is_deleted {
-                LockMode::ForUpdate
-            } else {
-                LockMode::ForNoKeyUpdate
-            },
-            key: Key(key),
-        };
         let wanted: Vec<Lock> = locked
             .into_iter()
             .zip(written)
-            .filter_map(|(key, written)| written.map(|version| lock(key, version.value.is_none())))
+            .filter_map(|(key, written)| written.map(|version| write_lock(key, version.value.is_none())))
             .collect();
         if wanted.is_empty() {
             return Ok(false);
@@ -281,12 +291,22 @@ impl Commit {
     async fn wait_for_holders(&mut self, locks: Vec<Lock>) -> SqlResult<()> {
         // The holders may be waiting for its fences, or for its rows of earlier rounds.
         self.waits.end().await;
-        let wait = if self.settings.is_patient {
+        self.require(locks, Vec::new(), self.wait_for_rows()).await
+    }
+
+    fn wait_for_rows(&self) -> LockWait {
+        if self.settings.is_patient {
             LockWait::Patiently
         } else {
             LockWait::Briefly
-        };
-        self.require(locks, Vec::new(), wait).await
+        }
+    }
+
+    async fn lock_tables(&mut self, layer: &Layer) -> SqlResult<()> {
+        let tables = locks_on(layer, keys::table_version, LockMode::Exclusive);
+        self.wait_for_holders(tables).await?;
+        self.waits.has_all_rows = true;
+        Ok(())
     }
 
     /// Takes locks without which it must not commit.
@@ -302,6 +322,18 @@ impl Commit {
         }
         Err(Refusal::LocksUnavailable.error())
     }
+}
+
+/// The lock that the write of a key of a layer needs.
+fn write_lock(key: Bytes, is_deleted: bool) -> Lock {
+    let mode = if keys::index_of(&key) == Some(0) {
+        LockMode::Exclusive
+    } else if is_deleted {
+        LockMode::ForUpdate
+    } else {
+        LockMode::ForNoKeyUpdate
+    };
+    Lock { key: Key(key), mode }
 }
 
 /// Whether no owner can have cut its part of a listing off. Entries count as they do for owners.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::future::{Either, select};
-use meridian_sql_ir::store::{LockWatch, likeliest_key};
+use meridian_sql_ir::store::{LockWatch, Locker, likeliest_key};
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -27,6 +27,7 @@ impl Hold {
 impl State {
     /// What a request for these locks has to name, in order. Empty if it holds all of them.
     pub(super) fn missing(&mut self, mut locks: Vec<Lock>, tenure: Tenure) -> Vec<Lock> {
+        locks.retain(|wanted| !self.has_packed(wanted, tenure));
         self.claim_ahead(&locks, tenure);
         let serving = |wanted: &Lock| self.held.get(wanted).copied().filter(|hold| hold.serves(tenure));
         if locks.iter().all(|wanted| serving(wanted).is_some()) {
@@ -209,6 +210,18 @@ impl HeldLocks {
             state.locker.clone()
         };
         let Some(locker) = locker else { return Ok(None) };
+        self.ask(&*locker, locks, watched, waiting, is_awaited).await
+    }
+
+    /// The same through one of its lockers.
+    pub(super) async fn ask(
+        &self,
+        locker: &dyn Locker,
+        locks: &[Lock],
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+        is_awaited: bool,
+    ) -> SqlResult<Option<Grant>> {
         let is_promised = waiting.tenure == Tenure::Promised;
         let request = LockRequest {
             locks: locks.to_vec(),
@@ -218,8 +231,8 @@ impl HeldLocks {
         };
         let watch = LockWatch::new(self.observer.as_deref());
         let asked = match is_awaited {
-            true => watch.lock(&*locker, request, is_promised, waiting.timeout_ms),
-            false => watch.lock_unawaited(&*locker, request, waiting.timeout_ms),
+            true => watch.lock(locker, request, is_promised, waiting.timeout_ms),
+            false => watch.lock_unawaited(locker, request, waiting.timeout_ms),
         };
         // The engine's own limits bound how long it holds other locks, so they include the transit.
         let is_own_limit = waiting.tenure == Tenure::Tentative || waiting.wait == LockWait::Together;

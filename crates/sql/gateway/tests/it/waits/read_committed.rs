@@ -347,7 +347,7 @@ async fn one_of_two_waiters_gets_a_deleted_key() {
 }
 
 #[tokio::test]
-async fn many_rows_are_locked_by_their_table_unless_that_could_deadlock() {
+async fn many_rows_are_locked_without_their_table() {
     let script = "
         a: CREATE TABLE many (id int PRIMARY KEY); INSERT INTO many VALUES (-1), (-2)
         a: BEGIN; INSERT INTO many SELECT generate_series(1, 10001)
@@ -359,6 +359,7 @@ async fn many_rows_are_locked_by_their_table_unless_that_could_deadlock() {
         a: ROLLBACK; BEGIN
         b: ROLLBACK
         a: DELETE FROM many WHERE id > 0
+        c: BEGIN; DELETE FROM many WHERE id = -1; INSERT INTO many VALUES (-3); COMMIT
         b: BEGIN; DELETE FROM many WHERE id IN (0, 10001) RETURNING id => waits
         a: COMMIT
         b resumes => 0";

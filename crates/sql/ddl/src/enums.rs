@@ -96,33 +96,10 @@ fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
             Err(SqlError::over_limit("no further label fits between these two")
                 .hint("Create a type with all labels, and convert the columns to it."))
         }
-        (Some(before), Some(after)) => {
-            let below = index.checked_sub(2).and_then(at).map(|other| before - other);
-            Ok(between(
-                before,
-                after,
-                below,
-                at(index + 1).map(|other| other - after),
-            ))
-        }
+        (Some(before), Some(after)) => Ok(before.midpoint(after)),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
         (None, None) => Ok(0),
-    }
-}
-
-/// An ordinal between two others, beyond which lie the gaps `below` and `above`. Rows store
-/// ordinals, so they never change. If one neighbor's outer gap is far wider than this one, a long
-/// series of labels has been added next to it, as before a last label `other`. Most of the room
-/// then stays on its side.
-fn between(before: i64, after: i64, below: Option<i64>, above: Option<i64>) -> i64 {
-    let gap = after - before;
-    let is_far = |outer: Option<i64>| outer.unwrap_or(EnumType::GAP) / gap >= 1 << 16;
-    let step = (gap / 64).max(1);
-    match (is_far(below), is_far(above)) {
-        (false, true) => before + step,
-        (true, false) => after - step,
-        _ => before.midpoint(after),
     }
 }
 

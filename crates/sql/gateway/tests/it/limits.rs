@@ -276,18 +276,3 @@ async fn clients_that_disappear_leave_nothing() {
     engine.collect_garbage().await.unwrap();
     assert_eq!(rows(&client, known).await, ["0"]);
 }
-
-#[tokio::test]
-async fn many_labels_fit_next_to_one_label_of_an_enum() {
-    let server = Server::open_fake().await;
-    let client = server.connect().await;
-    rows(&client, "CREATE TYPE e AS ENUM ('-100', '0', '100')").await;
-    let add =
-        |n| format!("ALTER TYPE e ADD VALUE '{n}' BEFORE '100'; ALTER TYPE e ADD VALUE '-{n}' AFTER '-100'");
-    rows(&client, &Vec::from_iter((1..100).map(add)).join(";")).await;
-    let sorted = "SELECT n FROM generate_series(-100, 100) n ORDER BY n::text::e";
-    assert_eq!(
-        rows(&client, sorted).await,
-        Vec::from_iter((-100..=100).map(|n| n.to_string()))
-    );
-}

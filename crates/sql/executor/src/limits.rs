@@ -108,5 +108,5 @@ pub fn check_entry(table: &Table, entry: &Entry) -> SqlResult<()> {
     Err(SqlError::over_limit(format!(
         "index row size {size} exceeds maximum {limit} for index \"{index}\""
     ))
-    .hint("Index a hash of the value, such as md5(value), and leave the column itself out of the index."))
+    .hint("For lookups by =, create the index USING hash. Otherwise index md5(value), or a prefix."))
 }

@@ -20,9 +20,10 @@ mod tests;
 use std::ops::Range;
 
 use meridian_sql_types::interrupt;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::{SqlError, SqlResult};
 
-pub use count::{TokenCounts, count_tokens};
+pub use count::{Reservation, TokenCounts, count_tokens};
 pub use fingerprint::Fingerprint;
 use lexer::Lexer;
 use limits::Length;
@@ -75,13 +76,12 @@ pub fn parse_with(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {
     interrupt::catch(|| statements(text, options))
 }
 
-/// The same for a text of any length. The caller has reserved memory for its tokens.
-pub fn parse_counted(text: &str, options: Options, counts: TokenCounts) -> SqlResult<Vec<Parsed>> {
-    interrupt::catch(|| {
-        let count = counts.total();
-        let tokens = Lexer::new(text, options).tokenize_within(Length::counted(count), Some(count))?;
-        Parser::new(tokens, limits::MAX_DEPTH).statements()
-    })
+/// The same for a text of any length. Also returns the memory that its statements keep.
+pub fn parse_reserved(text: &str, options: Options, reserved: Reservation) -> SqlResult<(Vec<Parsed>, Held)> {
+    let parsed = interrupt::catch(|| {
+        Parser::new(reserved.tokenize(Lexer::new(text, options))?, limits::MAX_DEPTH).statements()
+    })?;
+    Ok((parsed, reserved.finish()))
 }
 
 fn statements(text: &str, options: Options) -> SqlResult<Vec<Parsed>> {

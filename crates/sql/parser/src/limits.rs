@@ -15,12 +15,12 @@ const MAX_OPERANDS: usize = 10_000;
 /// How long a text may be.
 #[derive(Clone, Copy)]
 pub(crate) struct Length {
-    bytes: usize,
-    tokens: usize,
+    pub(crate) bytes: usize,
+    pub(crate) tokens: usize,
 }
 
 impl Length {
-    /// For a text whose memory no caller has reserved, such as the body of a routine.
+    /// For a text whose memory no caller has reserved, such as the body of a stored routine.
     pub(crate) const UNCOUNTED: Self = Self {
         bytes: 16 << 20,
         tokens: 500_000,

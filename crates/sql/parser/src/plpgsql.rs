@@ -30,9 +30,9 @@ pub use conditions::{condition_code, is_sqlstate};
 pub use names::{Names, Scope};
 pub use program::*;
 
-use crate::Options;
 use crate::ast::{QualifiedName, TypeName};
 use crate::lexer::{Kind, Lexer, Tokens};
+use crate::{Options, Reservation};
 
 /// Looks up what declarations name.
 pub trait Types {
@@ -77,8 +77,15 @@ pub fn compile(
     signature: Signature<'_>,
     types: &dyn Types,
     options: Options,
+    mut reserved: Option<Reservation>,
 ) -> Result<Program, (SqlError, u32)> {
-    let tokens = Lexer::new(body, options).tokenize().map_err(|error| (error, 1))?;
+    let lexer = Lexer::new(body, options);
+    let tokens = match &mut reserved {
+        // Each piece of SQL is read once more.
+        Some(reserved) => reserved.add_token_list().and_then(|()| reserved.tokenize(lexer)),
+        None => lexer.tokenize(),
+    };
+    let tokens = tokens.map_err(|error| (error, 1))?;
     let mut compiler = Compiler {
         tokens,
         index: 0,
@@ -95,7 +102,10 @@ pub fn compile(
         statement: (0, ""),
     };
     match compiler.routine(signature) {
-        Ok(()) => Ok(compiler.program),
+        Ok(()) => Ok(Program {
+            memory: reserved.map(Reservation::finish),
+            ..compiler.program
+        }),
         Err(error) => Err((error, compiler.line())),
     }
 }

@@ -7,7 +7,7 @@ use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Basis, Catalog, Routine};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_parser::plpgsql::{self, Program, Returns, Signature, Sql, Types};
-use meridian_sql_parser::{Options, ast};
+use meridian_sql_parser::{Options, Reservation, ast};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::error::state;
 use meridian_sql_types::interrupt;
@@ -84,6 +84,10 @@ impl<S: Spi> Body<S> {
             forms: Mutex::default(),
             templates: Mutex::default(),
         };
+        if body.program.memory.is_some() {
+            // An idle session must not keep that much.
+            return Ok(Arc::new(body));
+        }
         Ok(kept.insert(Arc::new(body)).clone())
     }
 
@@ -178,11 +182,17 @@ pub(super) fn compile(
         ..Options::default()
     };
     let compile = || {
+        // Only DO can be that long: every node must be able to compile a stored routine.
+        let reserved = match routine.name.as_str() {
+            "" => Reservation::if_needed(&routine.body, options, &binder.context.memory)?,
+            _ => None,
+        };
         Ok(plpgsql::compile(
             &routine.body,
             signature,
             &Declared(binder),
             options,
+            reserved,
         ))
     };
     interrupt::catch(compile).map_err(|error| (error, 1))?

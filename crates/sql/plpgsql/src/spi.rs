@@ -40,6 +40,9 @@ pub trait Spi: Sized + Sync + 'static {
     /// A frame for binding names.
     fn frame(&self) -> SqlResult<Self::Frame>;
 
+    /// The statements in the text of an EXECUTE.
+    fn parse_dynamic(&self, text: &str) -> SqlResult<Vec<Self::Statement>>;
+
     /// Starts to account for memory of the body.
     fn hold(&self) -> Held;
 
@@ -124,9 +127,6 @@ pub trait Spi: Sized + Sync + 'static {
 
 /// A statement of a body. It must always be run with the same names of variables.
 pub trait Statement: Sized + Send + Sync {
-    /// The statements of a text.
-    fn parse(text: &str) -> SqlResult<Vec<Self>>;
-
     /// A statement whose locations are offsets in this text.
     fn new(text: Arc<str>, tree: ast::Statement) -> Self;
 

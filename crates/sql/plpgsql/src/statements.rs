@@ -121,7 +121,10 @@ impl<S: Spi> Locals<'_, S> {
             let shape = self.with_fields(&value, &shape)?;
             values.push((value, shape));
         }
-        let statements = S::Statement::parse(&text).map_err(|error| error.in_query(&text))?;
+        let statements = self
+            .spi
+            .parse_dynamic(&text)
+            .map_err(|error| error.in_query(&text))?;
         Ok(Ready::Dynamic(statements, Using(values)))
     }
 

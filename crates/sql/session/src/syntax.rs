@@ -6,9 +6,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, MutexGuard};
 
 pub use meridian_sql_parser::ast::{self, Direction};
-use meridian_sql_parser::{Fingerprint, Options, Parsed, without_passwords};
+use meridian_sql_parser::{Fingerprint, Options, Parsed, Reservation, parse_reserved, without_passwords};
 use meridian_sql_types::SqlResult;
 pub(crate) use meridian_sql_types::keywords::quote_identifier as quoted;
+use meridian_sql_types::memory::Budget;
 use meridian_sql_types::session::{Prepared, Statement, StatementKind};
 
 use crate::engine::CachedPlans;
@@ -34,6 +35,22 @@ pub fn parse(text: &str) -> SqlResult<Vec<Arc<Statement>>> {
     Ok(parsed
         .map(|parsed| Arc::new(of_parsed(shared.clone(), parsed, Options::default())))
         .collect())
+}
+
+/// The same for a text of any length for which the budget has room.
+pub(crate) fn parse_within(text: &str, budget: &Arc<Budget>) -> SqlResult<Vec<Arc<Statement>>> {
+    let options = Options::default();
+    let Some(reserved) = Reservation::if_needed(text, options, budget)? else {
+        return parse(text);
+    };
+    let (parsed, held) = parse_reserved(text, options, reserved)?;
+    let (shared, held) = (Arc::<str>::from(text), Arc::new(held));
+    let statements = parsed.into_iter().map(|parsed| {
+        let mut statement = of_parsed(shared.clone(), parsed, options);
+        statement.memory = Some(held.clone());
+        Arc::new(statement)
+    });
+    Ok(statements.collect())
 }
 
 /// Prepares a statement that has no parameters, and whose columns no client is told.

@@ -101,6 +101,22 @@ async fn long_statements() {
 }
 
 #[tokio::test]
+async fn long_texts_of_do_and_execute() {
+    let (server, _engine) = Server::with_engine(Options::default()).await;
+    let client = server.connect().await;
+    let list = "1,".repeat(250_000);
+    let block = format!(
+        "DO $$ BEGIN
+            EXECUTE repeat(';', 500000) || 'CREATE TABLE t AS SELECT 7';
+            RETURN;
+            PERFORM ARRAY[{list}1];
+        END $$"
+    );
+    rows(&client, &block).await;
+    assert_eq!(rows(&client, "TABLE t").await, ["7"]);
+}
+
+#[tokio::test]
 async fn memory_limits_the_length_of_a_text() {
     let options = Options {
         memory: 8 << 20,

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::variables::{Conflict, Shape};
 
 use super::{Names, Scope};
@@ -29,6 +30,8 @@ pub struct Program {
     pub conflict: Option<Conflict>,
     /// `#print_strict_params`
     pub prints_strict_params: Option<bool>,
+    /// What a very long body has reserved.
+    pub memory: Option<Held>,
 }
 
 #[derive(Debug)]

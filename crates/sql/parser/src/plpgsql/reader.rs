@@ -248,7 +248,9 @@ impl<'a> Compiler<'a> {
         piece: Piece<'t>,
         rule: impl FnOnce(Parser<'t>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let tokens = Lexer::new(piece.text, self.options).tokenize()?;
+        // The limit on the whole body covers its pieces.
+        let length = limits::Length::counted(usize::MAX);
+        let tokens = Lexer::new(piece.text, self.options).tokenize_within(length, None)?;
         rule(Parser::new(tokens, limits::MAX_DEPTH)).map_err(|mut error| {
             let first = Location(piece.start as u32).position(self.tokens.text);
             error.position = error.position.zip(first).map(|(own, first)| own + first - 1);

@@ -1,7 +1,10 @@
+use std::sync::Arc;
+
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::Budget;
 
 use super::{code, statement};
-use crate::{Options, TokenCounts, count_tokens};
+use crate::{Options, Reservation, TokenCounts, count_tokens};
 
 #[test]
 fn long_texts_and_long_chains_are_refused() {
@@ -25,6 +28,15 @@ fn long_texts_and_long_chains_are_refused() {
             1_001
         );
     }
+}
+
+#[test]
+fn only_texts_beyond_the_fixed_limit_need_a_reservation() {
+    let budget = Arc::new(Budget::new(8 << 20));
+    let reserve = |tokens: usize| Reservation::if_needed(&"; ".repeat(tokens), Options::default(), &budget);
+    assert!(reserve(500_000).unwrap().is_none());
+    assert_eq!(reserve(500_001).unwrap_err().code, "53200");
+    assert_eq!(budget.used(), 0);
 }
 
 #[test]

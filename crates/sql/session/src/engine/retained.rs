@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use meridian_sql_parser::{Options, TokenCounts, ast, count_tokens, parse_counted, parse_with};
+use meridian_sql_parser::{Options, Reservation, ast, count_tokens, parse_reserved, parse_with};
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Budget, Held, Memory};
+use meridian_sql_types::memory::{Budget, Memory};
 use meridian_sql_types::session::{Notice, Reparse, Statement};
 use meridian_sql_types::settings::Settings;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -14,12 +14,6 @@ use crate::syntax;
 
 /// Shorter texts count only when a name or a transaction keeps them.
 const COUNTED_TEXT: usize = 512;
-/// The memory for each token while a text is parsed and planned, and that of its tree and plan.
-const PARSING_BYTES: usize = 600;
-const TREE_BYTES: usize = 250;
-/// Both for a token of [data](TokenCounts::data). A constant and its comma need a node of the tree,
-/// and besides that first their tokens, and then their nodes in the plans.
-const DATA_BYTES: usize = 150;
 /// The memory of a short statement.
 pub(super) const STATEMENT_BYTES: usize = 3 << 10;
 
@@ -67,22 +61,8 @@ pub(super) struct CountingParser {
 }
 
 impl CountingParser {
-    fn hold(&self) -> Held {
-        Memory::within(self.budget.clone(), self.limit).hold()
-    }
-
-    /// Takes the memory for parsing a text, which is the only limit on its length.
-    fn reserve(&self, text: &str) -> SqlResult<(TokenCounts, Held)> {
-        let too_long = |error: SqlError| {
-            error.detail("The memory was needed to parse the text. Shorter texts and COPY need less.")
-        };
-        let memory = Memory::within(self.budget.clone(), self.limit);
-        let mut held = memory.hold();
-        held.set(text.len() * 4).map_err(too_long)?;
-        // A count that stops early is one for which there is no memory.
-        let counts = count_tokens(text, self.options, memory.limit() / DATA_BYTES)?;
-        held.add(token_bytes(counts, PARSING_BYTES)).map_err(too_long)?;
-        Ok((counts, held))
+    fn memory(&self) -> Memory {
+        Memory::within(self.budget.clone(), self.limit)
     }
 
     fn parse(&self, text: &str, notices: &mut Vec<Notice>) -> SqlResult<Vec<Arc<Statement>>> {
@@ -90,9 +70,8 @@ impl CountingParser {
         let (parsed, memory) = if text.len() < COUNTED_TEXT {
             (parse_with(text, options)?, None)
         } else {
-            let (counts, mut held) = self.reserve(text)?;
-            let parsed = parse_counted(text, options, counts)?;
-            held.set(token_bytes(counts, TREE_BYTES) + text.len() * 3)?;
+            let reserved = Reservation::new(text, options, &self.memory())?;
+            let (parsed, held) = parse_reserved(text, options, reserved)?;
             (parsed, Some(Arc::new(held)))
         };
         let text: Arc<str> = text.into();
@@ -114,9 +93,9 @@ impl CountingParser {
 
     /// The statement inside PREPARE, which keeps the text of the whole message.
     pub(super) fn retain(&self, prepare: &Statement, tree: &ast::Statement) -> SqlResult<Arc<Statement>> {
-        let (source, mut held) = (syntax::source(prepare), self.hold());
+        let (source, mut held) = (syntax::source(prepare), self.memory().hold());
         let counts = count_tokens(source, syntax::options(prepare), usize::MAX)?;
-        held.set(STATEMENT_BYTES + token_bytes(counts, TREE_BYTES) + prepare.text.len() + source.len() * 2)?;
+        held.set(STATEMENT_BYTES + counts.tree_bytes() + prepare.text.len() + source.len() * 2)?;
         let mut statement = syntax::prepared_by(prepare, tree);
         statement.memory = Some(Arc::new(held));
         Ok(Arc::new(statement))
@@ -143,8 +122,4 @@ impl CountingParser {
             }
         })
     }
-}
-
-fn token_bytes(counts: TokenCounts, syntax_bytes: usize) -> usize {
-    counts.syntax * syntax_bytes + counts.data * DATA_BYTES
 }

@@ -49,10 +49,6 @@ pub(super) struct Bound {
 }
 
 impl plpgsql::Statement for Embedded {
-    fn parse(text: &str) -> SqlResult<Vec<Self>> {
-        Ok(syntax::parse(text)?.into_iter().map(Self::of).collect())
-    }
-
     fn new(text: Arc<str>, tree: ast::Statement) -> Self {
         let source = 0..text.len();
         let statement = syntax::statement(text, source, tree, Options::default(), None);
@@ -80,7 +76,12 @@ impl plpgsql::Statement for Embedded {
 }
 
 impl Embedded {
-    fn of(statement: Arc<Statement>) -> Self {
+    /// The statements of a stored body.
+    pub(super) fn parse(text: &str) -> SqlResult<Vec<Self>> {
+        Ok(syntax::parse(text)?.into_iter().map(Self::of).collect())
+    }
+
+    pub(super) fn of(statement: Arc<Statement>) -> Self {
         Self {
             prepared: syntax::undescribed(statement),
             is_for_cursor: AtomicBool::new(false),

@@ -20,6 +20,7 @@ use super::statements::Reading;
 use super::{Embedded, Spi, Subtransaction};
 use crate::engine::cursor::Caller;
 use crate::engine::frame::Frame;
+use crate::syntax;
 
 impl plpgsql::Spi for Spi {
     type Statement = Embedded;
@@ -46,6 +47,11 @@ impl plpgsql::Spi for Spi {
         static NONE: LazyLock<Embedded> =
             LazyLock::new(|| Embedded::new("".into(), meridian_sql_parser::ast::Statement::Checkpoint));
         Ok(self.frame_for(&NONE.prepared, self.present()?))
+    }
+
+    fn parse_dynamic(&self, text: &str) -> SqlResult<Vec<Embedded>> {
+        let statements = syntax::parse_within(text, &self.base.memory)?;
+        Ok(statements.into_iter().map(Embedded::of).collect())
     }
 
     fn hold(&self) -> Held {

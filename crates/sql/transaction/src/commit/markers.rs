@@ -3,8 +3,9 @@
 //! The read set has no room for a range per row, so the validation derives them from the writes.
 //! Afterwards the check of the whole table covers them, or the announcement does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 
 use super::Commit;
@@ -64,15 +65,27 @@ impl Staged {
 
 impl Commit {
     /// The keys that it writes in the tables of a layer, and the rows whose markers it writes. A
-    /// marker does not name its row exactly, but the row is among the checks.
+    /// marker does not name its row exactly. If that is not among the checks, it may be any row.
     pub(super) fn written_or_marked(&self, layer: &Layer) -> Vec<Span> {
-        let is_marker = |(key, _): &Span| {
-            keys::storage(key).is_some_and(|storage| key.starts_with(&keys::all_share_markers(storage).0))
-        };
         let mut spans = self.writes_in(layer);
-        if spans.iter().any(is_marker) {
-            spans.extend(self.checks.iter().map(|(checked, _)| span_of(checked)));
+        let mut markers: BTreeSet<Bytes> = spans.iter().map(|(key, _)| key.clone()).collect();
+        markers.retain(|key| {
+            keys::storage(key).is_some_and(|storage| key.starts_with(&keys::all_share_markers(storage).0))
+        });
+        if markers.is_empty() {
+            return spans;
         }
+        for (checked, _) in &self.checks {
+            spans.push(span_of(checked));
+            if checked.1.is_none() && keys::index_of(&checked.0).is_some_and(|index| index > 0) {
+                let (start, end) = keys::share_markers(&checked.0, true);
+                while let Some(marker) = markers.range(start.clone()..end.clone()).next().cloned() {
+                    markers.remove(&marker);
+                }
+            }
+        }
+        let tables: BTreeSet<u32> = markers.iter().filter_map(|key| keys::storage(key)).collect();
+        spans.extend(tables.into_iter().map(keys::table_contents));
         spans
     }
 }

@@ -191,7 +191,8 @@ async fn the_announcement_of_a_cancelled_commit_ends_with_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn a_layer_conflicts_only_with_the_markers_of_its_own_rows() {
-    for (id, is_announced) in [(5, false), (5, true), (6, false), (6, true)] {
+    let cases = [(5, false), (5, true), (6, false), (6, true)].into_iter();
+    for ((id, is_announced), is_checked) in cases.flat_map(|case| [(case, true), (case, false)]) {
         let (store, transactions) = current_cluster();
         let txn = even_rows(&store, 20).await;
         txn.check_ranges(vec![keys::all_share_markers(7)]).await.unwrap();
@@ -206,7 +207,9 @@ async fn a_layer_conflicts_only_with_the_markers_of_its_own_rows() {
             begin(&transactions).await,
             keys::share_marker(&row(7, id), false, 9),
         );
-        sharer.check_at_commit(row(7, id)).await.unwrap();
+        if is_checked {
+            sharer.check_at_commit(row(7, id)).await.unwrap();
+        }
         sharer.delete(marker.clone()).await.unwrap();
         sharer.commit().await.unwrap();
         match id {

@@ -140,7 +140,7 @@ impl ExecutionContext {
     ) -> SqlResult<BTreeSet<Bytes>> {
         let ranges: Vec<(Bytes, Bytes)> = prefixes.into_iter().map(under).collect();
         if !self.locking.locks_writes {
-            self.check_ranges(&ranges).await?;
+            self.check_ranges(&ranges, None).await?;
         }
         let mut pages = self.txn.scan_ranges(ranges).await?;
         let (mut repeated, mut previous) = (BTreeSet::new(), Bytes::new());

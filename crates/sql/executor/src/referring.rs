@@ -274,11 +274,18 @@ impl ExecutionContext {
                 batch: self.batch(),
                 out,
             };
+            // Others do not know its new foreign keys, so they check no guard keys for them.
+            let is_guarded = search.types.is_some() && access.is_exact && self.committed.is_none();
+            let parent = env
+                .catalog
+                .table(search.key.to)
+                .filter(|_| is_guarded)
+                .map(|table| table.storage);
             while !ranges.is_empty() {
                 let later = ranges.split_off(ranges.len().min(MAX_RANGES));
                 let first = std::mem::replace(&mut ranges, later);
                 let pages = self
-                    .checked_pages(first, source.view.or(frozen.as_deref()))
+                    .checked_pages(first, parent, source.view.or(frozen.as_deref()))
                     .await?;
                 match pages {
                     Some(pages) if is_covered => matcher.offer_pages(&access, pages).await?,
@@ -290,10 +297,17 @@ impl ExecutionContext {
         })
     }
 
-    /// Lets the commit check ascending ranges of an index: too many as one.
-    pub(super) async fn check_ranges(&self, ranges: &[Range]) -> SqlResult<()> {
+    /// Lets the commit check ascending ranges of an index: too many as one. `parent`: the storage
+    /// of a table, if they hold just the references to keys that the transaction removes from it.
+    pub(super) async fn check_ranges(&self, ranges: &[Range], parent: Option<u32>) -> SqlResult<()> {
+        let fit = self.transaction.locks.admit_parents(ranges.len());
+        if let Some((parent, validation)) = parent.zip(self.txn.validation())
+            && validation.check_references(parent, ranges, fit)
+        {
+            return Ok(());
+        }
         match (ranges.first(), ranges.last()) {
-            (Some((start, _)), Some((_, end))) if !self.transaction.locks.admit_parents(ranges.len()) => {
+            (Some((start, _)), Some((_, end))) if !fit => {
                 self.txn.check_range(start.clone(), end.clone()).await
             }
             _ => self.txn.check_ranges(ranges.to_vec()).await,
@@ -305,6 +319,7 @@ impl ExecutionContext {
     pub(super) async fn checked_pages(
         &self,
         ranges: Vec<Range>,
+        parent: Option<u32>,
         view: Option<&dyn Transaction>,
     ) -> SqlResult<Option<Box<dyn Pages>>> {
         let (Some((start, _)), Some((_, end))) = (ranges.first().cloned(), ranges.last().cloned()) else {
@@ -321,7 +336,7 @@ impl ExecutionContext {
             };
             return self.txn.scan(scan).await.map(Some);
         } else {
-            self.check_ranges(&ranges).await?;
+            self.check_ranges(&ranges, parent).await?;
         }
         view.unwrap_or(&*self.txn).scan_ranges(ranges).await.map(Some)
     }

@@ -377,6 +377,12 @@ pub trait Validation: Send + Sync {
     /// Whether it has outlived its transaction in the query processor. It still reads its snapshot
     /// and can be refreshed, but it can neither write nor commit.
     fn is_suspended(&self) -> bool;
+    /// Like [`Transaction::check_ranges`], for ascending ranges of an index with the references to
+    /// rows whose guard keys it writes in the table `parent`. Unless they `fit` into the read set,
+    /// the commit may check them as one. `false`: the caller must have them checked.
+    fn check_references(&self, _parent: u32, _ranges: &[(Bytes, Bytes)], _fit: bool) -> bool {
+        false
+    }
     /// A version that the cluster has reached. It may be too low before the first read.
     fn cluster_version(&self) -> ClusterVersion;
     /// Sets the options of the commit.

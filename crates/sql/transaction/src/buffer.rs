@@ -49,7 +49,7 @@ pub(crate) const ALL: Span = (
 
 pub(crate) struct Buffer {
     shared: Arc<Transactions>,
-    budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     state: Mutex<State>,
 }
 

@@ -2,12 +2,16 @@
 //! snapshot (R25). A full set takes in keys that were not read. That can cause false conflicts, but
 //! hides none.
 
+mod references;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
+pub(crate) use self::references::References;
 use crate::{Span, successor};
 
 /// The commit adds checks of its own.
@@ -30,6 +34,10 @@ struct Check {
 pub(crate) struct Checks {
     all: BTreeMap<Checked, Check>,
     bytes: usize,
+    /// Queries of the read set take each as its hull.
+    references: Vec<(Arc<References>, Check)>,
+    /// The size of all that were ever added.
+    reference_bytes: usize,
     /// No check has a later epoch.
     last_epoch: u64,
     /// The epoch in which the running statement began.
@@ -50,7 +58,7 @@ impl Check {
 
 impl Checks {
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.is_empty() && self.references.is_empty()
     }
 
     pub(crate) fn add(&mut self, checked: Checked, since: u64, epoch: u64) {
@@ -59,6 +67,10 @@ impl Checks {
             epoch,
             statement: self.statement,
         };
+        self.insert(checked, check);
+    }
+
+    fn insert(&mut self, checked: Checked, check: Check) {
         if let Some(known) = self.all.get_mut(&checked) {
             return known.join(check);
         }
@@ -66,7 +78,7 @@ impl Checks {
             return;
         }
         self.bytes += size(&checked);
-        self.last_epoch = self.last_epoch.max(epoch);
+        self.last_epoch = self.last_epoch.max(check.epoch);
         // A slice would keep a whole page in memory.
         self.all
             .insert((Bytes::copy_from_slice(&checked.0), checked.1), check);
@@ -115,6 +127,7 @@ impl Checks {
     pub(crate) fn roll_back(&mut self, epoch: u64) {
         if self.last_epoch > epoch {
             self.all.retain(|_, check| check.epoch <= epoch);
+            self.references.retain(|(_, check)| check.epoch <= epoch);
             (self.bytes, self.last_epoch) = (self.all.keys().map(size).sum(), epoch);
         }
     }
@@ -135,6 +148,10 @@ impl Checks {
     pub(crate) fn overlaps(&self, (from, to): &Span) -> bool {
         let mut before = self.all.keys().take_while(|(start, _)| start < to);
         before.any(|(start, end)| end.as_ref().map_or(start >= from, |end| end > from))
+            || self
+                .references
+                .iter()
+                .any(|(packed, _)| packed.hull.0 < *to && packed.hull.1 > *from)
     }
 
     /// The earliest snapshot from which a key is checked.
@@ -151,13 +168,20 @@ impl Checks {
     fn joined(&self, key: &Bytes) -> Option<Check> {
         let before = self.all.iter().take_while(|((start, _), _)| start <= key);
         let covering = before.filter(|((start, end), _)| end.as_ref().map_or(start == key, |end| key < end));
-        covering.map(|(_, check)| *check).reduce(|mut joined, check| {
-            joined.join(check);
-            joined
-        })
+        let packed = self
+            .references
+            .iter()
+            .filter(|(packed, _)| packed.may_contain(key));
+        covering
+            .map(|(_, check)| *check)
+            .chain(packed.map(|(_, check)| *check))
+            .reduce(|mut joined, check| {
+                joined.join(check);
+                joined
+            })
     }
 
-    /// In the order of their first keys.
+    /// In the order of their first keys, and without the references.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Checked, u64)> {
         self.all.iter().map(|(checked, check)| (checked, check.since))
     }

@@ -18,6 +18,7 @@ mod partition;
 mod passing;
 mod progress;
 mod publications;
+mod references;
 mod validate;
 mod waits;
 
@@ -186,6 +187,11 @@ impl Commit {
         if state.snapshot.timestamp.is_none() && has_listed {
             return Err(Refusal::UnknownVersion.error());
         }
+        let hulls = state
+            .checks
+            .has_references()
+            .then(|| partitioned.take_references(&mut state.checks))
+            .transpose()?;
         let mut checks: Vec<_> = state
             .checks
             .iter()
@@ -193,6 +199,7 @@ impl Commit {
             .collect();
         if let Some(staged) = &mut partitioned.staged {
             staged.take_markers(state, &mut checks);
+            checks.extend(hulls.unwrap_or_default());
         }
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
         horizon.catalog.clone_from(&state.settings.catalog);
@@ -341,7 +348,9 @@ impl Commit {
         // Its tables were checked as a whole. Only storage knows whether its own keys have changed.
         let is_coarse =
             |layer: &Layer| storage.is_some_and(|storage| layer.covers(storage)) && is_row_key(key);
-        if written_at.is_some() && self.own_layer().is_some_and(is_coarse) {
+        if written_at.is_some()
+            && (self.own_layer().is_some_and(is_coarse) || self.may_be_other_reference(key))
+        {
             (self.needs_storage, self.has_met_writers) = (true, true);
             return true;
         }
@@ -544,7 +553,7 @@ impl Commit {
                 add((key.clone(), None), since);
             }
         }
-        for (checked, since) in &self.checks {
+        for (checked, since) in self.owners_checks() {
             add(checked.clone(), self.horizon.of_check(checked, *since));
         }
         for (checked, since) in self

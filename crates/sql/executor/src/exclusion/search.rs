@@ -161,7 +161,7 @@ impl<'a> Constraint<'a> {
             .collect();
         let is_checked = self.has_writers && !is_broken(Rule::ExclusionCheck);
         let pages = match is_checked || ranges.is_empty() {
-            true => self.run.checked_pages(ranges, None).await?,
+            true => self.run.checked_pages(ranges, None, None).await?,
             false => Some(self.run.txn.scan_ranges(ranges).await?),
         };
         let Some(mut pages) = pages else {

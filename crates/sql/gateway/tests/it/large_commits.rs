@@ -549,3 +549,20 @@ async fn a_large_commit_waits_for_packed_locks_until_their_savepoint_is_undone()
     let kept = "BEGIN; SELECT FROM t WHERE id = 50 FOR UPDATE NOWAIT";
     assert_eq!(answer(&a, kept).await, "error 55P03");
 }
+
+#[tokio::test]
+async fn a_purge_passes_new_children_of_other_parents() {
+    for (parent, expected, sums) in [(101, "", "100|100"), (100, "error 40001", "200|200")] {
+        let (cluster, a, b) = Cluster::open("").await;
+        rows(&a, "CREATE TABLE child (id int PRIMARY KEY REFERENCES t)").await;
+        rows(
+            &a,
+            "BEGIN; SAVEPOINT s; ROLLBACK TO s; DELETE FROM t WHERE id % 2 = 0",
+        )
+        .await;
+        rows(&b, &format!("INSERT INTO child VALUES ({parent})")).await;
+        assert_eq!(answer(&a, "COMMIT").await, expected);
+        assert_eq!(rows(&b, SUMS).await, [sums]);
+        cluster.assert_clean().await;
+    }
+}

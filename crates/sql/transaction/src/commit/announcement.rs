@@ -115,8 +115,7 @@ impl Commit {
         if self.own_layer().is_some_and(|own| own.shares_table_with(layer)) {
             return Ok(true);
         }
-        let written = self.written_or_marked(layer);
-        if written.is_empty() || is_broken(Rule::LayerRevoked) {
+        if !self.footprint.meets(layer) || is_broken(Rule::LayerRevoked) {
             return Ok(false);
         }
         // The directory and the blocks of an abandoned layer are collected as garbage.
@@ -124,7 +123,9 @@ impl Commit {
             Err(error) if error.code == state::DATA_CORRUPTED => return Ok(true),
             run => run?,
         };
-        for span in &written {
+        let mut spans = self.written_or_marked(layer);
+        spans.extend(self.possible_references(layer, &run));
+        for span in &spans {
             for index in run.blocks_within(span) {
                 let (block, positions) = run.positions(index, span).await?;
                 if block.key(0).is_none() || !positions.is_empty() {

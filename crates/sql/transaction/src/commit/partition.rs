@@ -13,7 +13,7 @@ use super::CommitPhase;
 use super::markers::NarrowedMarkers;
 use crate::Workspace;
 use crate::block::Version;
-use crate::checks::Checked;
+use crate::checks::{Checked, References};
 use crate::layer::{Layer, Stager};
 use crate::lease::Lease;
 use crate::workspace::{Size, is_row_key};
@@ -32,6 +32,10 @@ pub(super) struct Staged {
     /// The row keys of each of its tables, with the earliest snapshot of their writes.
     pub(super) spans: Vec<(Checked, u64)>,
     pub(super) markers: NarrowedMarkers,
+    /// Those to its tables, with their snapshots.
+    pub(super) references: Vec<(Arc<References>, u64)>,
+    /// So many of the commit's last checks stand for them.
+    pub(super) hulls: usize,
     pub(super) keys: usize,
     /// Of its keys and values, uncompressed.
     pub(super) bytes: u64,
@@ -132,6 +136,8 @@ impl PartitionedWrites {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
                 markers: NarrowedMarkers::new(),
+                references: Vec::new(),
+                hulls: 0,
                 keys: done.load(Relaxed) as usize,
                 bytes,
             });

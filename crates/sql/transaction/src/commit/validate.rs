@@ -307,7 +307,7 @@ impl Commit {
                 batch.add(storage, (key.clone(), None), since).await?;
             }
         }
-        for (checked, since) in &self.checks {
+        for (checked, since) in self.plain_checks() {
             let since = self.horizon.of_check(checked, *since);
             if since < now {
                 batch.add(storage, checked.clone(), since).await?;
@@ -317,6 +317,14 @@ impl Commit {
         let Some(staged) = self.unguarded_layer() else {
             return Ok(());
         };
+        for (packed, since) in &staged.references {
+            let since = self.horizon.of_range(*since);
+            for range in packed.ranges()? {
+                if since < now {
+                    batch.add(storage, range, since).await?;
+                }
+            }
+        }
         // Most tables have no new marker at all.
         let mut marked = BTreeMap::new();
         for (table, (markers, since)) in &staged.markers {

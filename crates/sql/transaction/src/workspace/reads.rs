@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::pushdown::found_rows;
 use meridian_sql_ir::store::{Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Transaction};
 use meridian_sql_types::SqlResult;
@@ -17,6 +18,7 @@ use super::Workspace;
 use super::writes::read_only;
 use crate::Span;
 use crate::buffer::{Mark, Reading};
+use crate::checks::References;
 use crate::load::Chunks;
 use crate::merge::Source;
 use crate::overlay::{Interleaved, Overlay, Writes, hull};
@@ -137,6 +139,19 @@ impl Workspace {
             state.check((start.clone(), Some(end.clone())), state.since());
         }
         Ok(())
+    }
+
+    /// Returns whether the read set has taken these ranges as [`References`].
+    pub(super) fn note_references(&self, parent: u32, ranges: &[Span], fit: bool) -> bool {
+        let state = &mut *self.state();
+        // The scan of a serializable transaction adds the same ranges as plain checks.
+        let is_useful = matches!(ranges, [(first, _), _, ..] if state.load_of(first).is_none())
+            && !self.begin.serializable
+            && Feature::LargeData.is_enabled(&*state.snapshot.txn);
+        let (since, epoch) = (state.since(), state.epoch());
+        is_useful
+            && References::pack(parent, ranges, fit, &self.buffer.budget)
+                .is_some_and(|references| state.checks.add_references(references, since, epoch))
     }
 
     pub(super) async fn read(

@@ -182,6 +182,10 @@ impl Validation for Workspace {
         false
     }
 
+    fn check_references(&self, parent: u32, ranges: &[Span], fit: bool) -> bool {
+        (!fit || self.is_large()) && self.note_references(parent, ranges, fit)
+    }
+
     fn cluster_version(&self) -> ClusterVersion {
         let state = self.state();
         state

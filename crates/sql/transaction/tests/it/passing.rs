@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::poll;
 use meridian_sql_ir::catalog::keys;
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Begin, Store, Transaction, Validation};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers};
 use tokio::task::yield_now;
@@ -216,5 +216,48 @@ async fn a_layer_conflicts_only_with_the_markers_of_its_own_rows() {
             6 => assert_eq!(lost_on(commit.await), Some(marker)),
             _ => commit.await.unwrap(),
         }
+    }
+}
+
+/// Row `n` of table 8 refers to row `n` of table 7.
+#[tokio::test(start_paused = true)]
+async fn a_purge_conflicts_only_with_references_to_its_own_rows() {
+    for (id, is_announced) in [(5, false), (5, true), (6, false), (6, true)] {
+        for checked in [keys::guard(&row(7, id)), row(7, id)] {
+            let (store, transactions) = current_cluster();
+            let (txn, mut ranges) = (even_rows(&store, 20).await, Vec::new());
+            for gone in (0..40).step_by(2) {
+                txn.delete(keys::guard(&row(7, gone))).await.unwrap();
+                ranges.push((row(8, gone), row(8, gone + 1)));
+            }
+            assert!(txn.check_references(7, &ranges, false));
+            let (early, late) = (begin(&transactions).await, begin(&transactions).await);
+            early.put(row(8, 1), number(0)).await.unwrap();
+            early.commit().await.unwrap();
+            let mut commit = txn.commit();
+            while is_announced && !is_validating(&txn) {
+                assert!(poll!(&mut commit).is_pending());
+                yield_now().await;
+            }
+            late.check_at_commit(checked).await.unwrap();
+            late.put(row(8, id), number(0)).await.unwrap();
+            late.commit().await.unwrap();
+            match id {
+                6 => assert_eq!(lost_on(commit.await), Some(row(8, id))),
+                _ => commit.await.unwrap(),
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn references_to_a_table_without_a_layer_are_plain_checks() {
+    for (fit, id, is_conflict) in [(true, 5, false), (true, 6, true), (false, 6, true)] {
+        let (store, transactions) = current_cluster();
+        let (txn, other) = (even_rows(&store, 20).await, begin(&transactions).await);
+        assert!(txn.check_references(9, &[(row(8, 4), row(8, 5)), (row(8, 6), row(8, 7))], fit));
+        other.put(row(8, id), number(0)).await.unwrap();
+        other.commit().await.unwrap();
+        assert_eq!(txn.commit().await.is_err(), is_conflict);
     }
 }

@@ -46,7 +46,7 @@ use self::waits::Waits;
 use crate::Workspace;
 use crate::before_layers::send_plain_checks;
 use crate::checks::Checked;
-use crate::layer::{Layer, fence_value};
+use crate::layer::{Layer, fence_value, note_commit};
 use crate::lease::check_mark;
 use crate::pipeline::{commit, write};
 use crate::retry::Refusals;
@@ -279,6 +279,9 @@ impl Commit {
             Box::pin(self.withdraw_announcement()).await;
         }
         committed?;
+        if !self.snapshot.layers.is_empty() {
+            note_commit(&self.workspace.shared, &self.snapshot);
+        }
         if is_broken(Rule::RowsFirst) {
             Box::pin(self.workspace.flush_loads()).await?;
         }

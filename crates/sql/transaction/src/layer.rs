@@ -19,6 +19,7 @@
 //! | [`keys::fence`] | the number of the table's last layer; once that is removed, a timestamp (8) after its fold |
 //! | index 1 of the number, block, part (1) | a part of a [block](crate::block) |
 //! | index 2 of the number, page | for each block its keys, raw and stored bytes, and its first and last key with their lengths |
+//! | index 3 of the number | empty; a busy process asks the fold to give way |
 //!
 //! Other numbers have four bytes, big-endian.
 
@@ -35,13 +36,14 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::SqlResult;
 use parking_lot::Mutex;
 
-pub(crate) use self::fold::{Fold, Folds, fold_all, fold_blocks};
+pub(crate) use self::fold::{Fold, Folds, fold_all, fold_blocks, note_commit};
 pub(crate) use self::list::{List, announce, revoke};
 pub(crate) use self::stage::Stager;
 use crate::block::{BlockInfo, damaged};
 
 const BLOCKS: u32 = 1;
 const PAGES: u32 = 2;
+const BUSY: u32 = 3;
 /// A block with a value of the largest size exceeds that size.
 const PART_BYTES: usize = 768 << 10;
 /// A process caches the directories of so many layers.
@@ -119,6 +121,10 @@ pub(crate) fn joined(parts: impl IntoIterator<Item = Option<Bytes>>) -> Option<B
         1 => parts.pop(),
         _ => Some(parts.concat().into()),
     }
+}
+
+fn busy_key(number: u32) -> Bytes {
+    keys::index(number, BUSY).into()
 }
 
 fn page_key(number: u32, page: u32) -> Bytes {
@@ -225,5 +231,6 @@ mod tests {
         assert!(matches!(&list.announced[..], [layer] if layer.number == 6 && layer.tables == [7]));
         assert_eq!(listed_layers(Some(&record)).unwrap(), [(5, vec![9])]);
         assert_eq!(list.to_write().value.unwrap(), record);
+        assert_eq!(busy_key(5), &b"\xffSt\0\0\0\x05\0\0\0\x03"[..]);
     }
 }

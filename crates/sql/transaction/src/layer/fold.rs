@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use meridian_sql_ir::catalog::keys;
@@ -18,14 +19,17 @@ use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
-use super::{Layer, List, block_keys, fence_value, joined, revoke};
+use super::{Layer, List, block_keys, busy_key, fence_value, joined, revoke};
 use crate::block::{Block, BlockInfo};
 use crate::lease::check_mark;
 use crate::pipeline::{Pipeline, persist, write};
+use crate::snapshot::Snapshot;
 use crate::{CHUNK_BYTES, Throttle, Transactions, logged};
 
 /// Enough to hide a round trip between regions. More would delay the commits of others.
 const IN_FLIGHT: usize = 3;
+/// After so many commits beside a layer, a process asks its fold to give way.
+const BUSY_COMMITS: usize = 16;
 
 /// A fold that this process runs. It goes on if no one waits for it.
 #[derive(Clone)]
@@ -40,6 +44,48 @@ pub(crate) struct Fold {
 #[derive(Default)]
 pub(crate) struct Folds {
     running: Mutex<BTreeMap<u32, Fold>>,
+    /// For each published layer, how many commits of this process have seen it.
+    commits: Mutex<BTreeMap<u32, usize>>,
+}
+
+/// Counts a commit from this snapshot, so that the folds of other processes give way too.
+pub(crate) fn note_commit(shared: &Transactions, snapshot: &Snapshot) {
+    let mut commits = shared.folds.commits.lock();
+    commits.retain(|number, _| snapshot.layers.iter().any(|layer| layer.number == *number));
+    for number in snapshot.layers.iter().map(|layer| layer.number) {
+        let count = commits.entry(number).or_default();
+        *count += 1;
+        if *count == BUSY_COMMITS && Feature::LargeData.is_enabled(&*snapshot.txn) {
+            let store = shared.store().clone();
+            let work = async move {
+                let asked = persist(&*store, |txn| ask_to_give_way(txn, number)).await;
+                logged(asked, "ask a fold to give way");
+                Ok(())
+            };
+            drop(shared.store().spawn(work.boxed()));
+        }
+    }
+}
+
+async fn is_busy(txn: &dyn Transaction, number: u32) -> SqlResult<bool> {
+    Ok(txn
+        .get(vec![busy_key(number)], false)
+        .await?
+        .pop()
+        .flatten()
+        .is_some())
+}
+
+async fn ask_to_give_way(txn: Arc<dyn Transaction>, number: u32) -> SqlResult<((), Vec<Write>)> {
+    let list = List::read(&*txn).await?;
+    if list.published.iter().all(|layer| layer.number != number) || is_busy(&*txn, number).await? {
+        return Ok(((), Vec::new()));
+    }
+    // The write of the list conflicts with the layer's removal, which deletes the key.
+    Ok((
+        (),
+        vec![list.to_write(), write(busy_key(number), Some(Bytes::new()))],
+    ))
 }
 
 impl Fold {
@@ -120,7 +166,9 @@ async fn fold(
         logged(locker.lock(request).await, "lock the fence of a fold");
     }
     let mut throttle = Throttle::new(shared);
-    let gives_way = move || admits_writers && (throttle.gives_way(shared) || is_contended.load(Relaxed));
+    let gives_way = move |is_asked: bool| {
+        admits_writers && (throttle.gives_way(shared) || is_asked || is_contended.load(Relaxed))
+    };
     let folded = fold_and_remove(shared, layer, done, gives_way).await;
     if let Some(locker) = locker {
         locker.unlock_all().await;
@@ -132,7 +180,7 @@ async fn fold_and_remove(
     shared: &Transactions,
     layer: &Layer,
     done: &Arc<AtomicU64>,
-    gives_way: impl FnMut() -> bool,
+    gives_way: impl FnMut(bool) -> bool,
 ) -> SqlResult<()> {
     let directory = {
         let txn = reader(shared).await?;
@@ -159,21 +207,23 @@ pub(crate) async fn fold_blocks(
     directory: &Arc<[BlockInfo]>,
     blocks: &[usize],
 ) -> SqlResult<()> {
-    fold_in_chunks(shared, number, directory, blocks, &Arc::default(), || false).await
+    fold_in_chunks(shared, number, directory, blocks, &Arc::default(), |_| false).await
 }
 
+/// `gives_way` is told whether a process has asked for that.
 async fn fold_in_chunks(
     shared: &Transactions,
     number: u32,
     directory: &Arc<[BlockInfo]>,
     mut blocks: &[usize],
     done: &Arc<AtomicU64>,
-    mut gives_way: impl FnMut() -> bool,
+    mut gives_way: impl FnMut(bool) -> bool,
 ) -> SqlResult<()> {
     let mut pipeline = Pipeline::new(shared.store().clone(), IN_FLIGHT);
+    let is_asked = Arc::<AtomicBool>::default();
     while let Some(first) = blocks.first() {
         pipeline.make_room().await?;
-        let (length, pause_ms) = match gives_way() {
+        let (length, pause_ms) = match gives_way(is_asked.load(Relaxed)) {
             true => (1, Throttle::pause_ms(directory[*first].keys)),
             false => (
                 chunk_length(directory, blocks, shared.resources.thresholds.chunk_keys()),
@@ -187,8 +237,10 @@ async fn fold_in_chunks(
         blocks = &blocks[length..];
         let keys: usize = chunk.iter().map(|index| directory[*index].keys).sum();
         let (store, directory, done) = (shared.store().clone(), directory.clone(), done.clone());
+        let is_asked = is_asked.clone();
         pipeline.start(async move {
-            persist(&*store, |txn| fold_chunk(txn, number, &directory, &chunk)).await?;
+            let found = persist(&*store, |txn| fold_chunk(txn, number, &directory, &chunk)).await?;
+            is_asked.fetch_or(found, Relaxed);
             done.fetch_add(keys as u64, Relaxed);
             Ok(())
         });
@@ -216,14 +268,20 @@ fn ignore_locks(txn: &dyn Transaction) {
     }
 }
 
+/// Also returns whether a process has asked the fold to give way.
 async fn fold_chunk(
     txn: Arc<dyn Transaction>,
     number: u32,
     directory: &[BlockInfo],
     blocks: &[usize],
-) -> SqlResult<((), Vec<Write>)> {
+) -> SqlResult<(bool, Vec<Write>)> {
     let keys_of = |index: usize| block_keys(number, index, &directory[index]);
-    let wanted = blocks.iter().copied().flat_map(keys_of).collect();
+    let wanted = blocks
+        .iter()
+        .copied()
+        .flat_map(keys_of)
+        .chain([busy_key(number)])
+        .collect();
     // The read also waits for a storage node that lags.
     let parts = txn.get(wanted, false).await?;
     let (mut parts, mut writes) = (parts.into_iter(), Vec::new());
@@ -240,7 +298,7 @@ async fn fold_chunk(
     }
     writes.sort_by(|a, b| a.key.cmp(&b.key));
     ignore_locks(&*txn);
-    Ok(((), writes))
+    Ok((parts.next().flatten().is_some(), writes))
 }
 
 async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<Write>)> {
@@ -254,7 +312,10 @@ async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<
     for storage in &layer.tables {
         writes.push(write(keys::fence(*storage), Some(fence.clone())));
     }
-    for key in layer.page_keys() {
+    let busy = is_busy(&*txn, layer.number)
+        .await?
+        .then(|| busy_key(layer.number));
+    for key in layer.page_keys().chain(busy) {
         writes.push(write(key, None));
     }
     ignore_locks(&*txn);

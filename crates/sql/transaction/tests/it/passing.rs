@@ -261,3 +261,18 @@ async fn references_to_a_table_without_a_layer_are_plain_checks() {
         assert_eq!(txn.commit().await.is_err(), is_conflict);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_process_asks_the_fold_once_and_the_request_ends_with_the_layer() {
+    let (store, transactions) = current_cluster();
+    let is_asked = || store.keys().iter().any(|key| keys::index_of(key) == Some(3));
+    publish(&store, 20).await;
+    let before = store.state().commits;
+    for _ in 0..40 {
+        small(&transactions, 1).await.commit().await.unwrap();
+    }
+    assert_eq!(store.state().commits - before, 41);
+    assert!(is_asked());
+    transactions.fold_layers().await.unwrap();
+    assert!(!is_asked());
+}

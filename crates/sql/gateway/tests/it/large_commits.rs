@@ -566,3 +566,18 @@ async fn a_purge_passes_new_children_of_other_parents() {
         cluster.assert_clean().await;
     }
 }
+
+#[tokio::test]
+async fn the_replay_of_a_large_transaction_passes_an_open_writer_of_another_row() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let c = cluster.servers[1].connect_with(READ_COMMITTED).await;
+    rows(&a, "SET lock_timeout = 5000").await;
+    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id <= 100").await;
+    rows(&b, "UPDATE t SET n = 11 WHERE id = 77").await;
+    // A lock on the table would wait for this transaction.
+    rows(&c, "BEGIN; UPDATE t SET n = 6 WHERE id = 150").await;
+    rows(&a, "COMMIT").await;
+    rows(&c, "COMMIT").await;
+    assert_eq!(rows(&b, SUMS).await, ["200|315"]);
+    cluster.assert_clean().await;
+}

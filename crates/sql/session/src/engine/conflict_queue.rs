@@ -8,6 +8,10 @@
 //! | the first conflict | the key, and all rows that it writes if they are few. Additions share their locks |
 //! | the second | the same, exclusively |
 //! | more, or with a schema change, or if it is large | also the table of the key |
+//!
+//! A large transaction first tries to lock just its [rows](written_rows) of that table.
+
+mod written_rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +56,8 @@ pub(super) struct Contender {
     locks: Vec<Lock>,
     /// The transaction's own locks come before this.
     mark: Option<usize>,
+    /// It has locked all rows that a large run has written in a table.
+    has_written_rows: bool,
 }
 
 /// The rows on which a transaction has failed, and the text of its first statement.
@@ -95,6 +101,9 @@ impl Contender {
         if open.locking_snapshot().is_none() {
             self.back_off(engine).await;
             return Ok(written_at);
+        }
+        if let Some(newest) = Box::pin(self.lock_written_rows(engine, open, refusal, usage, context)).await? {
+            return Ok(written_at.max(newest));
         }
         let held = &open.scope.held;
         let wanted = self.wanted(open);

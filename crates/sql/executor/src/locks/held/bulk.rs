@@ -168,7 +168,7 @@ impl HeldLocks {
     }
 
     /// Like [`Self::take`], but it packs the locks on rows, which are at least firm then.
-    pub(crate) async fn take_packed(
+    pub async fn take_packed(
         &self,
         locks: Vec<Lock>,
         watched: Vec<KeyRange>,

@@ -67,8 +67,8 @@ impl Commit {
                 .any(|(start, end)| start <= *key && *key < end)
     }
 
-    /// Its checks in the tables from which an announced layer removes referenced rows. A foreign key
-    /// checks a guard key, or in a transaction without locks the referenced key itself.
+    /// Its checks in the tables from which an announced layer removes referenced rows. A foreign
+    /// key checks a guard key, or in a transaction without locks the referenced key itself.
     pub(super) fn possible_references(&self, layer: &Layer, run: &Run) -> Vec<Span> {
         let mut spans = Vec::new();
         for storage in &layer.tables {

@@ -168,7 +168,11 @@ impl Engine {
                     work.awaited = Some(stage);
                 }
                 Ok(Step::Started | Step::Swapped) => work.obstacle = None,
-                Ok(Step::Busy) => self.store.wait().await,
+                Ok(Step::Busy) => {
+                    // A pass would keep its snapshot and its files for as long as the other builds.
+                    passes = Passes::new();
+                    self.store.wait().await;
+                }
                 Err(error) if work.obstacle.is_none() && Obstacle::of(&error).is_some() => {
                     work.obstacle = Obstacle::of(&error);
                 }

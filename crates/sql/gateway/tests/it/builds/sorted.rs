@@ -5,11 +5,12 @@ use std::sync::Arc;
 use futures::channel::{mpsc, oneshot};
 use futures::future::BoxFuture;
 use meridian_client::fake::FakeCluster;
-use meridian_sql::SqlResult;
+use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
 use meridian_sql::store::{Begin, Locker, Store, Transaction};
-use meridian_sql::transaction::Thresholds;
+use meridian_sql::transaction::{Thresholds, listed_layers};
+use meridian_sql::{SqlError, SqlResult};
 use meridian_sql_gateway::ClientStore;
 use meridian_types::LockerId;
 
@@ -17,8 +18,15 @@ use super::watched::{self, Held, Moment};
 use super::{engine, run};
 use crate::server::AnyCluster;
 
-const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, a int, b int);
+const SCHEMA: &str = "CREATE TYPE era AS ENUM ('old');
+    CREATE FUNCTION letters(era) RETURNS int LANGUAGE sql IMMUTABLE RETURN length($1::text);
+    CREATE TABLE t (id int PRIMARY KEY, a int, b int, c era DEFAULT 'old');
     INSERT INTO t SELECT n, n * 37 % 101, n % 5 FROM generate_series(0, 100) n";
+
+/// It has more keys than a commit of [`sorting_engine`].
+const WRITE: &str = "DELETE FROM t WHERE id % 7 = 0; UPDATE t SET a = a + 200 WHERE id % 7 = 1;
+    UPDATE t SET b = 9 WHERE id % 7 = 2; UPDATE t SET id = -id WHERE id = 3;
+    INSERT INTO t VALUES (500, 0, 0); UPDATE t SET c = 'new'";
 
 fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     let options = Options {
@@ -33,18 +41,32 @@ fn sorting_engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     Engine::new(Arc::new(store), Arc::new(move || minute * 60_000_000), options)
 }
 
-/// Holds the transactions that must begin after a timestamp, as those of chunks do.
-struct HeldChunks(ClientStore, mpsc::UnboundedSender<Held>);
+/// Holds each chunk before or after its check, and so before its commit.
+struct HeldChunks(ClientStore, Moment, mpsc::UnboundedSender<Held>);
+
+async fn hold(moment: Moment, held: &mpsc::UnboundedSender<Held>) {
+    let (sender, receiver) = oneshot::channel();
+    held.unbounded_send((moment, sender)).unwrap();
+    receiver.await.unwrap();
+}
 
 impl Store for HeldChunks {
     fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
         Box::pin(async move {
-            if begin.min_start.is_some() {
-                let (sender, receiver) = oneshot::channel();
-                self.1.unbounded_send((Moment::Before, sender)).unwrap();
-                receiver.await.unwrap();
+            if self.1 == Moment::Before && begin.min_start.is_some() {
+                hold(self.1, &self.2).await;
             }
             self.0.begin(begin).await
+        })
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        let (moment, held) = (self.1, self.2.clone());
+        Box::pin(async move {
+            if moment == Moment::After {
+                hold(moment, &held).await;
+            }
+            work.await
         })
     }
 
@@ -53,43 +75,113 @@ impl Store for HeldChunks {
     }
 }
 
+/// Leaves its layers unfolded, like a process that dies after their publication.
+struct NoFolds(Arc<ClientStore>);
+
+async fn has_layer(store: &ClientStore) -> bool {
+    let txn = store.begin(Begin::only_reading()).await.unwrap();
+    let found = txn.get(vec![keys::layers()], false).await.unwrap();
+    !listed_layers(found[0].as_ref()).unwrap().is_empty()
+}
+
+impl Store for NoFolds {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        self.0.begin(begin)
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, SqlResult<()>>) -> BoxFuture<'static, SqlResult<()>> {
+        let store = self.0.clone();
+        self.0.spawn(Box::pin(async move {
+            match has_layer(&store).await {
+                true => Err(SqlError::internal("this process folds no layer")),
+                false => work.await,
+            }
+        }))
+    }
+
+    fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {
+        self.0.locker(id)
+    }
+}
+
+/// What happens with [`WRITE`], which commits while the first chunk is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Event {
+    Nothing,
+    /// It stays an unfolded layer.
+    Layer,
+    /// The builder dies at its fourth chunk.
+    Crash,
+    /// Another builder has completed the index before.
+    Rival,
+}
+
+async fn build_beside_writer(kind: &str, columns: &str, moment: Moment, event: Event) {
+    let case = format!("{kind} {columns} {moment:?} {event:?}");
+    let cluster = FakeCluster::new();
+    let store = || ClientStore::new(cluster.sql_client());
+    let plain = engine(store(), 0);
+    let mut user = plain.session("me", &[]).unwrap();
+    run(&mut user, SCHEMA).await.unwrap();
+    let create = format!("CREATE {kind} INDEX ASYNC built ON t {columns}");
+    run(&mut user, &create).await.unwrap();
+    let writing = match event {
+        Event::Layer => sorting_engine(NoFolds(Arc::new(store())), 0),
+        _ => plain.clone(),
+    };
+    let mut writer = writing.session("me", &[]).unwrap();
+    let (sender, mut held) = mpsc::unbounded();
+    let builder = sorting_engine(HeldChunks(store(), moment, sender), 1);
+    let rival = sorting_engine(store(), 2);
+    let mut chunks = 0;
+    let on_held = async |_: Moment| {
+        chunks += 1;
+        if chunks == 1 {
+            if event == Event::Rival {
+                rival.continue_building().await.unwrap();
+            }
+            run(&mut writer, "ALTER TYPE era ADD VALUE 'new'").await.unwrap();
+            run(&mut writer, WRITE).await.unwrap();
+            assert_eq!(has_layer(&store()).await, event == Event::Layer, "{case}");
+        }
+        event != Event::Crash || chunks < 4
+    };
+    let built = watched::run(builder.continue_building(), &mut held, on_held).await;
+    assert_eq!(
+        built.transpose().unwrap().is_none(),
+        event == Event::Crash,
+        "{case}"
+    );
+    assert!(chunks >= 3, "{case}");
+    rival.continue_building().await.unwrap();
+    rival.fold_layers().await.unwrap();
+    let valid = "SELECT 1 FROM pg_index WHERE indisvalid AND indexrelid = 'built'::regclass";
+    assert_eq!(run(&mut user, valid).await.unwrap().len(), 1, "{case}");
+    assert_eq!(plain.verify().await.unwrap(), [""; 0], "{case}");
+}
+
 #[tokio::test]
 async fn a_pass_writes_no_entry_that_writers_have_outdated_since_its_snapshot() {
-    let write = "DELETE FROM t WHERE id % 7 = 0; UPDATE t SET a = a + 200 WHERE id % 7 = 1;
-        UPDATE t SET b = 9 WHERE id % 7 = 2; UPDATE t SET id = -id WHERE id = 3;
-        INSERT INTO t VALUES (500, 0, 0)";
-    for (kind, columns, dies) in [
-        ("", "(a)", false),
-        ("", "(id, b)", false),
-        ("", "USING gin ((ARRAY[a, b]))", false),
-        ("UNIQUE", "(a) INCLUDE (b)", false),
-        ("UNIQUE", "(a)", true),
+    for (kind, columns, event) in [
+        ("", "(a)", Event::Nothing),
+        ("", "(id, b)", Event::Nothing),
+        ("", "USING gin ((ARRAY[a, b]))", Event::Nothing),
+        ("UNIQUE", "(a) INCLUDE (b)", Event::Nothing),
+        ("UNIQUE", "(a) INCLUDE (b)", Event::Layer),
+        ("UNIQUE", "(a)", Event::Crash),
+        ("", "(a)", Event::Layer),
+        ("", "(a)", Event::Rival),
     ] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.sql_client());
-        let writing = engine(store(), 0);
-        let mut user = writing.session("me", &[]).unwrap();
-        run(&mut user, TABLE).await.unwrap();
-        let create = format!("CREATE {kind} INDEX ASYNC built ON t {columns}");
-        run(&mut user, &create).await.unwrap();
-        let (sender, mut held) = mpsc::unbounded();
-        let builder = sorting_engine(HeldChunks(store(), sender), 1);
-        let mut chunks = 0;
-        let on_held = async |_: Moment| {
-            chunks += 1;
-            if chunks == 1 {
-                run(&mut user, write).await.unwrap();
-            }
-            !dies || chunks < 4
-        };
-        let built = watched::run(builder.continue_building(), &mut held, on_held).await;
-        assert_eq!(built.transpose().unwrap().is_none(), dies, "{columns}");
-        assert!(chunks >= 4, "{columns}");
-        sorting_engine(store(), 2).continue_building().await.unwrap();
-        let valid = "SELECT 1 FROM pg_index WHERE indisvalid AND indexrelid = 'built'::regclass";
-        assert_eq!(run(&mut user, valid).await.unwrap().len(), 1, "{columns}");
-        assert_eq!(writing.verify().await.unwrap(), [""; 0], "{columns}");
+        for moment in [Moment::Before, Moment::After] {
+            build_beside_writer(kind, columns, moment, event).await;
+        }
     }
+}
+
+/// Both labels give the same entry, so the writer leaves it to the builder.
+#[tokio::test]
+async fn a_pass_keeps_the_entry_of_a_row_with_a_newer_enum_label() {
+    build_beside_writer("", "(a, letters(c))", Moment::Before, Event::Layer).await;
 }
 
 #[tokio::test]

@@ -42,10 +42,20 @@ pub(super) struct Origin {
 pub(super) struct Checked {
     pub(super) open: TransactionState,
     pub(super) missing: Vec<KeyValue>,
-    /// The entries whose keys other rows hold.
-    pub(super) duplicates: Vec<KeyValue>,
+    /// The keys of the rows with duplicate or invalid entries.
+    pub(super) left: Vec<Bytes>,
     /// How many entries were computed again.
     pub(super) recomputed: usize,
+}
+
+/// The suspects of a chunk, computed again.
+#[derive(Default)]
+struct Recomputed {
+    /// The values of those whose keys their rows still have, by their positions in the chunk.
+    values: HashMap<usize, Bytes>,
+    invalid_rows: Vec<Bytes>,
+    /// Of all entries of their rows.
+    count: usize,
 }
 
 impl Origin {
@@ -154,57 +164,73 @@ impl Engine {
             true => holders(txn, keys_of(chunk)).await?,
             false => stored.into_iter().collect(),
         };
-        let mut is_gone = origin.suspects(txn, chunk, is_dense).await?;
-        let recomputed = self.clear_suspects(txn, origin, chunk, &mut is_gone).await?;
-        let (mut missing, mut duplicates) = (Vec::<KeyValue>::with_capacity(chunk.len()), Vec::new());
-        for (entry, _) in chunk.iter().zip(is_gone).filter(|(_, is_gone)| !is_gone) {
+        let suspects = origin.suspects(txn, chunk, is_dense).await?;
+        let again = self.recompute(&open, origin, chunk, &suspects).await?;
+        let (mut missing, mut left) = (Vec::<KeyValue>::with_capacity(chunk.len()), again.invalid_rows);
+        for (at, entry) in chunk.iter().enumerate() {
+            let value = match suspects[at] {
+                true => again.values.get(&at),
+                false => Some(&entry.1),
+            };
+            let Some(value) = value else { continue };
             let adjacent = missing.last().filter(|last| last.0 == entry.0);
             match adjacent.map(|last| &last.1).or_else(|| stored.get(&entry.0)) {
-                None => missing.push(entry.clone()),
-                Some(holder) if *holder == entry.1 => {}
-                Some(_) => duplicates.push(entry.clone()),
+                None => missing.push((entry.0.clone(), value.clone())),
+                Some(holder) if holder == value => {}
+                Some(_) => left.push(origin.row_of(entry)),
             }
         }
         Ok(Checked {
             open,
             missing,
-            duplicates,
-            recomputed,
+            left,
+            recomputed: again.count,
         })
     }
 
-    /// Unmarks the suspects that their rows still have. Returns how many entries it has computed.
-    async fn clear_suspects(
+    async fn recompute(
         &self,
-        txn: &dyn Transaction,
+        open: &TransactionState,
         origin: &Origin,
         chunk: &[KeyValue],
-        marks: &mut [bool],
-    ) -> SqlResult<usize> {
-        let rows: BTreeSet<Bytes> = (chunk.iter().zip(marks.iter()))
+        suspects: &[bool],
+    ) -> SqlResult<Recomputed> {
+        let rows: BTreeSet<Bytes> = (chunk.iter().zip(suspects))
             .filter(|(_, is_suspect)| **is_suspect)
             .map(|(entry, _)| origin.row_of(entry))
             .collect();
-        let (rows, mut scratch, mut count) = (Vec::from_iter(rows), self.entry_scratch(), 0);
-        for keys in rows.chunks(SUSPECT_ROWS) {
-            let found = txn.get(keys.to_vec(), false).await?;
-            for (key, stored) in keys.iter().zip(found) {
+        let (rows, mut again) = (Vec::from_iter(rows), Recomputed::default());
+        if rows.is_empty() {
+            return Ok(again);
+        }
+        // The rows may have values that the origin's catalog lacks, such as new labels of an enum.
+        let Ok(maker) = self.entry_maker(open, &origin.table, origin.index.oid) else {
+            again.invalid_rows = rows;
+            return Ok(again);
+        };
+        let (txn, mut scratch) = (&*open.txn, self.entry_scratch());
+        for batch in rows.chunks(SUSPECT_ROWS) {
+            let found = txn.get(batch.to_vec(), false).await?;
+            for (key, stored) in batch.iter().zip(found) {
                 let Some(stored) = stored else { continue };
                 let row = (key.clone(), stored);
-                let entries = origin
-                    .maker
-                    .entries(txn, &origin.table, &row, &[], &mut scratch)
-                    .await??;
-                count += entries.len();
+                let Ok(entries) = maker.entries(txn, &origin.table, &row, &mut scratch).await? else {
+                    again.invalid_rows.push(key.clone());
+                    continue;
+                };
+                again.count += entries.len();
                 pace(entries.len()).await;
                 for entry in entries {
                     let first = chunk.partition_point(|known| known.0 < entry.key);
-                    for at in (first..chunk.len()).take_while(|at| chunk[*at].0 == entry.key) {
-                        marks[at] &= chunk[at].1 != entry.value;
+                    let own = (first..chunk.len())
+                        .take_while(|at| chunk[*at].0 == entry.key)
+                        .find(|at| origin.rest_of(&chunk[*at]) == keys::after_index(key));
+                    if let Some(at) = own {
+                        again.values.insert(at, entry.value);
                     }
                 }
             }
         }
-        Ok(count)
+        Ok(again)
     }
 }

@@ -209,12 +209,6 @@ impl Pass {
         }
     }
 
-    fn leave(&mut self, entries: &[KeyValue]) {
-        for entry in entries {
-            self.left.add(self.origin.row_of(entry));
-        }
-    }
-
     /// Takes back a chunk that is not known to be committed. Returns an error that its parts would
     /// meet too.
     fn take_back(&mut self, chunk: Vec<KeyValue>, error: SqlError) -> SqlResult<()> {
@@ -227,7 +221,9 @@ impl Pass {
             return Err(error);
         }
         if chunk.len() <= MIN_CHUNK_ENTRIES {
-            self.leave(&chunk);
+            for entry in &chunk {
+                self.left.add(self.origin.row_of(entry));
+            }
             return Ok(());
         }
         for part in chunk.chunks(chunk.len().div_ceil(DEPTH)).rev() {
@@ -365,7 +361,9 @@ impl Engine {
                     if checked.recomputed > 0 {
                         pass.throttle.note_writer();
                     }
-                    pass.leave(&checked.duplicates);
+                    for row in checked.left {
+                        pass.left.add(row);
+                    }
                     pass.is_lost |= checked.recomputed > pass.allowance;
                     pass.allowance = pass.allowance.saturating_sub(checked.recomputed);
                     self.commit_entries(&checked.open, &pass.origin.table, checked.missing)

@@ -92,12 +92,27 @@ pub fn chunks_of(table: &Table, stored: &[u8]) -> SqlResult<Vec<Bytes>> {
 /// Whether the entries of a secondary index may have all columns of a row that has large values.
 pub(crate) fn entries_may_hide_large(table: &Table) -> bool {
     let has_dropped_columns = table.columns.len() + 1 < table.next_column as usize;
-    // A key lacks the padding.
-    let has_long_padding = table.columns.iter().any(|column| {
-        column.ty.oid == Oid::BPCHAR
-            && usize::try_from(column.ty.modifier).is_ok_and(|width| width > MEDIUM_BYTES / 4)
-    });
-    has_dropped_columns || has_long_padding || table.indexes.iter().any(|index| index.stores_included)
+    if has_dropped_columns || table.indexes.iter().any(|index| index.stores_included) {
+        return true;
+    }
+    let key = table
+        .primary()
+        .map(|index| &index.columns[..])
+        .unwrap_or_default();
+    let mut varying = 0;
+    for column in &table.columns {
+        let oid = column.ty.oid;
+        let is_padded = oid == Oid::BPCHAR
+            && usize::try_from(column.ty.modifier).is_ok_and(|width| width > MEDIUM_BYTES / 4);
+        // Such a value can be much shorter in a key than in its row.
+        if is_padded || oid == Oid::JSONB || oid.element().is_some() {
+            return true;
+        }
+        let is_fixed = oid.built_in().is_some_and(|found| found.length > 0);
+        varying += usize::from(!is_fixed && key.iter().all(|part| part.column != column.id));
+    }
+    // A medium value stays out of line when those that have pushed it out become short.
+    varying > MAX_MEDIUM_BYTES / LONG_BYTES
 }
 
 /// The columns whose values are moved out of line in a row of this length. `leaves_early`: whether

@@ -91,15 +91,20 @@ impl ExecutionContext {
         }
     }
 
+    /// An index-only scan does not show whether its rows have large values.
+    fn expect_hidden_large(&self, modify: &Modify) {
+        if reads_only_entries(&modify.input, modify.table.storage) && entries_may_hide_large(&modify.table) {
+            self.meet_large();
+        }
+    }
+
     /// The input of a statement. As in PostgreSQL, a row is changed once, although a join may find
     /// it repeatedly.
     fn targets<'a>(&'a self, modify: &'a Modify, env: Arc<Env>) -> Rows<'a> {
         if matches!(modify.operation, Operation::Insert(_)) {
             return self.rows(&modify.input, env);
         }
-        if entries_may_hide_large(&modify.table) && reads_only_entries(&modify.input, modify.table.storage) {
-            self.meet_large();
-        }
+        self.expect_hidden_large(modify);
         match modify.rules.indexes.first() {
             Some((key, _)) if may_repeat(&modify.input) => self.distinct(&modify.input, key, env),
             _ => self.rows(&modify.input, env),
@@ -293,6 +298,7 @@ impl Modifier<'_> {
     async fn write_chunks(&mut self) -> SqlResult<()> {
         let (modify, run) = (self.modify, self.writer.run);
         if let Operation::Merge(clauses) = &modify.operation {
+            run.expect_hidden_large(modify);
             return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
         }
         if let Operation::Insert(conflict) = &modify.operation

@@ -328,6 +328,25 @@ async fn many_medium_values_leave_their_row() {
 }
 
 #[tokio::test]
+async fn rows_that_an_index_covers_take_their_chunks_along() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "
+        CREATE TABLE t (id int PRIMARY KEY, a text, b text, c text)
+        INSERT INTO t SELECT g, v, v, v FROM repeat('w', 3000) v, generate_series(1, 2) g
+        UPDATE t SET b = id::text, c = ''
+        CREATE INDEX ON t (b, c, a)
+        SET enable_seqscan = off";
+    run(&client, script).await;
+    assert_eq!(chunks(&server).await.len(), 2);
+    let script = "
+        DELETE FROM t WHERE b = '1'
+        MERGE INTO t USING (VALUES ('2')) s (b) ON t.b = s.b WHEN MATCHED THEN DELETE";
+    run(&client, script).await;
+    assert_eq!(chunks(&server).await, []);
+}
+
+#[tokio::test]
 async fn additions_commute_beside_unchanged_long_values() {
     let one_range = Layout {
         cut_objects: 0,

@@ -187,10 +187,15 @@ impl ExecutionContext {
         let is_compact = Feature::LargeData.is_enabled(&*self.txn)
             && env.context.settings.text("meridian.limits") != "dsql";
         let storage = |id: u32| table.column(id).and_then(|column| column.storage);
-        let key = table
+        // FOR KEY SHARE compares unique keys as they are stored, so they must not move.
+        let mut key: Vec<u32> = table
             .primary()
             .map(|index| index.column_ids())
             .unwrap_or_default();
+        for index in table.indexes.iter().filter(|index| index.is_unique) {
+            let plain = index.columns.iter().filter(|part| part.expression.is_none());
+            key.extend(plain.map(|part| part.column));
+        }
         let leaves_early =
             |id: u32| is_compact && !key.contains(&id) && !matches!(storage(id), Some('p' | 'm'));
         let (leaving, mut small) = (leaving(&cells, row.len(), leaves_early), Vec::new());

@@ -347,6 +347,18 @@ async fn rows_that_an_index_covers_take_their_chunks_along() {
 }
 
 #[tokio::test]
+async fn a_unique_key_stays_in_its_row() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "
+        CREATE TABLE t (url text UNIQUE, a text, b text)
+        INSERT INTO t SELECT v || 'w', v, v FROM repeat('w', 3000) v
+        UPDATE t SET a = '', b = ''";
+    run(&client, script).await;
+    assert_eq!(chunks(&server).await, []);
+}
+
+#[tokio::test]
 async fn additions_commute_beside_unchanged_long_values() {
     let one_range = Layout {
         cut_objects: 0,

@@ -19,8 +19,7 @@ use crate::eval::is_plain;
 use crate::large::{LARGE_BYTES, LONG_BYTES};
 use crate::point;
 use crate::rows::encode;
-use crate::scan::reads_one_row;
-use crate::write::{NextUpdate, Writer};
+use crate::write::Writer;
 
 /// A transaction with more of them is not an update of a few hot rows.
 const MAX_ADDITIONS: usize = 16;
@@ -41,19 +40,7 @@ impl Writer<'_> {
             if !self.run.has_met_large() && size::stored_row(new) < LONG_BYTES / 2 {
                 return self.place_addition(addition, column, &encode(&self.table, new));
             }
-            // Reading the row again for its references would count as another use of it.
-            let is_noted = matches!(&modify.input, Plan::Scan(scan) if reads_one_row(scan, &self.env));
-            let read = self
-                .run
-                .large
-                .lock()
-                .as_mut()
-                .and_then(|notes| notes.only_row.take());
-            let read = read.filter(|(key, _)| is_noted && *key == addition.key.0);
-            self.next_update = Some(Box::new(NextUpdate {
-                stored: read.map(|(_, stored)| stored),
-                addition: Some((column, addition)),
-            }));
+            self.next_update.get_or_insert_default().addition = Some((column, addition));
         }
     }
 

@@ -29,6 +29,7 @@ use meridian_sql_ir::store::{KeyValue, Transaction, pause};
 use meridian_sql_types::encoding::row::large::{
     Builder, CHUNK_BYTES, Cell, Reference, cells, compressed, has_references, split,
 };
+use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
@@ -402,6 +403,39 @@ impl ExecutionContext {
             }
         }
         Ok(batch)
+    }
+
+    /// Makes plain rows of prefetched ones, while `held` stays within `max_bytes`. The largest
+    /// values are left to the scan, which may not need them.
+    pub(crate) async fn load_ahead(
+        &self,
+        scan: &TableScan,
+        rows: &mut [KeyValue],
+        max_bytes: usize,
+        held: &mut Held,
+    ) -> SqlResult<()> {
+        self.meet_large();
+        let table: &Table = &scan.table;
+        let is_needed = |position: usize| scan.reads_large(position);
+        let mut reader = LargeReader::new(self.reader(), table);
+        let (mut chosen, mut room) = (Vec::new(), max_bytes.saturating_sub(held.bytes()));
+        for (_, row) in rows {
+            let bytes = loaded_bytes(table, row, &is_needed);
+            if bytes <= room && (1..LARGE_BYTES).contains(&(bytes - row.len())) {
+                room -= bytes;
+                reader.announce_row(row, &is_needed);
+                chosen.push(row);
+            }
+        }
+        for row in chosen {
+            let stored = Bytes::clone(row);
+            match reader.load(stored, &is_needed, held).await {
+                // The scan raises these errors if it gets to the row.
+                Err(error) if matches!(error.code, state::DATA_CORRUPTED | state::OUT_OF_MEMORY) => break,
+                plain => *row = plain?,
+            }
+        }
+        Ok(())
     }
 
     /// Leaves out the rows that fail the filter, if it needs fewer large values than the scan.

@@ -415,6 +415,11 @@ impl Modifier<'_> {
                 .add(|| new.iter().cloned().chain(others).collect(), &self.writer)?;
         }
         if let ([(old, new)], true) = (changes.as_slice(), is_first && is_last) {
+            if self.writer.run.has_met_large()
+                && matches!(&self.modify.input, Plan::Scan(scan) if reads_one_row(scan, &self.writer.env))
+            {
+                self.writer.reuse_only_row(old)?;
+            }
             self.writer.note_addition(self.modify, set, old, new);
         }
         let assigned: Vec<usize> = set.iter().map(|(position, _)| *position).collect();

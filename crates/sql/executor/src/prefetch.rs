@@ -17,6 +17,7 @@ use meridian_sql_types::memory::{Held, size};
 use parking_lot::Mutex;
 
 use crate::eval::is_plain;
+use crate::large::has_large_rows;
 use crate::measure::key;
 use crate::scan::{Span, first_page, merged, spans};
 use crate::{ExecutionContext, Rows};
@@ -168,7 +169,8 @@ impl ExecutionContext {
         env: &Env,
     ) -> SqlResult<Option<Entries>> {
         let (spans, mut held) = (merged(wanted.clone()), self.memory.hold());
-        let Some(entries) = collect(self.read_entries(scan, spans.clone(), false), &mut held).await? else {
+        let Some(mut entries) = collect(self.read_entries(scan, spans.clone(), false), &mut held).await?
+        else {
             return Ok(None);
         };
         let mut first = Vec::new();
@@ -187,8 +189,14 @@ impl ExecutionContext {
                 .collect();
             first.extend(needed.into_iter().cloned());
         }
-        let rows = collect(self.read_rows(scan, first), &mut held).await?;
-        Ok(rows.map(|rows| Entries {
+        let Some(mut rows) = collect(self.read_rows(scan, first), &mut held).await? else {
+            return Ok(None);
+        };
+        let stored = if scan.index == 0 { &mut entries } else { &mut rows };
+        if has_large_rows(stored) {
+            Box::pin(self.load_ahead(scan, stored, MAX_BYTES, &mut held)).await?;
+        }
+        Ok(Some(Entries {
             spans,
             entries,
             rows,

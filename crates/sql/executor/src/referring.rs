@@ -18,7 +18,7 @@ use self::access::{Access, Range};
 use super::batches::{Batch, Fetch};
 use super::foreign_keys::{positions, values};
 use super::key_types::KeyTypes;
-use super::large::entries_may_hide_large;
+use super::large::{LargeReader, entries_may_hide_large, has_large_rows};
 use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
 use super::{BATCH, ExecutionContext, Output, Rows, produce};
@@ -138,13 +138,12 @@ impl Matcher<'_> {
     }
 
     async fn offer(&mut self, entries: Vec<KeyValue>) -> SqlResult<()> {
+        if self.has_rows && has_large_rows(&entries) {
+            return Box::pin(self.offer_large(entries)).await;
+        }
         let mut row = Row::new();
         for (key, value) in entries {
-            if self.has_rows && has_references(&value) {
-                row = Box::pin(self.with_large(value)).await?;
-            } else {
-                self.decoder.decode(&key, &value, &mut row)?;
-            }
+            self.decoder.decode(&key, &value, &mut row)?;
             if self.is_wanted(&row) {
                 self.batch.add(std::mem::take(&mut row), &mut self.out).await?;
             }
@@ -152,19 +151,32 @@ impl Matcher<'_> {
         self.batch.send(&mut self.out).await
     }
 
-    /// Decodes a row with large values. Those of other columns are read only if it is wanted.
-    async fn with_large(&self, stored: Bytes) -> SqlResult<Row> {
-        let (run, child) = (self.run, self.search.child);
-        let is_compared = |at| self.positions.contains(&at);
-        let row = run
-            .read_row(self.reader(), child, stored.clone(), &is_compared, self.env)
-            .await?;
-        let Some(large) = self.source.large.filter(|_| self.is_wanted(&row)) else {
-            return Ok(row);
-        };
-        let is_needed = |at| is_compared(at) || large.contains(&at);
-        run.read_row(self.reader(), child, stored, &is_needed, self.env)
-            .await
+    /// The same for rows with large values. Those of other columns are read only for wanted rows.
+    async fn offer_large(&mut self, rows: Vec<KeyValue>) -> SqlResult<()> {
+        let (run, child, env) = (self.run, self.search.child, self.env);
+        let txn = self.source.view.unwrap_or(&*run.txn);
+        let (compared, others) = (self.positions.clone(), self.source.large.unwrap_or_default());
+        let is_compared = |at: usize| compared.contains(&at);
+        let is_needed = |at: usize| compared.contains(&at) || others.contains(&at);
+        let (mut reader, mut wanted, mut row) = (LargeReader::new(txn, child), Vec::new(), Row::new());
+        for (key, stored) in rows {
+            if has_references(&stored) {
+                row = run
+                    .read_row(txn, child, stored.clone(), &is_compared, env)
+                    .await?;
+            } else {
+                self.decoder.decode(&key, &stored, &mut row)?;
+            }
+            if self.is_wanted(&row) {
+                reader.announce_row(&stored, &is_needed);
+                wanted.push(stored);
+            }
+        }
+        for stored in wanted {
+            let row = run.read_announced(&mut reader, stored, &is_needed, env).await?;
+            self.batch.add(row, &mut self.out).await?;
+        }
+        self.batch.send(&mut self.out).await
     }
 
     async fn offer_pages(&mut self, access: &Access, mut pages: Box<dyn Pages>) -> SqlResult<()> {

@@ -56,6 +56,10 @@ impl ExecutionContext {
                 return Ok(None);
             };
             stored = plain;
+        } else if self.has_met_large()
+            && let Some(notes) = self.large.lock().as_mut()
+        {
+            notes.only_row = None;
         }
         let mut row = Row::new();
         RowDecoder::cached(scan, &env.catalog).decode(&[], &stored, &mut row)?;

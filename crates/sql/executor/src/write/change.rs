@@ -192,6 +192,23 @@ impl Writer<'_> {
         }
     }
 
+    /// Spares the next update a second read of the row that the statement has found by its key.
+    /// That read would also keep an addition from commuting.
+    pub(crate) fn reuse_only_row(&mut self, old: &Row) -> SqlResult<()> {
+        let read = self
+            .run
+            .large
+            .lock()
+            .as_mut()
+            .and_then(|notes| notes.only_row.take());
+        if let Some((key, stored)) = read
+            && key == self.key(old)?
+        {
+            self.next_update.get_or_insert_default().stored = Some(stored);
+        }
+        Ok(())
+    }
+
     /// Deletes the large values that the rows lose, and returns the others. `stored`: the only row.
     async fn kept_values(
         &self,

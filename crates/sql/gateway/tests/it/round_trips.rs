@@ -173,6 +173,33 @@ async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
 }
 
 #[tokio::test]
+async fn long_values_are_read_for_many_rows_at_once() {
+    let mut database = Database::new();
+    let tables = "CREATE TABLE author (id int PRIMARY KEY, n int);
+        CREATE TABLE post (id int PRIMARY KEY REFERENCES author ON DELETE CASCADE, n int, body text);
+        CREATE INDEX ON post (length(body));
+        INSERT INTO author SELECT generate_series(0, 60);
+        INSERT INTO post SELECT id, 0, repeat('x', 5000 * least(id, 1)) FROM author";
+    database.run(tables).await;
+    let mut reads = Vec::new();
+    for id in [0, 1] {
+        let update = format!("UPDATE post SET n = 1 WHERE id = {id}");
+        database.run(&update).await;
+        reads.push(database.run(&update).await.0);
+    }
+    assert!(reads[1] <= reads[0], "{reads:?}");
+    for text in [
+        "UPDATE author SET n = (SELECT length(body) FROM post WHERE post.id = author.id LIMIT 1)",
+        "UPDATE post SET body = repeat('x', 5000)",
+        "INSERT INTO post SELECT * FROM post ON CONFLICT (id) DO UPDATE SET body = excluded.body",
+        "DELETE FROM author WHERE id > 0",
+    ] {
+        let (calls, _) = database.run(text).await;
+        assert!(calls < 30, "{text}: {calls} calls");
+    }
+}
+
+#[tokio::test]
 async fn foreign_keys_with_many_parents_read_concurrently() {
     let mut database = Database::new();
     database.run(PARENT).await;

@@ -4,9 +4,14 @@ insert into article (title, body) select 'a' || g, repeat(md5(g::text), 94) from
 
 create table scan (id bigint generated always as identity (start 100 increment 5) primary key, body text);
 create index on scan (length(body));
-insert into scan (body) select repeat(md5(g::text), 3200) from generate_series(1, 110) g;
+insert into scan (body)
+select md5(g::text) || (select string_agg(md5(n::text), '') from generate_series(1, 3199) n)
+from generate_series(1, 110) g;
 alter table scan rename to page;
 
-create table upload as select g as id, repeat(md5(g::text), 32500) as body from generate_series(1, 12) g;
+-- The repetitions are too far apart to be compressed.
+create table upload as
+select g as id, repeat(md5(g::text) || (select left(body, 79968) from page order by id limit 1), 13) as body
+from generate_series(1, 12) g;
 alter table upload alter id type bigint;
 create index on upload (id);

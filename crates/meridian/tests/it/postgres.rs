@@ -112,7 +112,8 @@ async fn rows_that_do_not_fit_into_one_answer_are_read_by_key_and_by_index() {
     let options = Options::new(dir.path()).postgres(ANY_PORT);
     let cluster = Cluster::start(options).await.unwrap();
     let client = connect(cluster.postgres_addresses()[0].1).await;
-    let create = "CREATE TABLE t (id int PRIMARY KEY, n int, body text); CREATE INDEX ON t (n)";
+    let create = "CREATE TABLE t (id int PRIMARY KEY, n int, body text); CREATE INDEX ON t (n);
+        ALTER TABLE t ALTER body SET STORAGE EXTERNAL";
     client.batch_execute(create).await.unwrap();
     for id in 1..=30 {
         let insert = "INSERT INTO t VALUES ($1, 7, repeat('x', 500000))";

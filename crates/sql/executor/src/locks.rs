@@ -170,9 +170,9 @@ impl ExecutionContext {
 
     /// Has the commit enforce a lock on a row. Returns `false` if it escalates to the table.
     pub(crate) fn enforce_row(&self, key: Bytes, mode: LockMode) -> bool {
-        self.transaction
-            .locks
-            .lock_row(key, mode, self.since(), self.may_pack())
+        let held = &self.transaction.held;
+        let may_pack = |bytes: usize| self.may_pack() && held.reserve_packed(self.memory.budget(), 0, bytes);
+        self.transaction.locks.lock_row(key, mode, self.since(), may_pack)
     }
 
     /// Waits for locks that the client has asked for. If their keys or the watched ones have
@@ -251,10 +251,12 @@ impl ExecutionContext {
         }
         watch_fences(locks.iter(), &mut watched);
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
-        let packs = self
-            .locking
-            .packs_beyond
-            .is_some_and(|limit| held.count() + locks.len() > limit);
+        // A packed lock never yields or expires.
+        let packs = waiting.tenure >= Tenure::Firm
+            && self
+                .locking
+                .packs_beyond
+                .is_some_and(|limit| held.count() + locks.len() > limit);
         let grant = match is_awaited {
             true if packs => Box::pin(held.take_packed(locks, watched, waiting)).await?,
             true => held.take(locks, watched, waiting).await?,
@@ -272,7 +274,6 @@ impl ExecutionContext {
         {
             let held = &self.transaction.held;
             held.note_outdated(grant.newest.0);
-            held.note_outdated_snapshot(self.since());
             if let Some((observer, key)) = held.observer.as_ref().zip(key) {
                 observer.found_outdated(&key);
             }

@@ -12,6 +12,7 @@
 //! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
 
 mod announcement;
+mod marked_rows;
 mod markers;
 mod outbox;
 mod partition;
@@ -36,6 +37,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
 
 use self::announcement::Announcement;
+pub(crate) use self::marked_rows::MarkedRows;
 pub(crate) use self::markers::RowMarkers;
 pub(crate) use self::outbox::OUTBOX;
 use self::partition::{PartitionedWrites, Staged};
@@ -187,6 +189,7 @@ impl Commit {
         if state.snapshot.timestamp.is_none() && has_listed {
             return Err(Refusal::UnknownVersion.error());
         }
+        partitioned.take_marked_rows(state);
         let hulls = state
             .checks
             .has_references()

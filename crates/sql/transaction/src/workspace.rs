@@ -28,7 +28,7 @@ pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};
-use crate::commit::{CommitProgress, CommitSettings, Progress, RowMarkers};
+use crate::commit::{CommitProgress, CommitSettings, MarkedRows, Progress, RowMarkers};
 use crate::layer::Layer;
 use crate::lease::Lease;
 use crate::load::Chunks;
@@ -73,6 +73,7 @@ pub(crate) struct State {
     pub(crate) checks: Checks,
     /// See [`Workspace::narrow_markers`].
     pub(crate) row_markers: BTreeMap<u32, RowMarkers>,
+    pub(crate) marked_rows: Option<Box<MarkedRows>>,
     /// Keys that are checked only from these timestamps on.
     pub(crate) floors: BTreeMap<Bytes, u64>,
     /// The keys that were read, once for each read, unless there were too many or a range.
@@ -116,7 +117,7 @@ impl State {
             .map_or(0, |mark| mark.epoch + 1)
     }
 
-    fn check(&mut self, checked: Checked, since: u64) {
+    pub(crate) fn check(&mut self, checked: Checked, since: u64) {
         // No other transaction knows the number of a load.
         if self.load_of(&checked.0).is_none() {
             self.checks.add(checked, since, self.epoch());
@@ -178,6 +179,7 @@ impl Workspace {
             is_read_only: begin.read_only,
             checks: Checks::default(),
             row_markers: BTreeMap::new(),
+            marked_rows: None,
             floors: BTreeMap::new(),
             reads: Vec::new(),
             has_other_reads: false,
@@ -406,6 +408,7 @@ impl Workspace {
     fn end_attempt(&self, state: &mut State) {
         if let Some(mark) = state.committing.take() {
             state.row_markers.clear();
+            state.marked_rows = None;
             state.parts = None;
             self.buffer.roll_back(&mark);
             state.sizes.roll_back(mark.epoch);
@@ -460,6 +463,12 @@ impl Workspace {
     /// Ends the checks that lie wholly within a range. The caller repeats the reads behind them.
     pub fn remove_checks(&self, span: &Span) {
         self.state().checks.remove_within(span);
+    }
+
+    /// For each of these keys, the snapshot from which its write is checked, if it has one.
+    pub async fn written_since(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<u64>>> {
+        let written = self.buffer.get(keys, None, true).await?.into_iter();
+        Ok(written.map(|found| found.map(|version| version.since)).collect())
     }
 
     /// The keys that its commit checks one by one.

@@ -69,6 +69,11 @@ impl Memory {
         self.account.limit
     }
 
+    /// The budget of which it is a part.
+    pub fn budget(&self) -> &Arc<Budget> {
+        &self.account.budget
+    }
+
     /// Starts to count the memory of one operator.
     pub fn hold(&self) -> Held {
         Held {

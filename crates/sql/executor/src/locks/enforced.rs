@@ -9,10 +9,8 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::{Compatibility, Event, TableWrites, WrittenBy, keys};
 use meridian_sql_types::Oid;
 use meridian_types::limits::{MAX_TXN_KEYS, MAX_TXN_READ_BYTES, MAX_TXN_READS};
-use meridian_types::{Key, LockList, LockMode, MAX_PACKED_BYTES, PackedLocks};
+use meridian_types::{Key, Lock, LockList, LockMode, PackedLocks};
 use parking_lot::Mutex;
-
-use super::lock_on;
 
 /// Beyond these, row locks are packed or escalate. The commit must be able to check every other
 /// row, each with two bounds, beside the keys that it checks for other reasons.
@@ -42,8 +40,6 @@ struct State {
     packed_rows: Vec<(u64, LockList)>,
     /// The sum of the sizes of these lists.
     packed_bytes: usize,
-    /// Those of these locks whose rows it has written since.
-    packed_written: PackedLocks,
     tables: Vec<LockedTable>,
     /// The locks on tables and views that its schema changes have yet to wait for.
     schema: Vec<SchemaLock>,
@@ -166,7 +162,7 @@ impl State {
     }
 
     fn pack(&mut self, key: Bytes, mode: LockMode, since: u64) {
-        let lock = lock_on(key, mode);
+        let lock = Lock { key: Key(key), mode };
         if !self.packed.insert(&lock) {
             return;
         }
@@ -209,7 +205,14 @@ impl Locks {
     }
 
     /// Locks a row. Returns `false` if there are too many, and the lock escalates to its table.
-    pub(crate) fn lock_row(&self, key: Bytes, mode: LockMode, since: u64, may_pack: bool) -> bool {
+    /// `may_pack` gets the size of the packed ones.
+    pub(crate) fn lock_row(
+        &self,
+        key: Bytes,
+        mode: LockMode,
+        since: u64,
+        may_pack: impl FnOnce(usize) -> bool,
+    ) -> bool {
         let mut state = self.0.lock();
         let row = match state.row(&key).cloned() {
             Some(known) if known.mode >= mode => return true,
@@ -217,7 +220,16 @@ impl Locks {
             Some(known) if known.mode == LockMode::ForKeyShare => LockedRow { mode, since, ..known },
             Some(known) => LockedRow { mode, ..known },
             None if state.strongest.len() >= MAX_ROWS || state.key_bytes + key.len() > MAX_KEY_BYTES => {
-                if may_pack && state.packed_bytes < MAX_PACKED_BYTES {
+                if state
+                    .packed
+                    .modes_of(&Key(key.clone()))
+                    .any(|known| known >= mode)
+                {
+                    return true;
+                }
+                // After each update of a row under FOR KEY SHARE, the commit compares the keys of
+                // all of them. With many, it would never catch up.
+                if mode > LockMode::ForKeyShare && may_pack(state.packed_bytes) {
                     state.pack(key, mode, since);
                     return true;
                 }
@@ -414,14 +426,8 @@ impl Locks {
 
     /// The transaction has written the row with this key.
     pub(crate) fn note_written(&self, key: &Bytes) {
-        let state = &mut *self.0.lock();
-        if let Some(row) = state.row(key) {
+        if let Some(row) = self.0.lock().row(key) {
             row.is_written = true;
-        } else if !state.packed.is_empty() {
-            let row = Key(key.clone());
-            for mode in state.packed.modes_of(&row) {
-                state.packed_written.insert(&lock_on(key.clone(), mode));
-            }
         }
     }
 
@@ -475,12 +481,12 @@ impl Locks {
         !self.0.lock().packed.is_empty()
     }
 
-    /// One of the parts of these further locks, which count from 0. Its rows have one snapshot.
+    /// One of the parts of these further locks, which count from 0. None counts as written.
     pub fn packed_rows(&self, part: usize) -> Option<Vec<LockedRow>> {
         let state = self.0.lock();
         let (since, list) = state.packed_rows.get(part)?;
         let rows = list.locks().map(|lock| LockedRow {
-            is_written: state.packed_written.contains(&lock),
+            is_written: false,
             key: lock.key.0,
             mode: lock.mode,
             since: *since,
@@ -534,7 +540,6 @@ impl Locks {
         state.schema.truncate(schema);
         state.uses.truncate(uses);
         state.truncate_packed(packed);
-        state.packed_written = PackedLocks::default();
         if state.is_refit_undoable {
             state.require_refit();
         }
@@ -558,11 +563,11 @@ mod tests {
     #[test]
     fn a_rollback_releases_later_locks_and_forgets_writes() {
         let locks = Locks::default();
-        locks.lock_row(row(1, "early"), LockMode::ForShare, 5, false);
+        locks.lock_row(row(1, "early"), LockMode::ForShare, 5, |_| false);
         locks.lock_table(2, LockMode::RowExclusive, 5);
         let (mark, rows, tables) = (locks.mark(), locks.rows(), locks.tables());
-        locks.lock_row(row(1, "early"), LockMode::ForUpdate, 6, false);
-        locks.lock_row(row(1, "late"), LockMode::ForUpdate, 6, false);
+        locks.lock_row(row(1, "early"), LockMode::ForUpdate, 6, |_| false);
+        locks.lock_row(row(1, "late"), LockMode::ForUpdate, 6, |_| false);
         locks.lock_table(2, LockMode::RowExclusive, 6);
         locks.lock_table(2, LockMode::Exclusive, 6);
         locks.note_written(&row(1, "early"));
@@ -579,16 +584,19 @@ mod tests {
     fn too_many_row_locks_are_packed_or_become_a_table_lock() {
         let locks = Locks::default();
         for number in 0..MAX_ROWS {
-            assert!(locks.lock_row(row(1, &number.to_string()), LockMode::ForUpdate, 0, false));
+            assert!(locks.lock_row(row(1, &number.to_string()), LockMode::ForUpdate, 0, |_| false));
         }
-        assert!(locks.lock_row(row(7, "early"), LockMode::ForUpdate, 3, true));
+        assert!(locks.lock_row(row(7, "early"), LockMode::ForUpdate, 3, |_| true));
         let (mark, early) = (locks.mark(), locks.packed_rows(0));
-        assert!(locks.lock_row(row(7, "late"), LockMode::ForUpdate, 3, true));
+        assert!(locks.lock_row(row(7, "late"), LockMode::ForUpdate, 3, |_| true));
         locks.release_since(mark);
         assert!(locks.has_row(&row(7, "early")) && !locks.has_row(&row(7, "late")));
         assert_eq!(locks.packed_rows(0), early);
+        assert!(locks.lock_row(row(7, "early"), LockMode::ForKeyShare, 4, |_| false));
         assert_eq!(locks.tables(), []);
-        assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3, false));
+        assert!(!locks.lock_row(row(7, "late"), LockMode::ForKeyShare, 3, |_| true));
+        locks.release_since(mark);
+        assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3, |_| false));
         let escalated = LockedTable {
             storage: 7,
             mode: LockMode::Exclusive,

@@ -6,6 +6,7 @@ pub(super) mod expiry;
 mod guarded;
 mod holders;
 mod intermittent;
+mod memory;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use meridian_types::{Lock, LockMode, LockWait, LockerId};
 use parking_lot::Mutex;
 
 use self::bulk::Bulk;
+use self::memory::PackedMemory;
 
 /// How securely a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,10 +120,9 @@ struct State {
     held: BTreeMap<Lock, Hold>,
     /// The further locks of a large transaction.
     bulk: Vec<Bulk>,
+    memory: Option<Box<PackedMemory>>,
     next: usize,
     outdated: Option<u64>,
-    /// The snapshots of the statements that have locked something newer.
-    outdated_snapshots: BTreeSet<u64>,
     /// The numbers of the locks that earlier attempts of the running statement have taken. Those
     /// that the present one asks for get a new number.
     spare: Range<usize>,
@@ -341,16 +342,6 @@ impl HeldLocks {
         state.outdated = state.outdated.max(Some(newest));
     }
 
-    /// A statement with this snapshot has locked something newer.
-    pub(crate) fn note_outdated_snapshot(&self, snapshot: u64) {
-        self.state.lock().outdated_snapshots.insert(snapshot);
-    }
-
-    /// Whether a row that was locked in this snapshot may have changed before its grant.
-    pub fn is_outdated_snapshot(&self, snapshot: u64) -> bool {
-        self.state.lock().outdated_snapshots.contains(&snapshot)
-    }
-
     /// The timestamp that a snapshot needs in order to show what was locked since the last call.
     pub fn take_outdated(&self) -> Option<u64> {
         self.state.lock().outdated.take()
@@ -437,6 +428,7 @@ impl HeldLocks {
         let mut state = self.state.lock();
         state.held.clear();
         state.bulk.clear();
+        state.memory = None;
         state.unconfirmed.clear();
         state.ahead.clear();
         state.stray.clear();

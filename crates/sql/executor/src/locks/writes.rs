@@ -26,7 +26,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_types::SqlResult;
 use meridian_types::limits::{MAX_BATCH_KEYS, MAX_TXN_KEYS};
-use meridian_types::{KeyRange, Lock, LockList, LockMode, MAX_PACKED_BYTES};
+use meridian_types::{KeyRange, Lock, LockList, LockMode};
 
 use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
@@ -121,7 +121,7 @@ impl ExecutionContext {
         if held.has_packed(&new) {
             return true;
         }
-        let fits = further.size_bytes() + held.packed_bytes() < MAX_PACKED_BYTES;
+        let fits = held.reserve_packed(self.memory.budget(), further.size_bytes(), 0);
         if fits {
             further.push(&new);
         }

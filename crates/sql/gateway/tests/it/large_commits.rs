@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::SinkExt;
 use futures::future::{BoxFuture, join};
-use meridian_client::{Key, KeyRange, ScanOptions};
+use meridian_client::{Key, KeyRange, RangeChange, ScanOptions};
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
@@ -580,4 +580,26 @@ async fn the_replay_of_a_large_transaction_passes_an_open_writer_of_another_row(
     rows(&c, "COMMIT").await;
     assert_eq!(rows(&b, SUMS).await, ["200|315"]);
     cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn packed_locks_outlast_a_split_and_a_merge() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let storage = answer(&a, "SELECT 't'::regclass::oid").await.parse().unwrap();
+    let cut = Key::from([&keys::entries(storage, 1).0[..], b"\x13"].concat());
+    rows(&a, "BEGIN; SELECT FROM t FOR UPDATE").await;
+    let (store, split) = (cluster.servers[0].store(), RangeChange::Split(cut.clone()));
+    // A change is refused until the one before it is complete.
+    for change in [split.clone(), RangeChange::Merge(cut), split] {
+        let changed = async {
+            while store.change_ranges(change.clone()).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), changed)
+            .await
+            .unwrap();
+        assert_eq!(answer(&b, "SELECT id FROM t FOR UPDATE SKIP LOCKED").await, "");
+    }
+    rows(&a, "COMMIT").await;
 }

@@ -12,6 +12,7 @@ mod hot_rows;
 mod lost;
 mod merges;
 mod migrations;
+mod packed;
 mod publications;
 mod read_committed;
 mod release;

@@ -55,7 +55,7 @@ impl TransactionState {
             let has_row_share = has(LockMode::RowShare);
             // The check of a gate saves a round trip, but may be merged into a range that a large
             // commit checks, and no lock holds up a range.
-            let checks_ranges = self.workspace.is_large();
+            let checks_ranges = self.workspace.is_large() || self.scope.locks.has_packed_rows();
             if has(LockMode::Share) || has_row_share && checks_ranges {
                 locks.insert(table_lock(storage, LockMode::RowExclusive));
             } else if has_row_share {

@@ -9,7 +9,6 @@
 //! | a row, exclusively or by changing it | the row | the row's markers |
 //! | a row, exclusively, beside a holder of SHARE | a marker of the row | the row and its markers |
 //! | a row, shared | a marker of the row | the row |
-//! | a row, shared and packed | a marker of the row | the row, only if its grant was outdated |
 //! | more rows than it can write, below cluster version 14 | the version key and a marker | the rows |
 //! | ROW SHARE to SHARE UPDATE EXCLUSIVE | a marker | the version key |
 //! | SHARE and stronger modes | the version key and a marker | all rows, and conflicting markers |
@@ -123,15 +122,14 @@ impl TransactionState {
 
     /// `covered`: the tables that it has locked as a whole, and since when.
     async fn enforce_packed_rows(&self, covered: &BTreeMap<u32, u64>) -> SqlResult<()> {
-        let (held, mut part) = (&self.scope.held, 0);
+        let mut part = 0;
         while let Some(mut rows) = self.scope.locks.packed_rows(part) {
             rows.retain(|row| self.needs_enforcing(row, covered));
-            // So many checks are merged into ranges, which the writers of other rows would fail.
-            let is_checked = rows
-                .first()
-                .is_some_and(|row| held.is_outdated_snapshot(row.since));
-            rows.retain(|row| is_checked || !row.is_written);
-            self.enforce_row_locks(&rows, is_checked).await?;
+            let keys: Vec<Bytes> = rows.iter().map(|row| row.key.clone()).collect();
+            let mut written = self.workspace.written_since(&keys).await?.into_iter();
+            // Under READ COMMITTED, a later write counts only from its own snapshot.
+            rows.retain(|row| written.next().flatten().is_none_or(|since| since > row.since));
+            self.enforce_row_locks(&rows, false).await?;
             part += 1;
         }
         Ok(())
@@ -300,9 +298,34 @@ impl TransactionState {
         self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
     }
 
-    /// Writes locked rows back as they are, or their markers, as long as they fit. `is_checked`:
-    /// whether the commit checks the rows under shared locks.
-    async fn enforce_row_locks(&self, rows: &[LockedRow], is_checked: bool) -> SqlResult<()> {
+    /// Has the commit check a row whose marker it writes.
+    fn check_marked(&self, row: &LockedRow) {
+        if self.scope.locks.has_packed_rows() {
+            self.workspace.check_marked_row(row.key.clone(), row.since);
+        } else {
+            self.workspace.check_key_since(row.key.clone(), row.since);
+        }
+    }
+
+    /// Waits for the holders of SHARE in the tables whose rows it has written back. A large commit
+    /// may merge the check of their gate into a range, which no lock holds up.
+    async fn lock_written_back(&self, rows: &[LockedRow]) -> SqlResult<()> {
+        let mut tables: BTreeSet<u32> = rows
+            .iter()
+            .filter(|row| !self.is_shared_lock(row))
+            .filter_map(|row| keys::storage(&row.key))
+            .collect();
+        tables.retain(|storage| !self.is_beside_share(*storage));
+        for storage in tables {
+            let lock = table_lock(storage, LockMode::RowExclusive);
+            self.scope.held.take(vec![lock], Vec::new(), UNTIMED).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes locked rows back as they are, or their markers, as long as they fit. `is_first`:
+    /// they are the rows that are not packed.
+    async fn enforce_row_locks(&self, rows: &[LockedRow], is_first: bool) -> SqlResult<()> {
         // Older nodes do not check the marker of an exclusive lock.
         let may_mark = self.workspace.has_weak_locks();
         let is_limited = self.packs_beyond().is_none();
@@ -320,16 +343,14 @@ impl TransactionState {
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
-                    if is_checked {
-                        self.workspace.check_key_since(key.clone(), *since);
-                    }
-                    if is_checked && row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS {
+                    self.check_marked(row);
+                    if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS && is_first {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);
                     }
                 } else if may_mark && self.is_beside_share(storage) {
                     self.workspace.delete(keys::exclusive_marker(key)).await?;
-                    self.workspace.check_key_since(key.clone(), *since);
+                    self.check_marked(row);
                 } else {
                     // A holder of SHARE would take the row for changed, so its gate refuses this.
                     if may_mark
@@ -344,6 +365,9 @@ impl TransactionState {
                 }
                 done += 1;
             }
+        }
+        if !is_limited && !self.has_room(0) {
+            Box::pin(self.lock_written_back(rows)).await?;
         }
         let mut tables = BTreeMap::new();
         for row in rows.iter().skip(done) {

@@ -7,6 +7,8 @@ mod claims;
 mod demand;
 #[path = "../../../executor/src/locks/enforced.rs"]
 mod enforced;
+#[path = "../../../executor/src/locks/held/memory.rs"]
+mod memory;
 #[path = "../../../executor/src/scan/inverted/merge.rs"]
 mod merge;
 #[path = "../../../executor/src/exclusion/overlap.rs"]

@@ -70,6 +70,11 @@ impl Commit {
             .chain([keys::layers()]);
         let spans: Vec<_> = self.checks.iter().map(|(checked, _)| span_of(checked)).collect();
         self.announcement == Announcement::Absent
+            && self
+                .partitioned
+                .staged
+                .iter()
+                .all(|staged| staged.marked_rows.is_empty())
             && self.announcements < MAX_ANNOUNCEMENTS
             && Feature::LargeData.is_enabled(&*self.snapshot.txn)
             && !written.any(|key| spans.iter().any(|(start, end)| *start <= key && key < *end))

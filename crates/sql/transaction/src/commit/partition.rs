@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
+use meridian_types::LockList;
 use meridian_types::mutation::{Rule, is_broken};
 
 use super::CommitPhase;
@@ -32,6 +33,8 @@ pub(super) struct Staged {
     /// The row keys of each of its tables, with the earliest snapshot of their writes.
     pub(super) spans: Vec<(Checked, u64)>,
     pub(super) markers: NarrowedMarkers,
+    /// The rows of its markers that are not among the checks, with their snapshots.
+    pub(super) marked_rows: Vec<(LockList, u64)>,
     /// Those to its tables, with their snapshots.
     pub(super) references: Vec<(Arc<References>, u64)>,
     /// So many of the commit's last checks stand for them.
@@ -62,11 +65,11 @@ fn large_tables(tables: &[(u32, Size)], room: Size) -> Vec<u32> {
 
 impl PartitionedWrites {
     pub(super) async fn of(workspace: &Workspace) -> SqlResult<Self> {
-        let has_leases = {
+        let may_have_leases = {
             let state = workspace.state();
-            !state.loads.is_empty() || state.parts.is_some()
+            !state.loads.is_empty() || state.parts.is_some() || state.marked_rows.is_some()
         };
-        let is_simple = !has_leases && !workspace.is_large();
+        let is_simple = !may_have_leases && !workspace.is_large();
         match is_simple.then(|| workspace.buffer.few(usize::MAX)).flatten() {
             Some(writes) => Ok(Self {
                 writes,
@@ -85,7 +88,8 @@ impl PartitionedWrites {
                 partitioned.leases.push(load.lease.clone());
             }
         }
-        let (tables, done) = (layered_tables(workspace).await?, Arc::<AtomicU64>::default());
+        let tables = workspace.with_marked_tables(layered_tables(workspace).await?);
+        let done = Arc::<AtomicU64>::default();
         let (mut stager, mut earliest) = (None, BTreeMap::<u32, u64>::new());
         if !tables.is_empty() {
             let total = workspace.state().sizes.distinct.keys;
@@ -136,6 +140,7 @@ impl PartitionedWrites {
                 layer,
                 spans: earliest.into_iter().map(span).collect(),
                 markers: NarrowedMarkers::new(),
+                marked_rows: Vec::new(),
                 references: Vec::new(),
                 hulls: 0,
                 keys: done.load(Relaxed) as usize,

@@ -325,6 +325,14 @@ impl Commit {
                 }
             }
         }
+        for (rows, since) in &staged.marked_rows {
+            let since = self.horizon.of_range(*since);
+            if since < now {
+                for row in rows.locks() {
+                    batch.add(storage, (row.key.0, None), since).await?;
+                }
+            }
+        }
         // Most tables have no new marker at all.
         let mut marked = BTreeMap::new();
         for (table, (markers, since)) in &staged.markers {

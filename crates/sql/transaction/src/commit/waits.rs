@@ -15,6 +15,7 @@ use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{LockWatch, Locker};
 use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{
@@ -50,6 +51,7 @@ pub(super) struct Waits {
     has_all_rows: bool,
     /// Holds these rows.
     bulk_locker: Option<Arc<dyn Locker>>,
+    bulk_memory: Option<Box<Held>>,
 }
 
 impl Waits {
@@ -76,6 +78,7 @@ impl Waits {
     pub(super) async fn end(&mut self) {
         self.fences.clear();
         self.has_all_rows = false;
+        drop(self.bulk_memory.take());
         if let Some(locker) = self.bulk_locker.take() {
             locker.unlock_all().await;
         }

@@ -276,3 +276,22 @@ async fn a_busy_process_asks_the_fold_once_and_the_request_ends_with_the_layer()
     transactions.fold_layers().await.unwrap();
     assert!(!is_asked());
 }
+
+/// No lock protects the rows, as after a fault. Row 2,002 is beyond the plain checks.
+#[tokio::test(start_paused = true)]
+async fn many_marked_rows_conflict_only_with_their_own_writers() {
+    for id in [2_001, 2_002] {
+        let (_store, transactions) = current_cluster();
+        let sharer = begin(&transactions).await;
+        let marker = keys::share_marker(&row(7, 0), false, 9);
+        sharer.delete(marker).await.unwrap();
+        for half in 0..1_010 {
+            sharer.check_marked_row(row(7, 2 * half), sharer.first_snapshot());
+        }
+        small(&transactions, id).await.commit().await.unwrap();
+        match id {
+            2_002 => assert_eq!(lost_on(sharer.commit().await), Some(row(7, id))),
+            _ => sharer.commit().await.unwrap(),
+        }
+    }
+}

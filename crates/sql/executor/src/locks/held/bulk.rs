@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::Locker;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::memory::Budget;
 use meridian_sql_types::random::identifier;
 use meridian_types::limits::MAX_BATCH_KEYS;
 use meridian_types::{Grant, KeyRange, Lock, LockList, LockWait, LockerId, PackedLocks, TableKey};
@@ -122,6 +123,14 @@ impl State {
 }
 
 impl HeldLocks {
+    /// Reserves memory for its packed locks, for so many bytes of further ones, and for those that
+    /// the commit enforces. Returns whether they fit.
+    pub(crate) fn reserve_packed(&self, budget: &Arc<Budget>, further: usize, enforced: usize) -> bool {
+        let held = self.packed_bytes() + further;
+        let mut state = self.state.lock();
+        state.memory.get_or_insert_default().grow(budget, held, enforced)
+    }
+
     /// About how much memory one copy of its packed locks takes.
     pub fn packed_bytes(&self) -> usize {
         let bytes = |bulk: &Bulk| bulk.locks.size_bytes() + bulk.grants.len() * GRANT_BYTES;

@@ -12,6 +12,9 @@ use super::write_lock;
 use crate::commit::Commit;
 use crate::layer::Layer;
 
+/// The list, and the set of the locker.
+const COPIES: usize = 2;
+
 /// Whether another session has packed locks in a table of the layer.
 pub(super) fn meets_packed(entries: &[LockEntry], database: u32, session: u64, layer: &Layer) -> bool {
     entries
@@ -27,11 +30,13 @@ impl Commit {
         // The holders may be waiting for its fences.
         self.waits.end().await;
         let (mut writes, mut all) = (self.workspace.write_set(), LockList::default());
+        let mut memory = self.workspace.buffer.budget.reserve(0)?;
         while let Some((key, version)) = writes.next().await? {
             if self.is_lockable(&key, layer) {
                 all.push(&write_lock(key, version.value.is_none()));
             }
-            if all.size_bytes() > MAX_PACKED_BYTES {
+            if all.size_bytes() > MAX_PACKED_BYTES || memory.set(COPIES * all.size_bytes()).is_err() {
+                drop((all, memory));
                 return self.lock_tables(layer).await;
             }
         }
@@ -40,6 +45,7 @@ impl Commit {
             return Err(Refusal::LocksUnavailable.error());
         };
         self.waits.bulk_locker = Some(locker.clone());
+        self.waits.bulk_memory = Some(Box::new(memory));
         let mut rest = all.locks();
         loop {
             let request = LockRequest {

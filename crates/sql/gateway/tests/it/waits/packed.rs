@@ -1,0 +1,45 @@
+//! Transactions with more row locks than a commit can check one by one (R23d).
+
+use super::script::{Sessions, read_committed};
+
+const MANY: &str = "
+    a: CREATE TABLE many (id int PRIMARY KEY, n int)
+    a: INSERT INTO many SELECT generate_series(1, 9100), 0";
+
+#[tokio::test]
+async fn many_shared_locks_commit_after_a_writer_of_the_rows_between_them() {
+    let script = "
+        a: BEGIN; SELECT count(*) FROM (SELECT FROM many WHERE id % 100 > 0 FOR SHARE) s => 9009
+        b: UPDATE many SET n = 1 WHERE id % 100 = 0
+        a: SELECT sum(n) FROM many => 91
+        b: BEGIN; UPDATE many SET n = 1 WHERE id = 9099 => waits
+        a: COMMIT
+        b resumes
+        b: COMMIT; SELECT sum(n) FROM many => 92";
+    read_committed(&format!("{MANY}{script}")).await;
+}
+
+#[tokio::test]
+async fn many_row_locks_escalate_below_version_14() {
+    let mut sessions = Sessions::over_fake().await;
+    sessions.fake().set_cluster_version(13);
+    let script = "
+        a: BEGIN; SELECT count(*) FROM (SELECT FROM many WHERE id > 1 FOR UPDATE) s => 9099
+        b: BEGIN; SELECT id FROM many WHERE id = 1 FOR UPDATE => waits
+        a: ROLLBACK
+        b resumes => 1";
+    sessions.run(&format!("{MANY}{script}")).await;
+}
+
+#[tokio::test]
+async fn an_upsert_locks_more_than_30_000_keys() {
+    let script = "
+        a: CREATE TABLE wide (id int PRIMARY KEY, x int UNIQUE, y int UNIQUE, z int UNIQUE)
+        a: INSERT INTO wide VALUES (0)
+        a: BEGIN; INSERT INTO wide SELECT g, g, g, g FROM generate_series(1, 7600) g ON CONFLICT DO NOTHING
+        b: BEGIN; INSERT INTO wide VALUES (-1)
+        b: INSERT INTO wide (id, z) VALUES (-2, 7600) RETURNING z => waits
+        a: ROLLBACK
+        b resumes => 7600";
+    read_committed(script).await;
+}

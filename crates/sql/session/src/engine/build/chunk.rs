@@ -214,7 +214,7 @@ impl Engine {
             for (key, stored) in batch.iter().zip(found) {
                 let Some(stored) = stored else { continue };
                 let row = (key.clone(), stored);
-                let Ok(entries) = maker.entries(txn, &origin.table, &row, &mut scratch).await? else {
+                let Ok(entries) = maker.entries(txn, &origin.table, &row, &[], &mut scratch).await? else {
                     again.invalid_rows.push(key.clone());
                     continue;
                 };

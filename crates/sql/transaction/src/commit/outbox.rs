@@ -31,7 +31,7 @@ impl Workspace {
         &self,
         parts: &mut (impl Iterator<Item = Bytes> + Send),
     ) -> SqlResult<(u32, u32)> {
-        let (mut stager, mut count) = (Stager::new(self).await?, 0);
+        let (mut stager, mut count) = (Stager::for_parts(self).await?, 0);
         for part in parts {
             stager.add_events(count, part).await?;
             count += 1;

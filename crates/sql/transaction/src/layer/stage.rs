@@ -51,6 +51,13 @@ impl Stager {
         })
     }
 
+    /// For [`Workspace::stage_parts`]. They may use a full disk's reserve only if rows are deleted.
+    pub(crate) async fn for_parts(workspace: &Workspace) -> SqlResult<Self> {
+        let mut stager = Self::new(workspace).await?;
+        stager.is_deletion &= !workspace.state().sizes.tables.is_empty();
+        Ok(stager)
+    }
+
     /// Adds the write of the next key.
     pub(crate) async fn add(&mut self, key: Bytes, version: Version) -> SqlResult<()> {
         let Some((info, block)) = self.writer.add(key, &[version]) else {

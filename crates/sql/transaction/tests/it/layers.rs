@@ -391,3 +391,17 @@ async fn a_snapshot_from_before_the_raise_does_not_rely_on_the_guard_of_the_cata
     old.refresh(0).await.unwrap();
     assert!(old.has_catalog_guard());
 }
+
+#[tokio::test]
+async fn staged_parts_count_as_deletions_only_beside_deleted_rows() {
+    for (deleted, stored, claims) in [(0, 0, 0), (1, 0, 1), (1, 1, 0)] {
+        let (store, transactions) = cluster();
+        let txn = begin(&transactions).await;
+        for id in 0..deleted {
+            txn.delete(row(1, id)).await.unwrap();
+        }
+        fill(&*txn, 2, 0..stored, 1).await;
+        txn.stage_parts(&mut std::iter::once(number(1))).await.unwrap();
+        assert_eq!(store.state().claimed_deletions, claims, "{deleted} {stored}");
+    }
+}

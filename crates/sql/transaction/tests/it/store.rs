@@ -44,6 +44,8 @@ pub struct State {
     pub faults: VecDeque<Option<Fault>>,
     pub largest_commit: usize,
     pub commits: usize,
+    /// How many commits have claimed to be deletions, which a full disk takes.
+    pub claimed_deletions: usize,
     pub has_old_version: bool,
     pub has_liveness: bool,
     pub has_catalog_guard: bool,
@@ -362,7 +364,9 @@ impl Validation for Txn {
         }
     }
 
-    fn set_commit_options(&self, _: CommitOptions) {}
+    fn set_commit_options(&self, options: CommitOptions) {
+        self.store.state().claimed_deletions += usize::from(options.is_deletion);
+    }
 }
 
 struct SmallPages(std::vec::IntoIter<KeyValue>);

@@ -288,7 +288,7 @@ impl Engine {
         if !is_cautious && open.needs_commit_locks() {
             Box::pin(open.take_commit_locks(context)).await?;
         }
-        open.enforce_locks(is_block).await?;
+        open.enforce_locks(is_block, context).await?;
         if open.catalog.version != open.before.version {
             Box::pin(open.publish_catalog()).await?;
         }

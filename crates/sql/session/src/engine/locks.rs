@@ -26,8 +26,8 @@ use meridian_sql_executor::{
 };
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::store::Transaction;
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::random::identifier;
+use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockMode, LockWait};
@@ -47,6 +47,14 @@ pub(super) const UNTIMED: Waiting = Waiting {
     timeout_ms: 0,
 };
 
+/// The same within the session's `lock_timeout`.
+fn timed(context: &Context) -> Waiting {
+    Waiting {
+        timeout_ms: Waiting::of(context).timeout_ms,
+        ..UNTIMED
+    }
+}
+
 impl TransactionState {
     /// With how many locks it packs those on rows, if it can (R23d).
     pub(super) fn packs_beyond(&self) -> Option<usize> {
@@ -55,7 +63,7 @@ impl TransactionState {
 
     /// Adds the writes and checks that stand for the locks. `is_block`: the client has ended the
     /// transaction with COMMIT, so it may have relied on the locks between its statements.
-    pub(super) async fn enforce_locks(&self, is_block: bool) -> SqlResult<()> {
+    pub(super) async fn enforce_locks(&self, is_block: bool, context: &Context) -> SqlResult<()> {
         if !is_block && self.workspace.write_totals().0 == 0 {
             // The locks end with the statement, and have protected no write.
             return Ok(());
@@ -69,7 +77,9 @@ impl TransactionState {
         }
         let mut rows = self.scope.locks.rows();
         let mut covered = BTreeMap::new();
-        for LockedTable { storage, mode, since } in self.enforce_table_locks(!rows.is_empty()).await? {
+        for LockedTable { storage, mode, since } in
+            self.enforce_table_locks(!rows.is_empty(), context).await?
+        {
             if let Some(table) = self.shared_table(storage).filter(|_| !is_broken(Rule::TableLock)) {
                 for span in conflicting_markers(storage, self.mode_for_cluster(mode))
                     .into_iter()
@@ -86,7 +96,7 @@ impl TransactionState {
         rows.retain(|row| self.needs_enforcing(row, &covered));
         // Their writes decide whether the commit is large.
         if self.scope.locks.has_packed_rows() {
-            Box::pin(self.enforce_packed_rows(&covered)).await?;
+            Box::pin(self.enforce_packed_rows(&covered, context)).await?;
         }
         let is_by_row = self.refined.checks_markers_by_row && !self.workspace.is_large();
         for (markers, since) in self.scope.locks.markers() {
@@ -115,13 +125,13 @@ impl TransactionState {
         }
         rows.retain(|row| !row.is_written);
         if !rows.is_empty() {
-            Box::pin(self.enforce_row_locks(&rows, true)).await?;
+            Box::pin(self.enforce_row_locks(&rows, true, context)).await?;
         }
-        self.write_guards().await
+        self.write_guards(context).await
     }
 
     /// `covered`: the tables that it has locked as a whole, and since when.
-    async fn enforce_packed_rows(&self, covered: &BTreeMap<u32, u64>) -> SqlResult<()> {
+    async fn enforce_packed_rows(&self, covered: &BTreeMap<u32, u64>, context: &Context) -> SqlResult<()> {
         let mut part = 0;
         while let Some(mut rows) = self.scope.locks.packed_rows(part) {
             rows.retain(|row| self.needs_enforcing(row, covered));
@@ -129,7 +139,7 @@ impl TransactionState {
             let mut written = self.workspace.written_since(&keys).await?.into_iter();
             // Under READ COMMITTED, a later write counts only from its own snapshot.
             rows.retain(|row| written.next().flatten().is_none_or(|since| since > row.since));
-            self.enforce_row_locks(&rows, false).await?;
+            self.enforce_row_locks(&rows, false, context).await?;
             part += 1;
         }
         Ok(())
@@ -187,12 +197,16 @@ impl TransactionState {
     }
 
     /// Returns the locks under which the rows of a table must be unchanged.
-    async fn enforce_table_locks(&self, has_locked_rows: bool) -> SqlResult<Vec<LockedTable>> {
+    async fn enforce_table_locks(
+        &self,
+        has_locked_rows: bool,
+        context: &Context,
+    ) -> SqlResult<Vec<LockedTable>> {
         let mut excluding = Vec::new();
         for lock in self.scope.locks.tables() {
             // A snapshot keeps what it reads.
             if lock.mode != LockMode::AccessShare && self.shared_table(lock.storage).is_some() {
-                self.write_lock(lock).await?;
+                self.write_lock(lock, context).await?;
                 excluding.extend(lock.mode.excludes_checks().then_some(lock));
             }
         }
@@ -239,12 +253,17 @@ impl TransactionState {
     }
 
     /// Makes a lock on a table known to the transactions that commit later.
-    async fn write_lock(&self, lock: LockedTable) -> SqlResult<()> {
+    async fn write_lock(&self, lock: LockedTable, context: &Context) -> SqlResult<()> {
         if lock.mode.excludes_checks() {
             // Under this mode alone, an escalated lock would pass the writers and fail them (R24).
             let (held, online) = (&self.scope.held, LockMode::ShareUpdateExclusive);
             if held.has(&table_lock(lock.storage, online)) && self.strong_mode(lock.storage).is_none() {
-                Box::pin(held.take(vec![table_lock(lock.storage, lock.mode)], Vec::new(), UNTIMED)).await?;
+                Box::pin(held.take(
+                    vec![table_lock(lock.storage, lock.mode)],
+                    Vec::new(),
+                    timed(context),
+                ))
+                .await?;
             }
             self.write_version(lock.storage, lock.since).await?;
         } else {
@@ -309,7 +328,7 @@ impl TransactionState {
 
     /// Waits for the holders of SHARE in the tables whose rows it has written back. A large commit
     /// may merge the check of their gate into a range, which no lock holds up.
-    async fn lock_written_back(&self, rows: &[LockedRow]) -> SqlResult<()> {
+    async fn lock_written_back(&self, rows: &[LockedRow], context: &Context) -> SqlResult<()> {
         let mut tables: BTreeSet<u32> = rows
             .iter()
             .filter(|row| !self.is_shared_lock(row))
@@ -318,14 +337,22 @@ impl TransactionState {
         tables.retain(|storage| !self.is_beside_share(*storage));
         for storage in tables {
             let lock = table_lock(storage, LockMode::RowExclusive);
-            self.scope.held.take(vec![lock], Vec::new(), UNTIMED).await?;
+            self.scope
+                .held
+                .take(vec![lock], Vec::new(), timed(context))
+                .await?;
         }
         Ok(())
     }
 
     /// Writes locked rows back as they are, or their markers, as long as they fit. `is_first`:
     /// they are the rows that are not packed.
-    async fn enforce_row_locks(&self, rows: &[LockedRow], is_first: bool) -> SqlResult<()> {
+    async fn enforce_row_locks(
+        &self,
+        rows: &[LockedRow],
+        is_first: bool,
+        context: &Context,
+    ) -> SqlResult<()> {
         // Older nodes do not check the marker of an exclusive lock.
         let may_mark = self.workspace.has_weak_locks();
         let is_limited = self.packs_beyond().is_none();
@@ -367,7 +394,7 @@ impl TransactionState {
             }
         }
         if !is_limited && !self.has_room(0) {
-            Box::pin(self.lock_written_back(rows)).await?;
+            Box::pin(self.lock_written_back(rows, context)).await?;
         }
         let mut tables = BTreeMap::new();
         for row in rows.iter().skip(done) {
@@ -378,13 +405,13 @@ impl TransactionState {
             }
         }
         for (storage, since) in tables {
-            self.write_lock(exclusive(storage, since)).await?;
+            self.write_lock(exclusive(storage, since), context).await?;
         }
         Ok(())
     }
 
     /// Where the guard keys do not fit, the version key serves: foreign keys check it too.
-    async fn write_guards(&self) -> SqlResult<()> {
+    async fn write_guards(&self, context: &Context) -> SqlResult<()> {
         if is_broken(Rule::GuardKey) {
             return Ok(());
         }
@@ -400,7 +427,7 @@ impl TransactionState {
             .filter(|storage| self.shared_table(*storage).is_some())
         {
             let now = self.workspace.snapshot().unwrap_or_default();
-            Box::pin(self.write_lock(exclusive(storage, now))).await?;
+            Box::pin(self.write_lock(exclusive(storage, now), context)).await?;
         }
         Ok(())
     }

@@ -43,3 +43,15 @@ async fn an_upsert_locks_more_than_30_000_keys() {
         b resumes => 7600";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn the_write_back_of_locked_rows_waits_within_lock_timeout() {
+    let script = "
+        a: CREATE TABLE many (id int PRIMARY KEY)
+        a: INSERT INTO many SELECT generate_series(1, 9900)
+        a: BEGIN; SELECT count(*) FROM (SELECT FROM many FOR UPDATE SKIP LOCKED) s => 9900
+        b: BEGIN; LOCK many IN SHARE MODE
+        a: SET LOCAL lock_timeout = 50
+        a: COMMIT => error 55P03";
+    read_committed(script).await;
+}

@@ -221,6 +221,12 @@ pub struct Grant {
     pub newest_skipped: Timestamp,
 }
 
+impl Grant {
+    /// As [`Self::newest_skipped`] of a bulk locker: a range is running out of memory for packed
+    /// locks, so their holder should lock tables instead of further rows (R23d).
+    pub const CROWDED: Timestamp = Timestamp(u64::MAX);
+}
+
 /// A lock that is held or waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockEntry {

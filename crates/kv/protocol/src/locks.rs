@@ -238,7 +238,11 @@ impl LockTable {
             }) => {
                 let newer =
                     |key: &Key| unchanged_since.and_then(|since| Some(written(key)).filter(|at| *at > since));
-                step = LockStep::Done(self.take_free(requester, locks, wanted, newer));
+                let mut grant = self.take_free(requester, locks, wanted, newer);
+                if locker.is_bulk() && grant.newest_skipped == Timestamp::ZERO && self.is_crowded() {
+                    grant.newest_skipped = Grant::CROWDED;
+                }
+                step = LockStep::Done(grant);
             }
             LockAction::Take(wait) => {
                 requester.is_patient = wait == LockWait::Patiently || locker.is_bystander();

@@ -171,7 +171,10 @@ impl ExecutionContext {
     /// Has the commit enforce a lock on a row. Returns `false` if it escalates to the table.
     pub(crate) fn enforce_row(&self, key: Bytes, mode: LockMode) -> bool {
         let held = &self.transaction.held;
-        let may_pack = |bytes: usize| self.may_pack() && held.reserve_packed(self.memory.budget(), 0, bytes);
+        // A replay must not need a table that the first run did without.
+        let has_room = !held.is_crowded() || self.is_repeated && held.has(&lock_on(key.clone(), mode));
+        let may_pack =
+            |bytes: usize| has_room && self.may_pack() && held.reserve_packed(self.memory.budget(), 0, bytes);
         self.transaction.locks.lock_row(key, mode, self.since(), may_pack)
     }
 

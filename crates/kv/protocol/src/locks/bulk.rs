@@ -47,6 +47,11 @@ impl LockTable {
         self.packed_bytes() < self.limit_bytes.saturating_mul(MEMORY_FACTOR)
     }
 
+    /// Whether bulk lockers should escalate. The other half is for what they take until they have.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.packed_bytes() >= self.limit_bytes.saturating_mul(MEMORY_FACTOR / 2)
+    }
+
     /// The set of a bulk locker, which lasts as long as its lease.
     pub(super) fn packed_of(&mut self, locker: LockerId) -> &mut PackedLocks {
         self.lockers.entry(locker).or_default();

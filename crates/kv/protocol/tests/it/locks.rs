@@ -537,3 +537,26 @@ fn a_tentative_wait_is_no_edge_until_it_has_lasted() {
         assert_eq!((wait.blocked_by, wait.waits_for), (vec![1], edges));
     }
 }
+
+#[test]
+fn a_crowded_range_warns_bulk_lockers_before_it_loses_locks() {
+    let (mut range, bulk) = (Range::with_limit(4 << 10), LockerId::bulk(1, 0));
+    let key = |number: u32| Key::from(number.to_be_bytes().repeat(8));
+    let action = LockAction::Take(LockWait::Never {
+        wanted: 1,
+        unchanged_since: None,
+    });
+    let mut is_warned = |id: LockerId, number: u32| {
+        let step = range.apply(id, action, vec![key(number)], ForUpdate);
+        matches!(step, LockStep::Done(grant) if grant.newest_skipped == Grant::CROWDED)
+    };
+    let last = (0..10_000).find(|number| is_warned(bulk, *number)).unwrap();
+    assert!(last > 0 && !is_warned(locker(2), last + 1));
+    let confirmed = range.apply(
+        bulk,
+        LockAction::Confirm,
+        (0..=last).map(key).collect(),
+        ForUpdate,
+    );
+    assert_eq!(confirmed, LockStep::Done(Grant::default()));
+}

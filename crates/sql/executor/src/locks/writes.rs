@@ -331,6 +331,11 @@ impl ExecutionContext {
             may_wait |= Box::pin(self.transaction.held.give_up_rows()).await;
         }
         let plan = plan.filter(|_| tables.iter().all(|table| !table.has_overflowed));
+        let changed: Vec<u32> = tables
+            .iter()
+            .filter(|_| !further.is_empty())
+            .map(|table| table.storage)
+            .collect();
         let mut escalated = Vec::new();
         for Changed {
             storage,
@@ -350,7 +355,7 @@ impl ExecutionContext {
         }
         if !further.is_empty() {
             let is_wanted = move |storage: u32| is_shared(storage) && !escalated.contains(&storage);
-            return Box::pin(self.lock_in_parts(locks, &further, watched, is_wanted, env)).await;
+            return Box::pin(self.lock_in_parts(locks, &further, watched, &changed, is_wanted, env)).await;
         }
         let held = &self.transaction.held;
         held.retain_uncovered(&mut locks, waiting.tenure);
@@ -371,21 +376,38 @@ impl ExecutionContext {
     }
 
     /// Waits for the locks of a large statement, and unpacks only those of one request at a time.
+    /// Once an owner is crowded, it tries to lock the `changed` tables instead of their other rows.
     async fn lock_in_parts(
         &self,
         mut locks: Vec<Lock>,
         further: &LockList,
         watched: Vec<KeyRange>,
+        changed: &[u32],
         is_wanted: impl Fn(u32) -> bool,
         env: &Env,
     ) -> SqlResult<()> {
         let (mut rest, mut is_last) = (further.locks(), false);
         let held = &self.transaction.held;
         let before = held.count();
+        let mut escalated: Vec<u32> = Vec::new();
         while !is_last {
             let mut part: Vec<Lock> = rest.by_ref().take(MAX_BATCH_KEYS).collect();
             is_last = part.len() < MAX_BATCH_KEYS;
             retain_shared(&mut part, &is_wanted);
+            for &storage in changed {
+                if held.is_crowded()
+                    && !escalated.contains(&storage)
+                    && part
+                        .iter()
+                        .any(|lock| keys::storage(&lock.key.0) == Some(storage))
+                    && Box::pin(self.try_table(storage, Waiting::of(&env.context))).await?
+                {
+                    escalated.push(storage);
+                }
+            }
+            part.retain(|lock| {
+                keys::storage(&lock.key.0).is_none_or(|storage| !escalated.contains(&storage))
+            });
             locks.append(&mut part);
             self.add_sequence_locks(&mut locks, &env.catalog);
             self.wait_as(

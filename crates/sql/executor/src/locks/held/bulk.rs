@@ -14,7 +14,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::random::identifier;
 use meridian_types::limits::MAX_BATCH_KEYS;
-use meridian_types::{Grant, KeyRange, Lock, LockList, LockWait, LockerId, PackedLocks, TableKey};
+use meridian_types::{Grant, KeyRange, Lock, LockList, LockWait, LockerId, PackedLocks, TableKey, Timestamp};
 
 use super::guarded::guarded_rows;
 use super::take::free_prefix;
@@ -28,6 +28,8 @@ pub(super) struct Bulk {
     pub(super) tenure: Tenure,
     pub(super) locker: Arc<dyn Locker>,
     pub(super) count: usize,
+    /// An owner has answered [`Grant::CROWDED`].
+    is_crowded: bool,
     locks: PackedLocks,
     /// The same locks, by the ascending numbers of their requests.
     grants: Vec<(usize, LockList)>,
@@ -170,6 +172,7 @@ impl HeldLocks {
             tenure,
             locker: locker.clone(),
             count: 0,
+            is_crowded: false,
             locks: PackedLocks::default(),
             grants: Vec::new(),
         });
@@ -197,7 +200,7 @@ impl HeldLocks {
                 return self.take(locks, watched, waiting).await;
             }
             let grant = self
-                .ask(&*locker, &locks, watched, trying(waiting.wait), true)
+                .try_packed(&*locker, &locks, watched, trying(waiting.wait))
                 .await?;
             let positions = grant.iter().flat_map(|grant| &grant.taken);
             self.state
@@ -221,7 +224,7 @@ impl HeldLocks {
                 unchanged_since: None,
             };
             let Some(grant) = self
-                .ask(&*locker, tried, watched.clone(), trying(wait), true)
+                .try_packed(&*locker, tried, watched.clone(), trying(wait))
                 .await?
             else {
                 return Ok(None);
@@ -239,6 +242,31 @@ impl HeldLocks {
             }
             awaited = rest.drain(..free + busy).skip(free).collect();
         }
+    }
+
+    /// Sends a try of a bulk locker, and notes whether an owner is crowded.
+    async fn try_packed(
+        &self,
+        locker: &dyn Locker,
+        locks: &[Lock],
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<Option<Grant>> {
+        let mut answer = self.ask(locker, locks, watched, waiting, true).await?;
+        if let Some(grant) = &mut answer
+            && grant.newest_skipped == Grant::CROWDED
+        {
+            grant.newest_skipped = Timestamp::ZERO;
+            for bulk in &mut self.state.lock().bulk {
+                bulk.is_crowded = true;
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Whether an owner is short of memory for its packed locks, so that further ones escalate.
+    pub fn is_crowded(&self) -> bool {
+        self.state.lock().bulk.iter().any(|bulk| bulk.is_crowded)
     }
 
     /// Releases the packed locks that were taken since a mark: these, or all.

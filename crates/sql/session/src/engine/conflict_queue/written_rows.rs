@@ -86,7 +86,7 @@ async fn lock_rows(
         false => LockMode::ForNoKeyUpdate,
     };
     let mut rest = rows_of(table);
-    while held.packed_bytes() < MAX_PACKED_BYTES {
+    while held.packed_bytes() < MAX_PACKED_BYTES && !held.is_crowded() {
         let mut locks = Vec::new();
         while locks.len() < REQUEST_ROWS
             && let Some(written) = open.workspace.next_writes(&mut rest, READ_ROWS).await?

@@ -194,6 +194,7 @@ fn rule_description(rule: Rule) -> &'static str {
         }
         Rule::InFlight => "storage: reads do not wait for entries in flight that write their keys",
         Rule::BlindPromise => "R11: a transaction without reads may write promised keys",
+        Rule::WholeIngestion => "storage: an ingestion leaves out the small commits",
         Rule::AtomicApply => "storage: the position is stored before the writes",
         Rule::TableVersion => "SQL: writers do not check that the table's definition is still the same",
         Rule::MirroredWrites => "R36: a schema change reaches only the first range of its table",

@@ -22,6 +22,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 const CACHE_BYTES: u64 = 4 << 20;
+/// So many ascending keys are a bulk write.
+const BULK_ASCENT: usize = 4;
+/// A flush with fewer bytes of bulk writes goes through fjall's log and memtable.
+const INGESTED_BYTES: usize = 1 << 10;
 /// Longer than any run: only the simulation flushes.
 const FLUSH_INTERVAL_MS: u64 = 3_600_000;
 
@@ -61,7 +65,11 @@ pub enum VersionsCopy {
 impl Open {
     fn new(engine: Engine, dir: &Path, period: Duration) -> Result<Self, StoreError> {
         Ok(match engine {
-            Engine::Fjall => Self::Fjall(Arc::new(FjallStore::open_stepped(dir, CACHE_BYTES, period)?)),
+            Engine::Fjall => {
+                let store = FjallStore::open_stepped(dir, CACHE_BYTES, period)?;
+                store.ingest_from(BULK_ASCENT, INGESTED_BYTES);
+                Self::Fjall(Arc::new(store))
+            }
             Engine::Sled => Self::Sled(Arc::new(SledStore::open(dir, CACHE_BYTES, FLUSH_INTERVAL_MS)?)),
         })
     }

@@ -87,6 +87,7 @@ const PATHS: &[(&str, u64)] = &[
     ("older-positions", 300),
     ("deadlock-across", 200),
     ("other-history", 300),
+    ("table-ingested", 200),
     ("version-passed", 300),
     ("keys-compared", 300),
     ("late-grant", 300),

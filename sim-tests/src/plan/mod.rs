@@ -8,7 +8,7 @@
 //! | seeds | choice | paths that it opens |
 //! |---|---|---|
 //! | half | nodes with several roles | `direct-call` without encoding; storage's read `shortcut` and `local-closure`; with SQL, `local-session` |
-//! | 4 in 10 | fjall without its threads, with periods of 0.4 to 3 s; one in 20 has sled, the rest memory | `compaction`; superseded runs: `run-written`, `run-read`, `run-deleted` |
+//! | 4 in 10 | fjall without its threads, with periods of 0.4 to 3 s; one in 20 has sled, the rest memory | `compaction`, `table-ingested`; superseded runs: `run-written`, `run-read`, `run-deleted` |
 //! | half | a retention of 1 or 2 s | garbage collection: `sweep`, `purge`; `thin-checkpoint` |
 //! | 3 in 4 | checkpoints every few seconds | `increment`, `increment-replayed` from the journal, `partial-merge`, `complete-merge`, `restore-of-parts` |
 //! | 1 in 4 | tiny queues, batches and tails | overload, and reads of the log from the disk |

@@ -177,6 +177,8 @@ pub enum Rule {
     BlindPromise,
     /// A storage node applies an entry's writes and its position in one atomic batch.
     AtomicApply,
+    /// An ingestion of bulk writes includes the small commits between them.
+    WholeIngestion,
     /// SQL: the commit of a transaction that writes a table fails if the table's definition has
     /// changed meanwhile.
     TableVersion,
@@ -356,7 +358,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 156] = [
+    pub const ALL: [Self; 157] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -428,6 +430,7 @@ impl Rule {
         Self::InFlight,
         Self::BlindPromise,
         Self::AtomicApply,
+        Self::WholeIngestion,
         Self::TableVersion,
         Self::MirroredWrites,
         Self::SameResults,
@@ -588,6 +591,7 @@ impl Rule {
             Self::CacheNewest => "cache-newest",
             Self::InFlight => "in-flight",
             Self::BlindPromise => "blind-promise",
+            Self::WholeIngestion => "whole-ingestion",
             Self::AtomicApply => "atomic-apply",
             Self::TableVersion => "table-version",
             Self::MirroredWrites => "mirrored-writes",

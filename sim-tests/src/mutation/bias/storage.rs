@@ -159,6 +159,12 @@ pub(super) fn compacting(plan: &mut Plan) {
     plan.period = Duration::from_secs(3);
 }
 
+/// Large SQL transactions write ascending keys, and their leases single ones.
+pub(super) fn ingesting(plan: &mut Plan) {
+    super::sql::large(plan);
+    (plan.engine, plan.newest_cache_bytes) = (Some(Engine::Fjall), 0);
+}
+
 /// Pages are large enough for more rows than the shortcut takes.
 pub(super) fn together(plan: &mut Plan) {
     plan.node_counts.share_all();

@@ -182,6 +182,11 @@ impl FjallStore {
         Self::buffered(dir, tree, BufferLimits::flushed_every(u32::MAX.into()))
     }
 
+    /// Takes `ascent` ascending keys for a bulk write, and ingests a table with `bytes` of those.
+    pub fn ingest_from(&self, ascent: usize, bytes: usize) {
+        self.tree.ingest_from(ascent, bytes);
+    }
+
     /// Flushes a stepped store, and writes its memtable to a file.
     pub fn write_out(&self) -> Result<()> {
         self.step(|fjall| {

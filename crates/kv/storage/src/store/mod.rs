@@ -136,9 +136,13 @@ impl AppliedBatch {
 
     /// Whether it consists mostly of long stretches of ascending keys, as loads write them.
     pub(crate) fn is_bulk(&self) -> bool {
+        self.has_ascents_of(BULK_ASCENT)
+    }
+
+    fn has_ascents_of(&self, keys: usize) -> bool {
         let ascents = self.versions.chunk_by(|write, next| write.key < next.key);
-        let long = ascents.map(<[_]>::len).filter(|length| *length >= BULK_ASCENT);
-        self.versions.len() >= BULK_ASCENT && long.sum::<usize>() > self.versions.len() / 2
+        let long = ascents.map(<[_]>::len).filter(|length| *length >= keys);
+        self.versions.len() >= keys && long.sum::<usize>() > self.versions.len() / 2
     }
 
     /// The timestamp of the newest deletion, of a key or a range.

@@ -22,11 +22,12 @@ use std::fmt::{self, Display};
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
+use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::{Condvar, Mutex};
 
 use super::stream::Stream;
@@ -41,6 +42,14 @@ use table::{Batch, Table, TableKey};
 /// A table waits for this many intervals, if bulk writes will have filled it by then. Small files
 /// would cause more compaction.
 const BULK_INTERVALS: u32 = 8;
+
+/// Thresholds for bulk writes that the few keys of a simulation reach.
+struct SmallBulk {
+    /// See [`Tree::bulk_ascent`].
+    ascent: usize,
+    /// A table with so many bytes of bulk writes is ingested.
+    bytes: usize,
+}
 
 /// When the changes go to the engine.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +122,7 @@ struct Shared<T: Tree> {
     changed: Condvar,
     /// Held while a table is written.
     writing: Mutex<()>,
+    small_bulk: OnceLock<SmallBulk>,
 }
 
 struct State<S> {
@@ -162,6 +172,7 @@ impl<T: Tree> Buffered<T> {
             }),
             changed: Condvar::new(),
             writing: Mutex::new(()),
+            small_bulk: OnceLock::new(),
         });
         let own = shared.clone();
         let thread = std::thread::Builder::new().name("store-writer".to_owned());
@@ -181,6 +192,11 @@ impl<T: Tree> Buffered<T> {
         self.shared.write_table()?;
         self.shared.write_table()?;
         Ok(&self.shared.engine)
+    }
+
+    /// Lowers the thresholds for bulk writes. Only the first call counts.
+    pub(super) fn ingest_from(&self, ascent: usize, bytes: usize) {
+        self.shared.small_bulk.get_or_init(|| SmallBulk { ascent, bytes });
     }
 }
 
@@ -233,7 +249,15 @@ impl<T: Tree> Shared<T> {
     }
 
     fn commit(&self, table: &Table<T::Slice>) -> Result<(), T::Error> {
-        if table.bulk_bytes() >= self.limits.table_bytes && self.engine.ingestion_bytes() > 0 {
+        let least = self
+            .small_bulk
+            .get()
+            .map_or(self.limits.table_bytes, |small| small.bytes);
+        if table.bulk_bytes() >= least && self.engine.ingestion_bytes() > 0 {
+            tracing::trace!(target: PATHS, path = "table-ingested");
+            if is_broken(Rule::WholeIngestion) {
+                table.keep_only_bulk();
+            }
             return table.with_all(|changes| self.engine.ingest(changes));
         }
         let mut batch = self.engine.batch_for(table.count());
@@ -322,6 +346,11 @@ impl<T: Tree> Tree for Buffered<T> {
 
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
         batch.changes.push((TableKey::from_slice(key), Some(value)));
+    }
+
+    fn bulk_ascent(&self) -> usize {
+        let small = self.shared.small_bulk.get();
+        small.map_or(super::BULK_ASCENT, |small| small.ascent)
     }
 
     fn insert_bulk(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {

@@ -90,6 +90,11 @@ impl<S> Table<S> {
         content.changes.len() + content.bulk.count()
     }
 
+    /// Loses the other changes, for a mutation.
+    pub fn keep_only_bulk(&self) {
+        self.content.write().changes.clear();
+    }
+
     /// The part of [`Self::bytes`] that bulk writes take.
     pub fn bulk_bytes(&self) -> usize {
         self.bulk_bytes.load(Ordering::Relaxed)

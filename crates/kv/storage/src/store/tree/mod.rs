@@ -125,6 +125,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Adds an insertion to the batch.
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
+    /// So many consecutive ascending keys are worth [`Self::insert_bulk`].
+    fn bulk_ascent(&self) -> usize {
+        super::BULK_ASCENT
+    }
+
     /// Adds one of many insertions with mostly ascending keys, before the batch's other changes.
     fn insert_bulk(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
         self.insert(batch, key, value.into());
@@ -334,7 +339,7 @@ impl<T: Tree> TreeStore<T> {
 impl<T: Tree> VersionStore for TreeStore<T> {
     fn apply(&self, applied: &AppliedBatch) -> Result<()> {
         self.allow_runs_if_wanted()?;
-        let is_bulk = applied.is_bulk();
+        let is_bulk = applied.has_ascents_of(self.tree.bulk_ascent());
         let singles = if is_bulk { 0 } else { applied.versions.len() };
         let mut batch = self.tree.batch_for(singles + applied.progress.len());
         let (mut key, mut value) = (Vec::new(), Vec::new());

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use lz4_flex::block::{compress_prepend_size, decompress, uncompressed_size};
+use meridian_types::mutation::PATHS;
 
 use super::format::Body;
 
@@ -29,6 +30,7 @@ pub(crate) fn compress(records: &mut [Body], segment_bytes: u64, is_allowed: imp
         {
             let compressed = compress_prepend_size(&entry.payload);
             if compressed.len() <= entry.payload.len() - entry.payload.len() / LEAST_SAVED_PART {
+                tracing::trace!(target: PATHS, path = "entry-compressed");
                 entry.payload = compressed.into();
                 *record = Body::Compressed(*stream, std::mem::take(entry));
             }
@@ -38,6 +40,7 @@ pub(crate) fn compress(records: &mut [Body], segment_bytes: u64, is_allowed: imp
 
 /// The original payload of a [`Body::Compressed`].
 pub(crate) fn expand(stored: &[u8]) -> Result<Bytes, String> {
+    tracing::trace!(target: PATHS, path = "entry-expanded");
     let sized = uncompressed_size(stored).ok();
     let sized = sized.filter(|(size, block)| size / MAX_RATIO <= block.len());
     let payload = sized.and_then(|(size, block)| {

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use meridian_types::mutation::PATHS;
 use meridian_types::{ClusterId, ClusterVersion, Key, KeyRange, Position, StreamId, Timestamp};
 
 use crate::error::CheckpointFault;
@@ -323,6 +324,7 @@ impl Versions {
         if block.len() > length - length / 8 {
             return self.body;
         }
+        tracing::trace!(target: PATHS, path = "frame-compressed");
         let mut body = vec![COMPRESSED];
         body.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
         body.put_slice(&block);
@@ -457,6 +459,7 @@ fn decompress(rest: &mut Rest<'_>) -> Option<EncodedVersions> {
     let length = usize::try_from(rest.u32()?).ok()?;
     let block = std::mem::take(&mut rest.0);
     let body = lz4_flex::block::decompress(block, length.min(MAX_BODY_BYTES)).ok()?;
+    tracing::trace!(target: PATHS, path = "frame-expanded");
     skip_versions(&mut Rest(body.strip_prefix(&[VERSIONS])?))?;
     (body.len() == length).then(|| EncodedVersions(Bytes::from(body).slice(1..)))
 }

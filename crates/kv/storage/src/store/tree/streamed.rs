@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Bound;
 
 use fjall::Slice;
+use meridian_types::mutation::PATHS;
 use meridian_types::{Key, KeyRange, Timestamp};
 
 use super::walk::{KeyVersions, tree_bounds};
@@ -26,6 +27,7 @@ impl<T: Tree> TreeStore<T> {
         let Some(mut stream) = self.stream_at(range, at) else {
             return self.walk_borrowed(range, at, max_steps, visit);
         };
+        tracing::trace!(target: PATHS, path = "scan-streamed");
         let (mut steps, mut current, mut key) = (0, KeyVersions::default(), Vec::new());
         loop {
             let (encoded, value) = match stream.next_record() {

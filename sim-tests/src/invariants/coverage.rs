@@ -93,6 +93,8 @@ const PATHS: &[(&str, u64)] = &[
     ("frame-expanded", 300),
     ("entry-compressed", 300),
     ("entry-expanded", 300),
+    ("value-compressed", 300),
+    ("value-kept", 300),
     ("version-passed", 300),
     ("keys-compared", 300),
     ("late-grant", 300),

@@ -34,6 +34,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_VALUE_BYTES;
+use meridian_types::mutation::PATHS;
 
 pub use self::reader::{LargeReader, load_row, loaded_bytes};
 use crate::limits::check_values;
@@ -243,6 +244,9 @@ impl ExecutionContext {
         for (key, chunk) in chunk_keys(table, &large).zip(content.chunks(CHUNK_BYTES)) {
             large.checksum = crc32c::crc32c_append(large.checksum, chunk);
             let block = Some(chunk).filter(|_| compresses).and_then(compressed);
+            if block.is_some() {
+                tracing::trace!(target: PATHS, path = "value-compressed");
+            }
             // A slice would keep the memory of the whole row, and a block its spare capacity.
             let stored = Bytes::copy_from_slice(block.as_deref().unwrap_or(chunk));
             self.txn.put(key, stored).await?;
@@ -324,6 +328,9 @@ impl ExecutionContext {
                 true => kept[row].push(large),
                 false => self.delete_chunks(table, &large).await?,
             }
+        }
+        if kept.iter().any(|values| !values.is_empty()) {
+            tracing::trace!(target: PATHS, path = "value-kept");
         }
         Ok(kept)
     }

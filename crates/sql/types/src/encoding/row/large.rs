@@ -267,6 +267,24 @@ mod tests {
     }
 
     #[test]
+    fn a_row_of_release_0_1_28_is_joined_with_its_compressed_value() {
+        let stored = b"\x1b\x17\x02\x0asixteen byte id.\x1c\xb8\xde\x64\xda\x24\x0e\x42";
+        let mut row = Assembly::new(stored, 0).unwrap();
+        let (large, out) = row.next_value(|_| true).unwrap();
+        assert_eq!((&large.id, large.checksum), (b"sixteen byte id.", 0xda64_deb8));
+        assert_eq!(large.chunks().collect::<Vec<_>>(), [(0, 28)]);
+        append_chunk(b"\x2fab\x02\x00\x01\x60ending", large.length, out).unwrap();
+        assert!(row.next_value(|_| true).is_none());
+
+        let (mut plain, body) = (Vec::new(), Datum::text("ab".repeat(11) + "ending"));
+        encode(
+            &[(1, &Datum::Int4(7)), (2, &body), (3, &Datum::Bool(true))],
+            &mut plain,
+        );
+        assert_eq!(row.finish(), plain);
+    }
+
+    #[test]
     fn a_value_leaves_its_row_and_returns() {
         let (mut whole, body) = (Vec::new(), Datum::text("x".repeat(300)));
         encode(

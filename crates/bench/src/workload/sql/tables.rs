@@ -8,6 +8,8 @@ use super::SqlWorkload;
 pub(super) const CUSTOMERS: i32 = 10_000;
 /// How many accounts one statement inserts. They fit into an ordinary transaction at any scale.
 const LOADED_ACCOUNTS: i32 = 5_000;
+/// Longer texts repeat nothing, so that neither system compresses them away.
+const SHORT_VALUE_BYTES: usize = 1 << 10;
 /// pgbench has so many tellers for each branch.
 pub(super) const TELLERS: i32 = 10;
 
@@ -89,10 +91,17 @@ pub fn create_tables(workloads: &[SqlWorkload], size: SqlSize) -> Vec<String> {
 }
 
 fn items(rows: i32, value_bytes: usize) -> Vec<String> {
+    let name = match value_bytes {
+        ..=SHORT_VALUE_BYTES => format!("repeat(md5(id::text), {value_bytes} / 32 + 1)"),
+        _ => format!(
+            "(SELECT string_agg(md5(id::text || ' ' || part::text), '') \
+             FROM generate_series(0, {value_bytes} / 32) AS part)"
+        ),
+    };
     // 7,919 is a prime, so the places are a permutation of the numbers below `rows`.
     let items = format!(
         "INSERT INTO item SELECT id, (id::bigint * 7919 % {rows})::int, id % 1000, \
-         left(repeat(md5(id::text), {value_bytes} / 32 + 1), {value_bytes}) FROM generate_series(1, {rows}) AS id"
+         left({name}, {value_bytes}) FROM generate_series(1, {rows}) AS id"
     );
     vec![
         "CREATE TABLE item (id int PRIMARY KEY, place int NOT NULL, price int NOT NULL, name text NOT NULL)"

@@ -5,7 +5,7 @@ use meridian_sql_ir::store::Transaction;
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::Sorter;
 
-use crate::store::TestStore;
+use crate::store::{Fault, TestStore};
 use crate::{begin, number, process, row, values};
 
 /// The numbers below 101, beginning with the greatest.
@@ -55,4 +55,21 @@ async fn a_load_keeps_the_last_write_of_each_key_with_any_temporary_space() {
         txn.commit().await.unwrap();
         assert_eq!(values(&*begin(&transactions).await, storage).await, [2; 120]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_chunk_does_not_overwrite_a_later_write_of_its_key() {
+    let store = TestStore::default();
+    let transactions = process(&store, &TempSpace::in_memory(u64::MAX));
+    let txn = begin(&transactions).await;
+    let storage = txn.begin_bulk_load().await.unwrap().unwrap();
+    store.state().faults.push_back(Some(Fault::Aborted));
+    // The first two fill a chunk. Nothing is read, because a read would wait for that chunk too.
+    for (id, value) in [(0, 1), (1, 1), (0, 2)] {
+        txn.put(row(storage, id), number(value)).await.unwrap();
+    }
+    txn.flush_loads().await.unwrap();
+    assert!(store.state().faults.is_empty());
+    txn.commit().await.unwrap();
+    assert_eq!(values(&*begin(&transactions).await, storage).await, [2, 1]);
 }

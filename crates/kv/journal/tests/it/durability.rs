@@ -332,7 +332,7 @@ async fn a_node_does_not_start_on_an_empty_or_foreign_directory() {
     node.stop().await;
     let other = registered("j1", 2);
     for name in [segment_name(1), MARK_FILE.to_owned()] {
-        meridian_journal::Files::create(&other, &name).ok();
+        Files::create(&other, &name).ok();
         other.set_content(&name, files.content(&name).unwrap());
     }
     let wrong = world

@@ -20,5 +20,7 @@ mod recorder;
 mod size_cache;
 #[path = "../../src/engine/point_query/snapshot.rs"]
 mod snapshot;
+#[path = "../../src/engine/notifications/staged.rs"]
+mod staged;
 #[path = "../../src/engine/contention_stats/timeline.rs"]
 mod timeline;

@@ -586,7 +586,7 @@ async fn the_replay_of_a_large_transaction_passes_an_open_writer_of_another_row(
 async fn packed_locks_outlast_a_split_and_a_merge() {
     let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
     let storage = answer(&a, "SELECT 't'::regclass::oid").await.parse().unwrap();
-    let cut = bytes::Bytes::from([&keys::entries(storage, 1).0[..], b"\x13"].concat());
+    let cut = Bytes::from([&keys::entries(storage, 1).0[..], b"\x13"].concat());
     rows(&a, "BEGIN; SELECT FROM t FOR UPDATE").await;
     let (store, split) = (cluster.servers[0].store(), RangeChange::Split(cut.clone()));
     // A change is refused until the one before it is complete.

@@ -81,9 +81,9 @@ struct Mapper<'a, F> {
 
 impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
     /// An error follows the rows before it, so a reader that is content with these never sees it.
-    async fn send<'e>(
+    async fn send<B: AsRef<[u8]>>(
         &mut self,
-        entries: impl Iterator<Item = SqlResult<(&'e [u8], &'e [u8])>>,
+        entries: impl Iterator<Item = SqlResult<(B, B)>>,
         filter: Option<&Expr>,
         out: &mut Output<R>,
     ) -> SqlResult<()> {
@@ -97,16 +97,16 @@ impl<R: Made, F: FnMut(&mut Row, &Env) -> SqlResult<R>> Mapper<'_, F> {
         Ok(())
     }
 
-    fn fill<'e>(
+    fn fill<B: AsRef<[u8]>>(
         &mut self,
-        entries: impl Iterator<Item = SqlResult<(&'e [u8], &'e [u8])>>,
+        entries: impl Iterator<Item = SqlResult<(B, B)>>,
         filter: Option<&Expr>,
         results: &mut Vec<R>,
     ) -> SqlResult<()> {
         let mut bytes = 0_usize;
         for entry in entries {
             let (key, value) = entry?;
-            self.decoder.decode(key, value, &mut self.row)?;
+            self.decoder.decode(key.as_ref(), value.as_ref(), &mut self.row)?;
             if !passes(filter, &self.row, self.env)? {
                 continue;
             }
@@ -153,9 +153,9 @@ impl ExecutionContext {
                         .send(Entries(output), pushdown.residual.as_ref(), &mut out)
                         .await?;
                 }
-                mapper
-                    .send(declined(&page), scan.filter.as_ref(), &mut out)
-                    .await?;
+                // A row with large values is freed before its decoded copy is sent.
+                let declined = page.entries.into_iter().map(Ok);
+                mapper.send(declined, scan.filter.as_ref(), &mut out).await?;
             }
             Ok(())
         })
@@ -251,10 +251,6 @@ impl ExecutionContext {
             held: self.memory.hold(),
         }))
     }
-}
-
-fn declined(page: &ProgramPage) -> impl Iterator<Item = SqlResult<(&[u8], &[u8])>> {
-    page.entries.iter().map(|(key, value)| Ok((&key[..], &value[..])))
 }
 
 /// `None`: there are single keys, or the scan has another order.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::session::{Prepared, ResultColumn};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
@@ -124,6 +125,8 @@ fn is_plain(oid: Oid) -> bool {
 
 /// Larger buffers are freed after their row.
 const KEPT_BYTES: usize = 1 << 20;
+/// The most that is allocated for a text before it is written.
+const MAX_RESERVED_BYTES: usize = 1 << 30;
 
 /// Writes rows. Reuses its buffers from row to row.
 #[derive(Default)]
@@ -203,6 +206,11 @@ impl RowWriter {
             }
             (_, Format::Text) => {
                 self.text.clear();
+                if matches!(value, Datum::Jsonb(_)) && size::heap(value) > KEPT_BYTES {
+                    // Growth by doubling would leave up to twice the text with the allocator.
+                    let bound = size::written_row(std::slice::from_ref(value));
+                    self.text.reserve(bound.min(MAX_RESERVED_BYTES));
+                }
                 text::write(value, ty, context, &mut self.text);
                 if self.text.len() < LONG_VALUE_BYTES || !charset.is_plain() {
                     return put_text(out, &self.text, charset);

@@ -176,7 +176,8 @@ async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
 async fn long_values_are_read_for_many_rows_at_once() {
     let mut database = Database::new();
     let tables = "CREATE TABLE author (id int PRIMARY KEY, n int);
-        CREATE TABLE post (id int PRIMARY KEY REFERENCES author ON DELETE CASCADE, n int, body text);
+        CREATE TABLE post (id int PRIMARY KEY, n int, body text,
+            author int DEFAULT 0 REFERENCES author ON DELETE CASCADE);
         CREATE INDEX ON post (length(body));
         INSERT INTO author SELECT generate_series(0, 60);
         INSERT INTO post SELECT id, 0, repeat('x', 5000 * least(id, 1)) FROM author";
@@ -192,7 +193,8 @@ async fn long_values_are_read_for_many_rows_at_once() {
         "UPDATE author SET n = (SELECT length(body) FROM post WHERE post.id = author.id LIMIT 1)",
         "UPDATE post SET body = repeat('x', 5000)",
         "INSERT INTO post SELECT * FROM post ON CONFLICT (id) DO UPDATE SET body = excluded.body",
-        "DELETE FROM author WHERE id > 0",
+        // One parent, because the fake store answers each range with a page of its own.
+        "DELETE FROM author WHERE id = 0",
     ] {
         let (calls, _) = database.run(text).await;
         assert!(calls < 30, "{text}: {calls} calls");

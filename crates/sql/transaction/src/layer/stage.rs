@@ -12,7 +12,7 @@ use super::{Layer, PART_BYTES, block_keys, encode_info, page_key};
 use crate::block::{BlockInfo, BlockWriter, Version};
 use crate::lease::{Lease, check_mark};
 use crate::pipeline::{Pipeline, persist, write};
-use crate::workspace::Growth;
+use crate::workspace::{Growth, is_row_key};
 use crate::{CHUNK_BYTES, Transactions, Workspace};
 
 const PAGE_BYTES: usize = 256 << 10;
@@ -31,6 +31,17 @@ pub(crate) struct Stager {
     pipeline: Pipeline,
     /// Whether the transaction only deletes.
     is_deletion: bool,
+}
+
+/// Asks the write set, because the sizes also count undone writes and the markers of locks.
+async fn deletes_rows(workspace: &Workspace) -> SqlResult<bool> {
+    let mut writes = workspace.write_set();
+    while let Some((key, version)) = writes.next().await? {
+        if version.value.is_none() && is_row_key(&key) && keys::index_of(&key) != Some(0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Stager {
@@ -54,7 +65,7 @@ impl Stager {
     /// For [`Workspace::stage_parts`]. They may use a full disk's reserve only if rows are deleted.
     pub(crate) async fn for_parts(workspace: &Workspace) -> SqlResult<Self> {
         let mut stager = Self::new(workspace).await?;
-        stager.is_deletion &= !workspace.state().sizes.tables.is_empty();
+        stager.is_deletion = stager.is_deletion && deletes_rows(workspace).await?;
         Ok(stager)
     }
 

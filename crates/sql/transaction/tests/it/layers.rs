@@ -405,3 +405,20 @@ async fn staged_parts_count_as_deletions_only_beside_deleted_rows() {
         assert_eq!(store.state().claimed_deletions, claims, "{deleted} {stored}");
     }
 }
+
+#[tokio::test]
+async fn undone_deletions_and_lock_markers_do_not_open_the_reserve_to_staged_parts() {
+    let marker = keys::share_marker(&row(1, 0), false, 9);
+    for (kept, claims) in [(None, 0), (Some(marker), 0), (Some(row(1, 0)), 1)] {
+        let (store, transactions) = cluster();
+        let txn = begin(&transactions).await;
+        if let Some(key) = kept {
+            txn.delete(key).await.unwrap();
+        }
+        txn.savepoint("s".to_owned()).await.unwrap();
+        txn.delete(row(1, 1)).await.unwrap();
+        txn.rollback_to("s".to_owned()).await.unwrap();
+        txn.stage_parts(&mut std::iter::once(number(1))).await.unwrap();
+        assert_eq!(store.state().claimed_deletions, claims);
+    }
+}

@@ -25,6 +25,7 @@
 
 mod fold;
 mod list;
+mod pace;
 mod stage;
 
 use std::collections::BTreeMap;

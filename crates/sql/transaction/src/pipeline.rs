@@ -109,7 +109,7 @@ impl Pipeline {
     }
 
     /// Waits until at most so much is in flight. Cancel-safe.
-    async fn drain(&mut self, limit: usize) -> SqlResult<()> {
+    pub(crate) async fn drain(&mut self, limit: usize) -> SqlResult<()> {
         while self.running.len() > limit
             && let Some(oldest) = self.running.front_mut()
         {

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{LockWatch, Locker};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::memory::Held;
@@ -193,9 +194,17 @@ impl Commit {
         self.lock(request, false).await.map(drop)
     }
 
-    /// Waits until a layer is removed, and folds it if its own process does not.
+    /// Waits until a layer is removed, and helps to fold it.
     pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
-        self.waits.unlock_fences().await;
+        let shared = &self.workspace.shared;
+        // In older cluster versions, a fold never pauses, and no writer passes it.
+        let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
+            self.waits.admit_writers().await;
+            Fold::awaited(shared, layer)
+        } else {
+            self.waits.unlock_fences().await;
+            Fold::of(shared, layer)
+        };
         self.waits.needs_fences = true;
         let watch = LockWatch::new(self.options.observer.as_deref());
         let mut tables = layer.tables.iter().copied();
@@ -204,8 +213,7 @@ impl Commit {
                 .find(|table| self.footprint.tables().contains(table))
                 .map(keys::fence),
         );
-        self.within_timeout(Fold::of(&self.workspace.shared, layer).ended)
-            .await
+        self.within_timeout(fold.ended).await
     }
 
     /// The transaction is committed. The client waits for the fold all the same, as backpressure:

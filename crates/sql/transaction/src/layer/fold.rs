@@ -3,6 +3,9 @@
 //! Any process can do so, also after another has died halfway: the blocks that remain are the work
 //! that remains. Two that fold the same block conflict, because both delete it. The fold's lock
 //! only spares them that. A commit folds the blocks that it needs without that lock.
+//!
+//! A commit that needs all blocks begins a second, *awaited* fold. That one has a lock of its own
+//! and starts at the last block, so the pauses of the first delay it in no process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,15 +22,14 @@ use meridian_sql_types::random::identifier;
 use meridian_types::{Key, Lock, LockMode, LockRequest, LockWait, LockerId, Write};
 use parking_lot::Mutex;
 
+use super::pace::{IN_FLIGHT, Pace, Step};
 use super::{Layer, List, block_keys, busy_key, fence_value, joined, revoke};
 use crate::block::{Block, BlockInfo};
 use crate::lease::check_mark;
 use crate::pipeline::{Pipeline, persist, write};
 use crate::snapshot::Snapshot;
-use crate::{CHUNK_BYTES, Throttle, Transactions, logged};
+use crate::{Throttle, Transactions, logged};
 
-/// Enough to hide a round trip between regions. More would delay the commits of others.
-const IN_FLIGHT: usize = 3;
 /// After so many commits beside a layer, a process asks its fold to give way.
 const BUSY_COMMITS: usize = 16;
 
@@ -43,7 +45,8 @@ pub(crate) struct Fold {
 
 #[derive(Default)]
 pub(crate) struct Folds {
-    running: Mutex<BTreeMap<u32, Fold>>,
+    /// By the number of the layer, and whether the fold is the awaited one.
+    running: Mutex<BTreeMap<(u32, bool), Fold>>,
     /// For each published layer, how many commits of this process have seen it.
     commits: Mutex<BTreeMap<u32, usize>>,
 }
@@ -91,13 +94,23 @@ async fn ask_to_give_way(txn: Arc<dyn Transaction>, number: u32) -> SqlResult<((
 impl Fold {
     /// The fold of a layer, which begins now unless it is running.
     pub(crate) fn of(shared: &Arc<Transactions>, layer: &Layer) -> Self {
+        Self::running(shared, layer, false)
+    }
+
+    /// The same for its awaited fold.
+    pub(crate) fn awaited(shared: &Arc<Transactions>, layer: &Layer) -> Self {
+        Self::running(shared, layer, true)
+    }
+
+    fn running(shared: &Arc<Transactions>, layer: &Layer, is_awaited: bool) -> Self {
+        let id = (layer.number, is_awaited);
         let begin = || {
             let (done, is_contended) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
             let (owner, layer, counter, flag) =
                 (shared.clone(), layer.clone(), done.clone(), is_contended.clone());
             let work = async move {
-                let result = fold(&owner, &layer, &counter, &flag).await;
-                owner.folds.running.lock().remove(&layer.number);
+                let result = fold(&owner, &layer, is_awaited, &counter, &flag).await;
+                owner.folds.running.lock().remove(&id);
                 result
             };
             let ended = shared.store().spawn(work.boxed()).shared();
@@ -108,7 +121,7 @@ impl Fold {
             }
         };
         let mut running = shared.folds.running.lock();
-        running.entry(layer.number).or_insert_with(begin).clone()
+        running.entry(id).or_insert_with(begin).clone()
     }
 }
 
@@ -138,6 +151,7 @@ pub(crate) async fn fold_all(shared: &Arc<Transactions>) -> SqlResult<()> {
 async fn fold(
     shared: &Transactions,
     layer: &Layer,
+    is_awaited: bool,
     done: &Arc<AtomicU64>,
     is_contended: &AtomicBool,
 ) -> SqlResult<()> {
@@ -153,9 +167,13 @@ async fn fold(
     if let Some(locker) = &locker {
         // Writers that cannot pass queue for a table's fence. Holding several could deadlock.
         let table = layer.tables.first().copied().filter(|_| !admits_writers);
+        let key = match table {
+            None if is_awaited => keys::table_version(layer.number),
+            _ => keys::fence(table.unwrap_or(layer.number)),
+        };
         let request = LockRequest {
             locks: vec![Lock {
-                key: Key(keys::fence(table.unwrap_or(layer.number))),
+                key: Key(key),
                 mode: LockMode::Exclusive,
             }],
             watched: Vec::new(),
@@ -169,7 +187,7 @@ async fn fold(
     let gives_way = move |is_asked: bool| {
         admits_writers && (throttle.gives_way(shared) || is_asked || is_contended.load(Relaxed))
     };
-    let folded = fold_and_remove(shared, layer, done, gives_way).await;
+    let folded = fold_and_remove(shared, layer, is_awaited, done, gives_way).await;
     if let Some(locker) = locker {
         locker.unlock_all().await;
     }
@@ -179,18 +197,24 @@ async fn fold(
 async fn fold_and_remove(
     shared: &Transactions,
     layer: &Layer,
+    is_awaited: bool,
     done: &Arc<AtomicU64>,
     gives_way: impl FnMut(bool) -> bool,
 ) -> SqlResult<()> {
-    let directory = {
+    let (directory, pace) = {
         let txn = reader(shared).await?;
         if !List::read(&*txn).await?.published.contains(layer) {
             return Ok(());
         }
-        shared.directories.of(layer, &*txn).await?
+        let is_asked = is_awaited && is_busy(&*txn, layer.number).await?;
+        let directory = shared.directories.of(layer, &*txn).await?;
+        (directory, Pace::new(is_awaited, is_asked))
     };
-    let blocks = Vec::from_iter(0..directory.len());
-    fold_in_chunks(shared, layer.number, &directory, &blocks, done, gives_way).await?;
+    let mut blocks = Vec::from_iter(0..directory.len());
+    if is_awaited {
+        blocks.reverse();
+    }
+    fold_in_chunks(shared, layer.number, &directory, &blocks, done, pace, gives_way).await?;
     let total: u64 = directory.iter().map(|info| info.keys as u64).sum();
     assert_eq!(
         done.load(Relaxed),
@@ -207,7 +231,11 @@ pub(crate) async fn fold_blocks(
     directory: &Arc<[BlockInfo]>,
     blocks: &[usize],
 ) -> SqlResult<()> {
-    fold_in_chunks(shared, number, directory, blocks, &Arc::default(), |_| false).await
+    let pace = Pace::default();
+    fold_in_chunks(shared, number, directory, blocks, &Arc::default(), pace, |_| {
+        false
+    })
+    .await
 }
 
 /// `gives_way` is told whether a process has asked for that.
@@ -217,45 +245,41 @@ async fn fold_in_chunks(
     directory: &Arc<[BlockInfo]>,
     mut blocks: &[usize],
     done: &Arc<AtomicU64>,
+    pace: Pace,
     mut gives_way: impl FnMut(bool) -> bool,
 ) -> SqlResult<()> {
     let mut pipeline = Pipeline::new(shared.store().clone(), IN_FLIGHT);
-    let is_asked = Arc::<AtomicBool>::default();
+    let pace = Arc::new(Mutex::new(pace));
     while let Some(first) = blocks.first() {
         pipeline.make_room().await?;
-        let (length, pause_ms) = match gives_way(is_asked.load(Relaxed)) {
-            true => (1, Throttle::pause_ms(directory[*first].keys)),
-            false => (
-                chunk_length(directory, blocks, shared.resources.thresholds.chunk_keys()),
-                0,
-            ),
+        let step = {
+            let pace = pace.lock();
+            match gives_way(pace.is_asked) {
+                true => pace.giving_way(&directory[*first]),
+                false => Step::full(directory, blocks, shared.resources.thresholds.chunk_keys()),
+            }
         };
-        if pause_ms > 0 {
-            shared.store().sleep(pause_ms).await;
+        pipeline.drain(step.in_flight - 1).await?;
+        if step.pause_ms > 0 {
+            shared.store().sleep(step.pause_ms).await;
         }
-        let chunk = blocks[..length].to_vec();
-        blocks = &blocks[length..];
+        let chunk = blocks[..step.blocks].to_vec();
+        blocks = &blocks[step.blocks..];
         let keys: usize = chunk.iter().map(|index| directory[*index].keys).sum();
         let (store, directory, done) = (shared.store().clone(), directory.clone(), done.clone());
-        let is_asked = is_asked.clone();
+        let (pace, clock) = (pace.clone(), shared.resources.clock.clone());
         pipeline.start(async move {
+            let began = clock();
             let found = persist(&*store, |txn| fold_chunk(txn, number, &directory, &chunk)).await?;
-            is_asked.fetch_or(found, Relaxed);
+            let took_ms = clock().abs_diff(began) / 1_000;
+            let mut pace = pace.lock();
+            pace.note(found.has_blocks.then_some(took_ms));
+            pace.is_asked |= found.is_asked;
             done.fetch_add(keys as u64, Relaxed);
             Ok(())
         });
     }
     pipeline.finish().await
-}
-
-/// How many of the first blocks one transaction takes.
-fn chunk_length(directory: &[BlockInfo], blocks: &[usize], most_keys: usize) -> usize {
-    let (mut keys, mut bytes) = (0, 0);
-    let fitting = blocks.iter().map(|index| &directory[*index]).take_while(|info| {
-        (keys, bytes) = (keys + info.keys, bytes + info.raw_bytes);
-        keys <= most_keys && bytes <= CHUNK_BYTES
-    });
-    fitting.count().max(1)
 }
 
 /// A session may have locked a row, and wait at its commit for the end of this fold.
@@ -268,13 +292,19 @@ fn ignore_locks(txn: &dyn Transaction) {
     }
 }
 
-/// Also returns whether a process has asked the fold to give way.
+/// What the transaction of a chunk has read.
+struct Found {
+    has_blocks: bool,
+    /// A process has asked the fold to give way.
+    is_asked: bool,
+}
+
 async fn fold_chunk(
     txn: Arc<dyn Transaction>,
     number: u32,
     directory: &[BlockInfo],
     blocks: &[usize],
-) -> SqlResult<(bool, Vec<Write>)> {
+) -> SqlResult<(Found, Vec<Write>)> {
     let keys_of = |index: usize| block_keys(number, index, &directory[index]);
     let wanted = blocks
         .iter()
@@ -298,7 +328,11 @@ async fn fold_chunk(
     }
     writes.sort_by(|a, b| a.key.cmp(&b.key));
     ignore_locks(&*txn);
-    Ok((parts.next().flatten().is_some(), writes))
+    let found = Found {
+        has_blocks: !writes.is_empty(),
+        is_asked: parts.next().flatten().is_some(),
+    };
+    Ok((found, writes))
 }
 
 async fn remove(txn: Arc<dyn Transaction>, layer: &Layer) -> SqlResult<((), Vec<Write>)> {

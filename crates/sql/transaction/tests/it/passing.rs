@@ -11,8 +11,8 @@ use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_laye
 use tokio::task::yield_now;
 
 use crate::layers::{lost_on, small, sum};
-use crate::store::TestStore;
-use crate::{begin, cluster, number, process, row};
+use crate::store::{Fault, TestStore};
+use crate::{begin, cluster, fill, number, process, row};
 
 fn current_cluster() -> (TestStore, Arc<Transactions>) {
     let (store, transactions) = cluster();
@@ -294,4 +294,21 @@ async fn many_marked_rows_conflict_only_with_their_own_writers() {
             _ => sharer.commit().await.unwrap(),
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_large_commit_does_not_wait_for_a_fold_that_stands_still() {
+    let (store, transactions) = current_cluster();
+    publish(&store, 20).await;
+    store.state().faults.push_back(Some(Fault::Died));
+    let limit = Duration::from_secs(5);
+    assert!(
+        tokio::time::timeout(limit, transactions.fold_layers())
+            .await
+            .is_err()
+    );
+    let txn = begin(&transactions).await;
+    fill(&*txn, 7, 0..20, 3).await;
+    tokio::time::timeout(limit, txn.commit()).await.unwrap().unwrap();
+    assert_eq!((sum(&transactions).await, is_listed(&store).await), (70, false));
 }

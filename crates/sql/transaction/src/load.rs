@@ -66,17 +66,27 @@ impl Chunks {
         key: Bytes,
         value: Option<Bytes>,
     ) -> SqlResult<()> {
+        if !self.has_room() {
+            Box::pin(self.send_due()).await?;
+        }
+        self.add(lease, key, value);
+        Ok(())
+    }
+
+    /// Whether the next write need not wait.
+    pub(crate) fn has_room(&self) -> bool {
+        !self.unsent.is_due()
+    }
+
+    /// Takes a write for which it [has room](Self::has_room).
+    pub(crate) fn add(&mut self, lease: &Arc<Lease>, key: Bytes, value: Option<Bytes>) {
         assert_eq!(
             keys::storage(&key),
             Some(lease.number),
             "a load commits a key outside its lease"
         );
-        if self.unsent.is_due() {
-            Box::pin(self.send_due()).await?;
-        }
         self.leases.entry(lease.number).or_insert_with(|| lease.clone());
         self.unsent.add(key, value);
-        Ok(())
     }
 
     /// Begins to commit the chunks that are due.

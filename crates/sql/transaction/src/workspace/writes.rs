@@ -95,6 +95,12 @@ impl Workspace {
             Ok(Rest::Settle) => self.buffer.settle().boxed(),
             Ok(Rest::Count) => self.check_size().boxed(),
             Ok(Rest::Chunk(lease, key, value)) => {
+                if let Some(mut chunks) = self.chunks.try_lock()
+                    && let Some(chunks) = chunks.as_mut().filter(|chunks| chunks.has_room())
+                {
+                    chunks.add(&lease, key, value);
+                    return done();
+                }
                 async move { self.write_chunk(&lease, key, value).await }.boxed()
             }
             Err(error) => async { Err(error) }.boxed(),

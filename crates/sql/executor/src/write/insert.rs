@@ -75,7 +75,7 @@ impl Writer<'_> {
             self.run.transaction.locks.note_read(self.table.storage);
         }
         let _handling = conflict.and_then(|_| self.run.handle_duplicates());
-        let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::new());
+        let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::<Bytes>::new());
         let (mut held, mut invalid) = (self.run.memory.hold().transient(), Ok(()));
         for row in &mut rows {
             pace(1).await;
@@ -108,6 +108,8 @@ impl Writer<'_> {
             );
             prepared.push(entries);
         }
+        // Rows whose unique keys ascend cannot be duplicates of each other.
+        let may_collide = conflict.is_some() || !keys.is_sorted_by(|a, b| a < b);
         if let Some(free) = free {
             keys.retain(|key| !free.remove(key));
         }
@@ -139,7 +141,9 @@ impl Writer<'_> {
         }
         let (mut inserted, mut is_stale) = (0, false);
         let mut remaining = prepared.len();
-        holders.reserve(remaining.saturating_sub(1));
+        if may_collide {
+            holders.reserve(remaining.saturating_sub(1));
+        }
         for (row, entries) in rows.into_iter().zip(prepared) {
             remaining -= 1;
             if is_stale {
@@ -162,7 +166,7 @@ impl Writer<'_> {
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
-                    let holders = (remaining > 0).then_some(&mut holders);
+                    let holders = (may_collide && remaining > 0).then_some(&mut holders);
                     self.add_row(entries, update.is_some(), holders).await?;
                     if self.table.indexes.iter().any(|index| index.is_inverted()) {
                         Box::pin(self.add_items(&row)).await?;
@@ -225,7 +229,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Writes the entries of a new row. `holders`: those of the later rows, if there are any.
+    /// Writes the entries of a new row. `holders`: those of later rows that may collide with it.
     async fn add_row(
         &mut self,
         entries: Vec<Entry>,

@@ -1,6 +1,6 @@
 //! Brings the rows and index entries of a table in line with its new descriptor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -285,30 +285,35 @@ impl Ddl<'_> {
         let sources: Vec<_> = new
             .columns
             .iter()
-            .map(|column| (column.id, old.position(column.id)))
+            .map(|column| (column.id, old.position(column.id), values.get(&column.id)))
             .collect();
         let (mut changed, mut null_error) = (BTreeSet::new(), None);
+        let (mut computed, mut spare) = (VecDeque::new(), Row::new());
         let scan = TableScan::all(Arc::new(old));
         let mut rows = self.run.scan(&scan, self.env(), true);
         self.show_phase(new, "rewriting table");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
             let (mut copies, mut bytes) = (Vec::with_capacity(batch.len()), 0);
-            for row in batch {
-                let mut copy = Row::with_capacity(sources.len());
-                for (id, position) in &sources {
-                    let before = position
-                        .and_then(|position| row.get(position))
-                        .cloned()
-                        .unwrap_or(Datum::Null);
-                    let Some(value) = values.get(id) else {
-                        copy.push(before);
-                        continue;
-                    };
+            for mut row in batch {
+                for (id, position, value) in &sources {
+                    let Some(value) = value else { continue };
                     let value = self.run.eval_stored(value, &row, &env).await?;
-                    changed.extend(order::compare(&before, &value).is_ne().then_some(*id));
-                    copy.push(value);
+                    let before = position.and_then(|position| row.get(position));
+                    let order = order::compare(before.unwrap_or(&Datum::Null), &value);
+                    changed.extend(order.is_ne().then_some(*id));
+                    computed.push_back(value);
                 }
+                // The other values move, into the memory of the previous old row.
+                spare.extend(sources.iter().map(|(_, position, value)| {
+                    let found = match value {
+                        Some(_) => computed.pop_front(),
+                        None => position.and_then(|at| row.get_mut(at)).map(std::mem::take),
+                    };
+                    found.unwrap_or(Datum::Null)
+                }));
+                row.clear();
+                let mut copy = std::mem::replace(&mut spare, row);
                 generator.complete(&mut copy)?;
                 match null_violation(new, &copy, &env) {
                     None => {

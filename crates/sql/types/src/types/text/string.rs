@@ -59,9 +59,8 @@ pub fn fit_char(text: &str, modifier: i32, is_explicit: bool) -> SqlResult<Cow<'
     if missing == 0 {
         return Ok(kept.into());
     }
-    let mut padded = String::with_capacity(kept.len() + missing);
-    padded.push_str(kept);
-    padded.extend(std::iter::repeat_n(' ', missing));
+    let mut padded = " ".repeat(kept.len() + missing);
+    padded.replace_range(..kept.len(), kept);
     Ok(padded.into())
 }
 

@@ -47,6 +47,7 @@ use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
 use crate::Workspace;
 use crate::before_layers::send_plain_checks;
+use crate::block::Version;
 use crate::checks::Checked;
 use crate::layer::{Layer, fence_value, note_commit};
 use crate::lease::check_mark;
@@ -115,6 +116,26 @@ pub(crate) fn validation(txn: &dyn Transaction) -> SqlResult<&dyn Validation> {
 pub struct Submission(Option<Box<Commit>>);
 
 impl Submission {
+    /// For a workspace whose only writes are these, which are not in its buffer. They ascend, and
+    /// fit into one commit.
+    pub(crate) fn of_chunk(workspace: &Arc<Workspace>, chunk: Vec<Write>, since: u64) -> SqlResult<Self> {
+        let versioned = |Write { key, value }| {
+            (
+                key.0,
+                Version {
+                    epoch: 0,
+                    since,
+                    value,
+                },
+            )
+        };
+        let partitioned = PartitionedWrites {
+            writes: chunk.into_iter().map(versioned).collect(),
+            ..PartitionedWrites::default()
+        };
+        Commit::of(workspace, partitioned).map(Self)
+    }
+
     /// Makes one attempt to commit.
     pub fn send<'a>(&'a mut self, workspace: &'a Arc<Workspace>) -> BoxFuture<'a, SqlResult<()>> {
         Box::pin(async move {
@@ -181,6 +202,10 @@ impl Commit {
         if workspace.has_events.load(Relaxed) {
             Box::pin(partitioned.pack_events(workspace)).await?;
         }
+        Self::of(workspace, partitioned)
+    }
+
+    fn of(workspace: &Arc<Workspace>, mut partitioned: PartitionedWrites) -> SqlResult<Option<Box<Self>>> {
         if partitioned.writes.is_empty() && partitioned.staged.is_none() && partitioned.leases.is_empty() {
             return Ok(None);
         }

@@ -13,11 +13,56 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Write};
 
 use super::reads::{Sight, View};
-use super::{Size, Workspace};
+use super::sizes::check_lengths;
+use super::{Size, Workspace, is_row_key};
 use crate::Span;
 use crate::commit::{Submission, validation};
 use crate::pipeline::commit_key_by_key;
 use crate::retry::{Facts, Next, decide};
+
+impl Workspace {
+    fn strong(&self) -> Arc<Self> {
+        self.this.upgrade().expect("a workspace lives in an Arc")
+    }
+
+    /// Commits, and repeats that after incidental refusals.
+    async fn submit(&self, mut submission: Submission) -> SqlResult<()> {
+        let this = self.strong();
+        while let Err(error) = submission.send(&this).await {
+            let facts = Facts {
+                incidental: submission.incidental(),
+                ..Facts::default()
+            };
+            if error.refusal().map(|refusal| decide(refusal, &facts)) != Some(Next::Resubmit) {
+                submission.withdraw().await;
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets ascending row keys bypass the buffer if they are its only writes and fit into one
+    /// commit. Returns the snapshot from which they are checked.
+    fn admit_chunk(&self, writes: &[Write]) -> Option<u64> {
+        let mut size = Size::default();
+        for Write { key, value } in writes {
+            let value = value.as_ref().filter(|_| is_row_key(&key.0))?;
+            let key_bytes = self.shared.key_overhead + key.0.len();
+            check_lengths(key_bytes, value.len()).ok()?;
+            let bytes = key_bytes + value.len();
+            size.add(Size { keys: 1, bytes });
+        }
+        let is_chunk = size.is_within(self.commit_limit()) && writes.is_sorted_by(|a, b| a.key < b.key);
+        let is_alone = self.buffer.few(0).is_some();
+        let state = &mut *self.state();
+        let has_leases = !state.loads.is_empty() || state.parts.is_some() || state.marked_rows.is_some();
+        if !is_chunk || !is_alone || has_leases || state.is_read_only {
+            return None;
+        }
+        state.sizes.grow();
+        Some(state.since())
+    }
+}
 
 #[deny(clippy::missing_trait_methods)]
 impl Transaction for Workspace {
@@ -108,22 +153,7 @@ impl Transaction for Workspace {
 
     /// For a transaction without a session, which has no statements to run again.
     fn commit(&self) -> BoxFuture<'_, SqlResult<()>> {
-        async move {
-            let this = self.this.upgrade().expect("a workspace lives in an Arc");
-            let mut submission = Submission::default();
-            while let Err(error) = submission.send(&this).await {
-                let facts = Facts {
-                    incidental: submission.incidental(),
-                    ..Facts::default()
-                };
-                if error.refusal().map(|refusal| decide(refusal, &facts)) != Some(Next::Resubmit) {
-                    submission.withdraw().await;
-                    return Err(error);
-                }
-            }
-            Ok(())
-        }
-        .boxed()
+        self.submit(Submission::default()).boxed()
     }
 
     fn rollback(&self) -> BoxFuture<'_, ()> {
@@ -160,7 +190,15 @@ impl Validation for Workspace {
                 .into_iter()
                 .for_each(|span| self.check_span_since(span, since));
         }
-        commit_key_by_key(self, writes, on_commit).boxed()
+        let Some(since) = self.admit_chunk(&writes) else {
+            return commit_key_by_key(self, writes, on_commit).boxed();
+        };
+        async move {
+            let submission = Submission::of_chunk(&self.strong(), writes, since)?;
+            on_commit();
+            self.submit(submission).await
+        }
+        .boxed()
     }
 
     fn first_change(

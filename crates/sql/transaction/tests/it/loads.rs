@@ -1,12 +1,14 @@
 //! Bulk loads, and the sorter that makes their chunks.
 
 use bytes::Bytes;
-use meridian_sql_ir::store::Transaction;
+use meridian_sql_ir::store::{ChecksSince, Transaction};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::Sorter;
+use meridian_sql_types::SqlResult;
+use meridian_types::{Key, Write};
 
 use crate::store::{Fault, TestStore};
-use crate::{begin, number, process, row, values};
+use crate::{begin, cluster, fill, number, process, row, values};
 
 /// The numbers below 101, beginning with the greatest.
 fn shuffled() -> impl Iterator<Item = u16> {
@@ -72,4 +74,43 @@ async fn a_retried_chunk_does_not_overwrite_a_later_write_of_its_key() {
     assert!(store.state().faults.is_empty());
     txn.commit().await.unwrap();
     assert_eq!(values(&*begin(&transactions).await, storage).await, [2, 1]);
+}
+
+async fn commit_chunk(txn: &dyn Transaction, ids: &[u16]) -> SqlResult<()> {
+    let write = |id: &u16| Write {
+        key: Key(row(7, *id)),
+        value: Some(number(1)),
+    };
+    let (validation, writes) = (txn.validation().unwrap(), ids.iter().map(write).collect());
+    validation.commit_with(writes, ChecksSince::new(), &|| ()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_lone_ascending_chunk_bypasses_the_buffer() {
+    for (earlier, ids, buffered) in [
+        (0, vec![1, 2], 0),
+        (0, vec![2, 1], 2),
+        (1, vec![1, 2], 3),
+        (0, (0..9).collect(), 9),
+    ] {
+        let (_, transactions) = cluster();
+        let txn = begin(&transactions).await;
+        fill(&*txn, 7, 0..earlier, 1).await;
+        commit_chunk(&*txn, &ids).await.unwrap();
+        assert_eq!(txn.write_totals().0, buffered);
+        let stored = values(&*begin(&transactions).await, 7).await;
+        assert_eq!(stored.len(), usize::from(earlier) + ids.len());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chunk_loses_to_a_small_commit_and_to_a_layer_with_its_key() {
+    for rows in [2, 20] {
+        let (_, transactions) = cluster();
+        let (txn, writer) = (begin(&transactions).await, begin(&transactions).await);
+        fill(&*writer, 7, 0..rows, 2).await;
+        writer.commit().await.unwrap();
+        assert!(commit_chunk(&*txn, &[1, 30]).await.unwrap_err().is_refusal());
+        assert!(!values(&*begin(&transactions).await, 7).await.contains(&1));
+    }
 }

@@ -14,10 +14,11 @@ use meridian_sql_ir::RowDecoder;
 use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::TableRules;
-use meridian_sql_ir::store::{KeyValue, Scan, Transaction, pace};
+use meridian_sql_ir::store::{ChecksSince, KeyValue, Scan, Transaction, Validation, pace};
 use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
+use meridian_types::{Key, Write};
 
 use super::super::Engine;
 use super::super::locks::rows_of;
@@ -61,9 +62,13 @@ impl EntryMaker {
         following: &[KeyValue],
         scratch: &mut Scratch,
     ) -> SqlResult<SqlResult<Vec<Entry>>> {
-        let plain = self.load(txn, table, stored, following, scratch).await?;
+        let loaded = match large::has_references(stored) {
+            true => Some(self.load(txn, table, stored, following, scratch).boxed().await?),
+            false => None,
+        };
+        let plain = loaded.as_ref().unwrap_or(stored);
         let row = &mut scratch.row;
-        Ok(self.decoder.decode(key, &plain, row).and_then(|()| {
+        Ok(self.decoder.decode(key, plain, row).and_then(|()| {
             let found = index_entries(
                 table,
                 &self.rules,
@@ -169,11 +174,15 @@ impl Engine {
         entries: Vec<KeyValue>,
     ) -> BoxFuture<'static, SqlResult<()>> {
         fail_if_locked(open);
-        let (txn, version) = (open.txn.clone(), keys::table_version(table.storage));
+        let (txn, version) = (open.workspace.clone(), keys::table_version(table.storage));
         let commit = async move {
             txn.check_at_commit(version).await?;
-            put_all(&*txn, entries).await?;
-            txn.commit().await
+            let write = |(key, value)| Write {
+                key: Key(key),
+                value: Some(value),
+            };
+            let writes = entries.into_iter().map(write).collect();
+            txn.commit_with(writes, ChecksSince::new(), &|| ()).await
         };
         self.store.spawn(commit.boxed())
     }

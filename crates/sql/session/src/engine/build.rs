@@ -48,6 +48,7 @@ mod step;
 
 use std::sync::OnceLock;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_sql_executor::Waiting;
 use meridian_sql_ir::catalog::{Job, JobState, keys};
@@ -62,6 +63,7 @@ use self::pass::Passes;
 use self::step::{Ending, Obstacle, Step, Work};
 use super::Engine;
 use super::locks::rows_of;
+use super::statistics::Statistics;
 
 /// How many rows the first step reads at most.
 const FIRST_ROWS: u64 = 500;
@@ -157,7 +159,7 @@ impl Engine {
                             .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));
                     }
                     if job.rows_total == 0 && work.total.is_none() {
-                        work.total = Some(self.count_rows(job.table).await.unwrap_or(0));
+                        work.total = Some(self.estimate_rows(job.table).boxed().await.unwrap_or(0));
                     }
                 }
                 Ok(Step::Waits(stage, storage)) => {
@@ -208,14 +210,13 @@ impl Engine {
         Job::load(&*open.txn, index).await
     }
 
-    /// How many rows a table has, if the store can count them.
-    async fn count_rows(&self, table: Oid) -> SqlResult<u64> {
+    /// About how many rows a table has.
+    async fn estimate_rows(&self, table: Oid) -> SqlResult<u64> {
         let open = self.open(Begin::default()).await?;
         let Some(table) = open.catalog.table(table) else {
             return Ok(0);
         };
-        let (start, end) = rows_of(table);
-        Ok(open.txn.count(start, end).await?.unwrap_or(0))
+        Statistics::estimate_keys(&*open.txn, rows_of(table), self.memory().hold()).await
     }
 
     /// Resumes the index builds whose builders have died, and forgets old jobs.

@@ -11,6 +11,7 @@ use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::{Transaction, first_keys};
 use meridian_sql_monitor::database::Range;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Oid, SqlResult};
 
 use super::Statistics;
@@ -71,6 +72,15 @@ pub(super) async fn committed_size(
 }
 
 impl Statistics {
+    /// How many keys a range has. Only a small one is counted exactly.
+    pub(in crate::engine) async fn estimate_keys(
+        txn: &dyn Transaction,
+        range: Range,
+        mut held: Held,
+    ) -> SqlResult<u64> {
+        Ok(draw(txn, range, LIMITS, &mut held).await?.total as u64)
+    }
+
     fn known_size(&self, range: &Range, changed: i64) -> Option<Size> {
         let now = (self.clock)();
         self.sizes.lock().get(range, changed, now)

@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation, pace, read_all};
 use meridian_sql_transaction::{covers_any, logged};
@@ -27,6 +28,8 @@ use super::entries::{EntryMaker, holders, successor};
 const SUSPECT_ROWS: usize = 256;
 /// After each so many changes in a chunk, one more neighbour of the next is suspected unasked.
 const CHANGES_PER_NEIGHBOUR: usize = 8;
+/// So many parts of a chunk are searched at once. The longer that takes, the likelier a conflict.
+const SEARCHES: usize = 8;
 
 /// Where entries were computed.
 pub(super) struct Origin {
@@ -119,20 +122,32 @@ async fn changed(
 ) -> SqlResult<Vec<bool>> {
     let mut marks = vec![false; chunk.len()];
     let (mut parts, mut changes) = (vec![(0, chunk.len())], 0);
-    while let Some((start, end)) = parts.pop() {
-        let part = &chunk[start..end];
-        let (keys, spans) = match span_of(part) {
-            None => continue,
-            Some(_) if is_dense => (keys_of(part), Vec::new()),
-            Some(span) => (Vec::new(), vec![span]),
-        };
-        if let Some((key, _)) = storage.first_change(since, keys, spans).await? {
-            let first = (start + part.partition_point(|entry| entry.0 < key)).min(end - 1);
+    while !parts.is_empty() {
+        let asked = parts.split_off(parts.len().saturating_sub(SEARCHES));
+        let mut searches = Vec::new();
+        for &(start, end) in &asked {
+            let part = &chunk[start..end];
+            searches.push(match is_dense {
+                true => storage.first_change(since, keys_of(part), Vec::new()),
+                false => storage.first_change(since, Vec::new(), Vec::from_iter(span_of(part))),
+            });
+        }
+        let answers = join_all(searches).await;
+        for ((start, end), answer) in asked.into_iter().zip(answers) {
+            let Some((key, _)) = answer? else { continue };
+            let first = (start + chunk[start..end].partition_point(|entry| entry.0 < key)).min(end - 1);
             let after = end.min(first + 1 + changes / CHANGES_PER_NEIGHBOUR);
             marks[first..after].fill(true);
-            parts.extend([(after, end), (start, first)]);
+            // Storage mostly names the least key, so an undivided rest would be searched serially.
+            let middle = if parts.len() < SEARCHES {
+                after + (end - after) / 2
+            } else {
+                end
+            };
+            parts.extend([(middle, end), (after, middle), (start, first)]);
             changes += 1;
         }
+        parts.retain(|(start, end)| start < end);
     }
     Ok(marks)
 }

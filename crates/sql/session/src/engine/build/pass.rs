@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 use meridian_sql_executor::Entry;
@@ -23,10 +23,15 @@ use super::chunk::Origin;
 use super::entries::{Scratch, rows_after};
 use super::step::Obstacle;
 
-/// So many chunks are committed at once. That is a *round*.
-const DEPTH: usize = 3;
+/// So many chunks are committed at once. That is a *round*. The owner, the journal and storage
+/// overlap only within one, because the checks of the next wait for all three.
+const DEPTH: usize = 8;
+/// A round of wide entries ends with the chunk that brings it to so many bytes.
+const ROUND_BYTES: usize = 6 << 20;
+/// Entries are packed into blocks of this size. One entry keeps its whole block in memory.
+const ARENA_BYTES: usize = 2 << 10;
 /// The limits of a step. Older nodes take over a job that does not change for seconds.
-const STEP_ROUNDS: usize = 32;
+const STEP_ROUNDS: usize = 12;
 const STEP_MICROS: i64 = 1_000_000;
 /// The rows of a pass, which bound the age of its snapshot and the work that a crash loses.
 const MAX_ROWS: u64 = 1 << 25;
@@ -34,6 +39,7 @@ const MAX_ROWS: u64 = 1 << 25;
 const ORDERED_BATCHES: u64 = 64;
 /// A refused chunk is divided until it has at most so many entries.
 const MIN_CHUNK_ENTRIES: usize = 16;
+const PARTS: usize = 3;
 const MAX_LEFT_ROWS: usize = 1_024;
 /// In the sorter, a unique key ends with the number of its row, so that it replaces no duplicate.
 const NUMBER_BYTES: usize = size_of::<u64>();
@@ -68,6 +74,7 @@ struct Pass {
     rows: std::vec::IntoIter<KeyValue>,
     entries: std::vec::IntoIter<Entry>,
     scratch: Scratch,
+    arena: BytesMut,
     sorter: Sorter,
     throttle: Throttle,
     /// The chunks to commit next. None is empty.
@@ -132,6 +139,10 @@ impl Left {
     }
 }
 
+fn bytes_of((key, value): &KeyValue) -> usize {
+    key.len() + value.len()
+}
+
 impl Pass {
     fn is_written(&self) -> bool {
         self.pages.is_none() && !self.sorter.is_due() && self.ready.is_empty()
@@ -140,16 +151,14 @@ impl Pass {
     /// Reads and sorts until the next round has its chunks, but only a few batches of rows.
     async fn fill(&mut self, batch_rows: u64) -> SqlResult<()> {
         let last_row = self.rows_read + DEPTH as u64 * batch_rows;
-        while self.ready.len() < DEPTH {
+        let mut bytes: usize = self.ready.iter().flatten().map(bytes_of).sum();
+        while self.ready.len() < DEPTH && bytes < ROUND_BYTES {
             if self.sorter.is_due() {
                 let writes = self.sorter.next_chunk().await?.unwrap_or_default();
                 pace(writes.len()).await;
-                self.add_chunk(writes);
-            } else if let Some(Entry { mut key, value, .. }) = self.entries.next() {
-                if self.origin.index.is_unique {
-                    key = [&key[..], &self.rows_read.to_be_bytes()].concat().into();
-                }
-                self.sorter.add(key, Some(value));
+                bytes += self.add_chunk(writes);
+            } else if let Some(entry) = self.entries.next() {
+                self.add_entry(&entry);
             } else if self.pages.is_none() || self.rows_read >= last_row {
                 break;
             } else if !self.read_row(batch_rows).await? {
@@ -160,6 +169,26 @@ impl Pass {
         Ok(())
     }
 
+    /// Copies an entry, whose value would keep the page of its row in memory.
+    fn add_entry(&mut self, Entry { key, value, .. }: &Entry) {
+        let bytes = key.len() + NUMBER_BYTES + value.len();
+        if self.arena.capacity() < bytes {
+            // A wide entry would leave much of a block unused.
+            self.arena = BytesMut::with_capacity(if bytes > ARENA_BYTES / 8 {
+                bytes
+            } else {
+                ARENA_BYTES
+            });
+        }
+        self.arena.extend_from_slice(key);
+        if self.origin.index.is_unique {
+            self.arena.extend_from_slice(&self.rows_read.to_be_bytes());
+        }
+        let key = self.arena.split().freeze();
+        self.arena.extend_from_slice(value);
+        self.sorter.add(key, Some(self.arena.split().freeze()));
+    }
+
     /// Computes the entries of the next row. `false`: the pass reads no more.
     async fn read_row(&mut self, batch_rows: u64) -> SqlResult<bool> {
         if self.rows.as_slice().is_empty()
@@ -167,11 +196,9 @@ impl Pass {
         {
             self.rows = pages.next().await?.into_iter();
         }
-        let Some((key, stored)) = self.rows.next().filter(|_| self.left.from.is_none()) else {
+        let Some(row) = self.rows.next().filter(|_| self.left.from.is_none()) else {
             return Ok(false);
         };
-        // Entries have slices of this key, which would keep its page in memory.
-        let row = (Bytes::copy_from_slice(&key), stored);
         let may_go_on = self.sorter.is_sorting() || self.rows_read < ORDERED_BATCHES * batch_rows;
         let Origin {
             txn, table, maker, ..
@@ -188,11 +215,12 @@ impl Pass {
             self.entries = entries.into_iter();
             return Ok(true);
         }
-        self.left.from = Some(row.0);
+        self.left.from = Some(Bytes::copy_from_slice(&row.0));
         Ok(false)
     }
 
-    fn add_chunk(&mut self, writes: Vec<Write>) {
+    /// Returns its bytes.
+    fn add_chunk(&mut self, writes: Vec<Write>) -> usize {
         let entry = |write: Write| (write.key.0, write.value.unwrap_or_default());
         let mut chunk: Vec<KeyValue> = writes.into_iter().map(entry).collect();
         if self.origin.index.is_unique {
@@ -204,9 +232,11 @@ impl Pass {
         if let Some(from) = &self.left.from {
             chunk.retain(|entry| self.origin.rest_of(entry) < keys::after_index(from));
         }
+        let bytes = chunk.iter().map(bytes_of).sum();
         if !chunk.is_empty() {
             self.ready.push_back(chunk);
         }
+        bytes
     }
 
     /// Takes back a chunk that is not known to be committed. Returns an error that its parts would
@@ -226,7 +256,7 @@ impl Pass {
             }
             return Ok(());
         }
-        for part in chunk.chunks(chunk.len().div_ceil(DEPTH)).rev() {
+        for part in chunk.chunks(chunk.len().div_ceil(PARTS)).rev() {
             self.ready.push_front(part.to_vec());
         }
         Ok(())
@@ -305,6 +335,7 @@ impl Engine {
             rows: Vec::new().into_iter(),
             entries: Vec::new().into_iter(),
             scratch: self.entry_scratch(),
+            arena: BytesMut::new(),
             sorter: Sorter::new(&open.workspace),
             throttle: Throttle::new(&self.transactions),
             ready: VecDeque::new(),

@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_protocol::deletions::RangeDeletion;
@@ -121,6 +121,11 @@ impl Increment {
         self.chunks.is_empty() && self.deletions.is_empty()
     }
 
+    /// Whether it has many bulk writes.
+    pub fn is_of_load(&self) -> bool {
+        self.bulk_bytes >= LOAD_BYTES
+    }
+
     /// Its approximate size in memory.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -161,6 +166,8 @@ pub(crate) struct Changes {
     applied_bytes: AtomicU64,
     /// Those of them that the checkpoint has.
     saved_bytes: AtomicU64,
+    /// Whether the last increment belonged to a load.
+    pub(super) is_loading: AtomicBool,
     /// Notified when the changes fill an increment.
     pub(super) filled: Notify,
 }
@@ -188,7 +195,7 @@ impl Recording {
 
     fn has_room_for_load(&self) -> bool {
         let limit = self.increment_bytes.saturating_mul(MAX_INCREMENTS / 2);
-        self.increment.bulk_bytes >= LOAD_BYTES && self.increment.bytes < limit
+        self.increment.is_of_load() && self.increment.bytes < limit
     }
 
     fn cut(&mut self) -> Increment {

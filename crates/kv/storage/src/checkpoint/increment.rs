@@ -145,6 +145,8 @@ async fn publish(
         added = Some((NEXT, written.inspect_err(|_| checkpoints.discard(NEXT))?));
         tracing::trace!(target: PATHS, path = "increment");
     }
+    let is_loading = &checkpoints.changes.is_loading;
+    is_loading.store(increment.is_of_load(), Ordering::Relaxed);
     drop(increment);
     env.reached("storage: checkpoint synced").await;
     // Damage may have been found meanwhile.
@@ -173,8 +175,12 @@ async fn write_part(
     let (max_versions, _) = step_limits(&shared.config);
     let mut out = Output::create(checkpoints, NEXT, header, &increment.deletions, max_versions)?;
     let mut thinning = Thinning::new(shared.horizon());
-    // The work follows that of the applier, and what waits for it takes memory.
-    let mut throttle = Throttle::awaited();
+    // The work follows that of the applier, and what waits for it takes memory. With a pause after
+    // each frame it would fall behind a load, whose changes would be read from the journal again.
+    let mut throttle = match increment.is_of_load() {
+        true => Throttle::urgent(),
+        false => Throttle::awaited(),
+    };
     let mut sorted = increment.sorted();
     if is_broken(Rule::IncrementPosition) {
         let latest = current

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::directory::{MERGES, Revision};
-use super::merge_policy::{Expiry, MAX_PARTS, Sieve, is_wasteful, of_one_size};
+use super::merge_policy::{Expiry, MANY_PARTS, Sieve, is_wasteful, of_one_size};
 use super::merged::{Damage, Merged};
 use super::output::Output;
 use super::schedule::{note_failure, retry_pause};
@@ -121,7 +121,9 @@ impl Merger {
         } else {
             let taken: Vec<_> = running.values().flat_map(|job| &job.inputs).collect();
             let is_free = |part: &&Arc<Part>| !taken.iter().any(|taken| Arc::ptr_eq(taken, part));
-            of_one_size(checkpoint.parts.iter().filter(is_free))?
+            let is_loading = shared.checkpoints.changes.is_loading.load(Ordering::Relaxed);
+            let spares_load = is_loading && checkpoint.parts.len() <= MANY_PARTS;
+            of_one_size(checkpoint.parts.iter().filter(is_free), spares_load)?
         };
         let is_complete = inputs.len() == checkpoint.parts.len();
         let job = Arc::new(Job {
@@ -249,7 +251,7 @@ impl Merger {
 }
 
 fn throttle(checkpoint: &Checkpoint) -> Throttle {
-    match checkpoint.parts.len() > MAX_PARTS / 4 {
+    match checkpoint.parts.len() > MANY_PARTS {
         true => Throttle::awaited(),
         false => Throttle::one_in(SHARE),
     }

@@ -4,6 +4,7 @@
 //! | merge | when | bounds |
 //! |---|---|---|
 //! | partial | four parts have about the same size | the number of files: three for each power of four |
+//! | partial, in a load | sixteen have, unless parts pile up | how often a load is rewritten |
 //! | complete | a third of all bytes is waste, at a guess | the size: one and a half times what is needed |
 //! | complete | the store has freed the space of deleted data | how long that data takes space |
 //!
@@ -24,8 +25,12 @@ use crate::store::VersionRef;
 
 /// A checkpoint with so many parts gets no increment. Bounds open files, and a restore's memory.
 pub(super) const MAX_PARTS: usize = 128;
+/// With more parts, merges hurry.
+pub(super) const MANY_PARTS: usize = MAX_PARTS / 4;
 /// The number of parts of one size that are merged.
 const FAN_IN: u64 = 4;
+/// The same during a load, which so skips every other size.
+const LOAD_FAN_IN: u64 = FAN_IN * FAN_IN;
 /// An expired deletion of a range counts as so many bytes of waste, because it takes memory.
 const DELETION_BYTES: u64 = 16 << 10;
 
@@ -103,13 +108,17 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
 }
 
 /// The smallest parts of which enough have about the same size.
-pub(super) fn of_one_size<'a>(parts: impl Iterator<Item = &'a Arc<Part>>) -> Option<Vec<Arc<Part>>> {
+pub(super) fn of_one_size<'a>(
+    parts: impl Iterator<Item = &'a Arc<Part>>,
+    spares_load: bool,
+) -> Option<Vec<Arc<Part>>> {
+    let enough = if spares_load { LOAD_FAN_IN } else { FAN_IN };
     let mut tiers: BTreeMap<u32, Vec<Arc<Part>>> = BTreeMap::new();
     for part in parts {
         let tier = part.size.max(1).ilog(FAN_IN);
         tiers.entry(tier).or_default().push(part.clone());
     }
-    tiers.into_values().find(|tier| tier.len() as u64 >= FAN_IN)
+    tiers.into_values().find(|tier| tier.len() as u64 >= enough)
 }
 
 /// Finds the versions that a merge keeps.

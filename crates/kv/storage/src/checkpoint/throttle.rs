@@ -25,7 +25,7 @@ pub(crate) struct Throttle {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
-    /// No pauses, only yields: the node can do nothing else before this is done.
+    /// No pauses, only yields: the node waits for this, or must keep up with a load.
     Urgent,
     /// Short pauses: a task or a peer waits for the checkpoint.
     Awaited,

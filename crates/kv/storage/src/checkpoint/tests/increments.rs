@@ -590,3 +590,23 @@ async fn a_restart_keeps_the_sizes_that_the_reserve_needs() {
         saved = node.size();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_load_is_saved_without_pauses_and_merged_afterwards() {
+    const KEYS: u32 = 35_000;
+    let node = Node::with_base(10, config()).await;
+    let checkpoints = &node.node.shared.checkpoints;
+    let parts = || checkpoints.verified().unwrap().parts.len();
+    for round in 1..=4 {
+        node.write(round * KEYS..(round + 1) * KEYS, true);
+        checkpoints.request();
+        // Less than a pause for each frame.
+        sleep(Duration::from_millis(30)).await;
+        assert_eq!(parts(), 1 + round as usize);
+        sleep(Duration::from_secs(10)).await;
+    }
+    assert_eq!(parts(), 5);
+    node.write(10..11, true);
+    node.checkpoint().await;
+    assert_eq!(parts(), 3);
+}

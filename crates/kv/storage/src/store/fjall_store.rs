@@ -101,7 +101,7 @@ pub struct FjallTree {
     stall_timeout: Duration,
     mode: Mode,
     path: PathBuf,
-    /// Locked during a commit.
+    /// Locked during every write to fjall.
     inflow: Mutex<Inflow>,
     full_compaction: FullCompaction,
 }
@@ -441,7 +441,9 @@ impl Tree for FjallTree {
             // Only a flush by fjall's threads replaces a long log.
             self.versions.rotate_memtable()?;
         }
-        let mut files = self.versions.start_ingestion()?;
+        // The keyspace's own ingestion would start a compaction, which is left to `CatchUp`. It
+        // would also keep commits out, as `inflow` does.
+        let mut files = self.versions.tree.ingestion()?;
         for (key, value) in changes {
             let key = key.as_ref();
             match value {
@@ -455,7 +457,11 @@ impl Tree for FjallTree {
         files.finish()?;
         self.start_due_compactions()?;
         // fjall would keep flushed memtables and compacted files until its next compaction.
-        self.release_below(self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc())
+        self.release_below(match self.mode {
+            // Looking for the oldest snapshot would slow a simulation down.
+            Mode::Stepped => self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc(),
+            Mode::Threads | Mode::Paused => reclaim::unread_below(&self.database),
+        })
     }
 
     /// The memory of the memtable, which an ingestion leaves empty.

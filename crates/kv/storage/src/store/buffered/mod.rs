@@ -22,6 +22,7 @@ use std::fmt::{self, Display};
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -122,6 +123,8 @@ struct Shared<T: Tree> {
     changed: Condvar,
     /// Held while a table is written.
     writing: Mutex<()>,
+    /// Whether the last table had many bulk writes.
+    is_loading: AtomicBool,
     small_bulk: OnceLock<SmallBulk>,
 }
 
@@ -172,6 +175,7 @@ impl<T: Tree> Buffered<T> {
             }),
             changed: Condvar::new(),
             writing: Mutex::new(()),
+            is_loading: AtomicBool::new(false),
             small_bulk: OnceLock::new(),
         });
         let own = shared.clone();
@@ -253,7 +257,10 @@ impl<T: Tree> Shared<T> {
             .small_bulk
             .get()
             .map_or(self.limits.table_bytes, |small| small.bytes);
-        if table.bulk_bytes() >= least && self.engine.ingestion_bytes() > 0 {
+        let is_large = table.bulk_bytes() >= least;
+        // A flush cuts a load at any point. In the memtable, the rest would soon be a file anyway.
+        let is_rest = self.is_loading.swap(is_large, Ordering::Relaxed) && table.bulk_bytes() > 0;
+        if (is_large || is_rest) && self.engine.ingestion_bytes() > 0 {
             tracing::trace!(target: PATHS, path = "table-ingested");
             if is_broken(Rule::WholeIngestion) {
                 table.keep_only_bulk();

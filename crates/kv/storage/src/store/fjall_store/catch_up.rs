@@ -1,10 +1,11 @@
 //! Runs the compactions that fjall leaves undone.
 //!
-//! fjall takes one step of compaction for each ingestion, and none while nothing is written. A step
-//! may move a single small file. So the levels would outgrow their sizes during a load, and a
-//! commit that waits for a compaction would wait for one that nothing starts.
+//! fjall compacts only after it has flushed a memtable, and hears of no ingestion. So the levels
+//! would outgrow their sizes during a load, and a commit that waits for a compaction would wait for
+//! one that nothing starts.
 
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, Database, Keyspace};
 use parking_lot::Mutex;
@@ -12,6 +13,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::ROOM_PAUSE;
 use super::reclaim::{interrupted, unread_below};
+
+/// A load gathers so many runs in the first level, instead of fjall's four. Each compaction of them
+/// rewrites most of the second level. But reads search all runs, and from 20 on commits slow down.
+pub(super) const LOAD_RUNS: usize = 12;
+/// A load that adds no run for so long has ended.
+const LOAD_GAP: Duration = Duration::from_secs(3);
 
 /// A thread that exists while compactions are due. Dropping it waits for the present step.
 #[derive(Default)]
@@ -54,11 +61,27 @@ impl Drop for CatchUp {
     }
 }
 
+/// Waits while a load adds runs, until they are enough, or fjall has compacted them.
+fn gather_runs(versions: &Keyspace, stop: &CancellationToken) {
+    let (mut runs, mut since) = (0, Instant::now());
+    while !stop.is_cancelled() && since.elapsed() < LOAD_GAP {
+        let now = versions.tree.l0_run_count();
+        if !(runs..LOAD_RUNS).contains(&now) {
+            return;
+        }
+        if now > runs {
+            (runs, since) = (now, Instant::now());
+        }
+        thread::sleep(ROOM_PAUSE);
+    }
+}
+
 fn compact_while_due(
     database: &Database,
     versions: &Keyspace,
     stop: &CancellationToken,
 ) -> fjall::Result<()> {
+    gather_runs(versions, stop);
     let files = || versions.tree.current_version().id();
     while !stop.is_cancelled() {
         let before = files();

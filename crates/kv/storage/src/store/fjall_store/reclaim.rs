@@ -211,7 +211,8 @@ impl FjallTree {
 
     /// Deletes the compacted files that no reader needs.
     fn delete_compacted(&self) -> fjall::Result<()> {
-        self.release_below(self.collect_snapshots()?)
+        let unread_below = self.collect_snapshots(&self.inflow.lock())?;
+        self.release_below(unread_below)
     }
 
     /// Frees what only snapshots below this sequence number could read.
@@ -221,7 +222,7 @@ impl FjallTree {
     }
 
     /// Returns the sequence number below which fjall may drop what was replaced.
-    fn collect_snapshots(&self) -> fjall::Result<u64> {
+    fn collect_snapshots(&self, _locked: &Inflow) -> fjall::Result<u64> {
         // That number stays below the last one.
         self.write_marks(&[], 1)?;
         Ok(unread_below(&self.database))
@@ -236,8 +237,8 @@ impl FjallTree {
     }
 
     /// Returns when all commits are durable in files. The caller's lock keeps new ones out.
-    fn flush_memtable(&self, _locked: &Inflow) -> fjall::Result<()> {
-        let unread_below = self.collect_snapshots()?;
+    fn flush_memtable(&self, locked: &Inflow) -> fjall::Result<()> {
+        let unread_below = self.collect_snapshots(locked)?;
         if self.mode != Mode::Threads {
             self.database.persist(PersistMode::SyncAll)?;
             return Ok(self.versions.tree.flush_active_memtable(unread_below)?);

@@ -41,3 +41,19 @@ impl FjallStore {
         versions.major_compact().unwrap();
     }
 }
+
+#[test]
+fn ingested_files_are_compacted_without_the_threads_of_fjall() {
+    let dir = tempfile::tempdir().unwrap();
+    let tree = FjallTree::open(dir.path(), &Budget::new(1 << 20), WORKERS).unwrap();
+    for _ in 0..catch_up::LOAD_RUNS {
+        tree.ingest([(b"key", Some(Slice::from("value")))].into_iter())
+            .unwrap();
+    }
+    while tree.versions.tree.l0_run_count() >= catch_up::LOAD_RUNS {
+        tree.check_threads().unwrap();
+        sleep(ROOM_PAUSE);
+    }
+    assert_eq!(tree.database.compactions_completed(), 0);
+    assert_eq!(tree.get(b"key").unwrap(), Some(Slice::from("value")));
+}

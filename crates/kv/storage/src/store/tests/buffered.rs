@@ -174,7 +174,11 @@ fn a_load_and_the_commits_beside_it_become_one_file() {
 
     store.apply(&rows_and_index(5)).unwrap();
     store.flush().unwrap();
-    assert_eq!(tree.table_count(), 1, "a short load is not worth a file");
+    assert_eq!(tree.table_count(), 2, "the rest of the load");
+
+    store.apply(&rows_and_index(6)).unwrap();
+    store.flush().unwrap();
+    assert_eq!(tree.table_count(), 2, "a short load is not worth a file");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_types::{
-    Addition, AtomicOperation, Key, KeyRange, Lock, LockEntry, LockMode, LockWaiting, LockerId,
+    Addition, AtomicOperation, Grant, Key, KeyRange, Lock, LockEntry, LockMode, LockWaiting, LockerId,
     NumberEncoding, limits,
 };
 
@@ -23,6 +23,17 @@ pub const CONCURRENT: u32 = u32::MAX - 1;
 pub const UNAWAITED: u32 = u32::MAX - 2;
 /// How many requests the owners relay for one request for locks (R36).
 pub const MAX_RELAYED: usize = 64;
+
+/// Joins the `newest_skipped` of two answers. As at an owner, a write prevails over
+/// [`Grant::CROWDED`], which later answers repeat.
+pub fn join_skipped(one: u64, other: u64) -> u64 {
+    let (lower, upper) = (one.min(other), one.max(other));
+    if upper == Grant::CROWDED.0 && lower > 0 {
+        lower
+    } else {
+        upper
+    }
+}
 
 impl From<KeyRange> for v1::KeySpan {
     fn from(range: KeyRange) -> Self {

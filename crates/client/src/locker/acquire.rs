@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_rpc::locks::{CONCURRENT, UNAWAITED};
+use meridian_rpc::locks::{CONCURRENT, UNAWAITED, join_skipped};
 use meridian_rpc::v1::{self, lock_request::Action, lock_response::Status};
 use meridian_types::{Grant, Key, LOCK_CERTAIN_FOR, Lock, LockOutcome, LockRequest, LockWait, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -237,7 +237,8 @@ impl Acquisition<'_> {
         if self.wanted().is_some() {
             self.hold(&named, answer);
             self.grant.taken.extend(named);
-            self.grant.newest_skipped = self.grant.newest_skipped.max(Timestamp(answer.newest_skipped));
+            self.grant.newest_skipped =
+                Timestamp(join_skipped(self.grant.newest_skipped.0, answer.newest_skipped));
         } else {
             self.hold(&asked, answer);
             if self.assurance == Assurance::Sent && !named.is_empty() {

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_rpc::error::KvResult;
-use meridian_rpc::locks::UNAWAITED;
+use meridian_rpc::locks::{UNAWAITED, join_skipped};
 use meridian_rpc::v1::lock_request::Action;
 use meridian_rpc::v1::lock_response::Status;
 use meridian_rpc::v1::{LockRequest, LockResponse};
@@ -319,7 +319,7 @@ fn renewal(request: &LockRequest) -> LockRequest {
 
 fn merge(whole: &mut LockResponse, part: &LockResponse) {
     whole.newest = whole.newest.max(part.newest);
-    whole.newest_skipped = whole.newest_skipped.max(part.newest_skipped);
+    whole.newest_skipped = join_skipped(whole.newest_skipped, part.newest_skipped);
     whole.pause_ms = whole.pause_ms.max(part.pause_ms);
     whole.delays.extend_from_slice(&part.delays);
 }
@@ -331,5 +331,29 @@ fn unfinished(done: LockResponse, step: LockResponse, is_try: bool) -> LockRespo
         newest: done.newest,
         delays: [done.delays, step.delays].concat(),
         ..step
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Grant;
+
+    use super::*;
+
+    #[test]
+    fn a_crowded_range_hides_no_skipped_write() {
+        let crowded = Grant::CROWDED.0;
+        for (parts, expected) in [
+            ([crowded, 5, 7], 7),
+            ([7, 5, crowded], 7),
+            ([crowded, 0, crowded], crowded),
+        ] {
+            let (mut whole, mut part) = (response(Status::Done), response(Status::Done));
+            for skipped in parts {
+                part.newest_skipped = skipped;
+                merge(&mut whole, &part);
+            }
+            assert_eq!(whole.newest_skipped, expected, "{parts:?}");
+        }
     }
 }

@@ -68,7 +68,10 @@ impl ExecutionContext {
             let database = databases.iter().find(|database| database.number == lock.database);
             let relation = lock.storage.and_then(|id| match tables.get(&lock.database) {
                 Some(of_other) => of_other.get(&id).copied(),
-                None => env.catalog.relation_locked_as(id),
+                None => env.catalog.relation_locked_as(id).or_else(|| {
+                    // The transaction may have dropped the table, or replaced its storage.
+                    self.committed.as_ref()?.relation_locked_as(id)
+                }),
             });
             row(
                 lock,

@@ -651,3 +651,25 @@ async fn cluster_keeps_its_lock_in_a_block() {
         b resumes";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn a_session_sees_its_locks_on_the_tables_that_it_has_replaced() {
+    let locked = "SELECT DISTINCT name FROM pg_locks JOIN known ON id = relation \
+        WHERE pid = $a AND mode = 'AccessExclusiveLock'";
+    let script = format!(
+        "
+        a: CREATE TABLE x (n int); INSERT INTO x VALUES (1)
+        a: CREATE MATERIALIZED VIEW m AS SELECT 1 AS n
+        a: CREATE TABLE known (id oid, name text)
+        a: INSERT INTO known VALUES ('x'::regclass::oid, 'x'), ('m'::regclass::oid, 'm')
+        a: BEGIN; TRUNCATE x
+        a: {locked} => x
+        a: ROLLBACK; BEGIN; ALTER TABLE x ALTER n TYPE text
+        a: {locked} => x
+        a: ROLLBACK; BEGIN; DROP TABLE x
+        a: {locked} => x
+        a: ROLLBACK; BEGIN; REFRESH MATERIALIZED VIEW m
+        a: {locked} => m"
+    );
+    read_committed(&script).await;
+}

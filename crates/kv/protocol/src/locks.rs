@@ -132,6 +132,8 @@ struct Locker {
     held: BTreeSet<Lock>,
     waits: Vec<WaitId>,
     expires: Duration,
+    /// How many bytes it has packed while the range was full.
+    overdraft: usize,
 }
 
 /// The locks of one range. Times count from any fixed moment.

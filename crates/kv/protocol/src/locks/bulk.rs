@@ -7,10 +7,13 @@
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyPage, KeyRange, Lock, LockEntry, LockMode, LockerId, PackedLocks};
 
+use super::queues::Requester;
 use super::{LockAction, LockChange, LockTable, LockerRequest, obstructs};
 
 /// Packed locks may take this multiple of the memory for the others.
 const MEMORY_FACTOR: usize = 8;
+/// A full range has a reserve as large as that memory. A locker gets one of so many shares.
+const RESERVE_SHARES: usize = 16;
 
 impl LockTable {
     /// The packed locks on a key.
@@ -45,6 +48,24 @@ impl LockTable {
 
     pub(super) fn has_room_to_pack(&self) -> bool {
         self.packed_bytes() < self.limit_bytes.saturating_mul(MEMORY_FACTOR)
+    }
+
+    /// Records a lock if it fits. A locker learns only from a grant that it should escalate, so the
+    /// reserve keeps that grant if others have filled the range.
+    pub(super) fn pack(&mut self, requester: Requester, lock: &Lock) {
+        if self.has_room_to_pack() {
+            self.record(requester, lock.clone());
+            return;
+        }
+        let (id, before) = (requester.locker, self.packed_bytes());
+        let overdraft = self.lockers.get(&id).map_or(0, |locker| locker.overdraft);
+        if overdraft < self.limit_bytes / RESERVE_SHARES
+            && before < self.limit_bytes.saturating_mul(MEMORY_FACTOR + 1)
+        {
+            self.record(requester, lock.clone());
+            let added = self.packed_bytes().saturating_sub(before);
+            self.lockers.entry(id).or_default().overdraft += added;
+        }
     }
 
     /// Whether bulk lockers should escalate. The other half is for what they take until they have.

@@ -119,9 +119,7 @@ impl LockTable {
     /// Records a new lock, if there is room.
     pub(super) fn hold(&mut self, requester: Requester, lock: &Lock) {
         if requester.locker.is_bulk() {
-            if self.has_room_to_pack() {
-                self.record(requester, lock.clone());
-            }
+            self.pack(requester, lock);
         } else if self.has_room(requester.locker, std::slice::from_ref(lock)) {
             self.record(requester, copy(lock));
         }

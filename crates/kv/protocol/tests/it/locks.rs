@@ -560,3 +560,27 @@ fn a_crowded_range_warns_bulk_lockers_before_it_loses_locks() {
     );
     assert_eq!(confirmed, LockStep::Done(Grant::default()));
 }
+
+#[test]
+fn a_full_range_keeps_the_grant_with_which_it_warns() {
+    const LIMIT: usize = 32 << 10;
+    let mut range = Range::with_limit(LIMIT);
+    let mut keeps = |session: u64, count: usize| {
+        let key = |number: usize| Key::from(format!("{session:03}{number:05}").repeat(16).into_bytes());
+        let (id, rows) = (
+            LockerId::bulk(session, 0),
+            (0..count).map(key).collect::<Vec<_>>(),
+        );
+        let action = LockAction::Take(LockWait::Never {
+            wanted: count,
+            unchanged_since: None,
+        });
+        let step = range.apply(id, action, rows.clone(), ForUpdate);
+        assert!(matches!(step, LockStep::Done(grant) if grant.newest_skipped == Grant::CROWDED));
+        range.apply(id, LockAction::Confirm, rows, ForUpdate) == LockStep::Done(Grant::default())
+    };
+    assert!(!keeps(1, 3_000));
+    assert!(keeps(2, 3));
+    assert!((3..60).all(|session| !keeps(session, 100)));
+    assert!(range.table.size_bytes() < 10 * LIMIT);
+}

@@ -11,9 +11,11 @@ use meridian_sql::SqlResult;
 use meridian_sql::catalog::{FIRST_AHEAD, keys};
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
+use meridian_sql::roles::SharedDirectory;
 use meridian_sql::store::{Begin, Found, Locker, Store, Transaction};
 use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::ClientStore;
+use meridian_sql_types::memory::{Budget, Held};
 use meridian_types::{LockEntry, LockerId};
 use tokio::sync::{Mutex, Notify};
 use tokio_postgres::Client;
@@ -81,6 +83,10 @@ struct Cluster {
 impl Cluster {
     /// With a table of 200 rows, and a session on each node.
     async fn open(parameters: &str) -> (Self, Client, Client) {
+        Self::within(Arc::default(), parameters).await
+    }
+
+    async fn within(budget: Arc<Budget>, parameters: &str) -> (Self, Client, Client) {
         let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
         let (mut engines, mut servers) = (Vec::new(), Vec::new());
         let listings = Arc::<Listings>::default();
@@ -101,7 +107,13 @@ impl Cluster {
             } else {
                 Arc::new(store)
             };
-            let engine = Engine::new(store, Arc::new(|| 1), options);
+            let engine = Engine::with_budget(
+                store,
+                Arc::new(|| 1),
+                options,
+                SharedDirectory::default(),
+                budget.clone(),
+            );
             servers.push(Server::of_engine(cluster.clone(), engine.clone()).await);
             engines.push(engine);
         }
@@ -602,4 +614,54 @@ async fn packed_locks_outlast_a_split_and_a_merge() {
         assert_eq!(answer(&b, "SELECT id FROM t FOR UPDATE SKIP LOCKED").await, "");
     }
     rows(&a, "COMMIT").await;
+}
+
+/// Takes 4/5 of a budget, which is more than one statement may have.
+fn make_scarce(budget: &Arc<Budget>) -> [Held; 2] {
+    std::array::from_fn(|_| budget.reserve(budget.limit() / 5 * 2).unwrap())
+}
+
+#[tokio::test]
+async fn a_replay_escalates_when_memory_is_scarce() {
+    let budget = Arc::new(Budget::new(2 << 30));
+    let (cluster, a, b) = Cluster::within(budget.clone(), "").await;
+    let c = cluster.servers[1].connect_with(READ_COMMITTED).await;
+    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id <= 100").await;
+    rows(&b, "UPDATE t SET n = 11 WHERE id = 77").await;
+    rows(&c, "BEGIN; UPDATE t SET n = 6 WHERE id = 150").await;
+    let _taken = make_scarce(&budget);
+    let give_way = async {
+        eventually(
+            &b,
+            "SELECT DISTINCT locktype FROM pg_locks WHERE NOT granted",
+            "relation",
+        )
+        .await;
+        rows(&c, "COMMIT").await;
+    };
+    join(rows(&a, "COMMIT"), give_way).await;
+    assert_eq!(rows(&b, SUMS).await, ["200|315"]);
+}
+
+#[tokio::test]
+async fn a_locking_clause_escalates_when_memory_is_scarce() {
+    let budget = Arc::new(Budget::new(2 << 30));
+    let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+    let (store, users) = (
+        Arc::new(ClientStore::new(cluster.store())),
+        SharedDirectory::default(),
+    );
+    let engine = Engine::with_budget(store, Arc::new(|| 1), Options::default(), users, budget.clone());
+    let server = Server::of_engine(cluster, engine).await;
+    let a = server.connect_with(READ_COMMITTED).await;
+    rows(&a, "CREATE TABLE many (id int PRIMARY KEY)").await;
+    rows(&a, "INSERT INTO many SELECT generate_series(1, 9100)").await;
+    let escalated =
+        "SELECT count(*) FROM pg_locks WHERE relation = 'many'::regclass AND mode = 'ExclusiveLock'";
+    for (is_scarce, expected) in [(false, "0"), (true, "1")] {
+        let _taken = is_scarce.then(|| make_scarce(&budget));
+        rows(&a, "BEGIN; SELECT count(*) FROM (SELECT FROM many FOR UPDATE) s").await;
+        assert_eq!(answer(&a, escalated).await, expected);
+        rows(&a, "ROLLBACK").await;
+    }
 }

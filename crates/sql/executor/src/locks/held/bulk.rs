@@ -127,14 +127,14 @@ impl State {
 impl HeldLocks {
     /// Reserves memory for its packed locks, for so many bytes of further ones, and for those that
     /// the commit enforces. Returns whether they fit.
-    pub(crate) fn reserve_packed(&self, budget: &Arc<Budget>, further: usize, enforced: usize) -> bool {
+    pub fn reserve_packed(&self, budget: &Arc<Budget>, further: usize, enforced: usize) -> bool {
         let held = self.packed_bytes() + further;
         let mut state = self.state.lock();
         state.memory.get_or_insert_default().grow(budget, held, enforced)
     }
 
     /// About how much memory one copy of its packed locks takes.
-    pub fn packed_bytes(&self) -> usize {
+    fn packed_bytes(&self) -> usize {
         let bytes = |bulk: &Bulk| bulk.locks.size_bytes() + bulk.grants.len() * GRANT_BYTES;
         self.state.lock().bulk.iter().map(bytes).sum()
     }

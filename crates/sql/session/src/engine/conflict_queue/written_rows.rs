@@ -2,7 +2,8 @@
 //! Its next run will probably write the same ones, and the writers of other rows go on.
 //!
 //! It joins no queue for them: a holder that wants one of its earlier rows would get a deadlock.
-//! If a row stays busy, or the next run loses too, it releases them and locks the table.
+//! If a row stays busy, memory is scarce, or the next run loses too, it releases them and locks the
+//! table.
 
 use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::{Table, keys};
@@ -10,7 +11,7 @@ use meridian_sql_transaction::{Usage, logged};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
-use meridian_types::{Lock, LockMode, LockWait, MAX_PACKED_BYTES};
+use meridian_types::{Lock, LockMode, LockWait};
 
 use super::{Contender, has_ended_wait, watched};
 use crate::engine::Engine;
@@ -86,7 +87,7 @@ async fn lock_rows(
         false => LockMode::ForNoKeyUpdate,
     };
     let mut rest = rows_of(table);
-    while held.packed_bytes() < MAX_PACKED_BYTES && !held.is_crowded() {
+    while held.reserve_packed(&context.memory, 0, 0) && !held.is_crowded() {
         let mut locks = Vec::new();
         while locks.len() < REQUEST_ROWS
             && let Some(written) = open.workspace.next_writes(&mut rest, READ_ROWS).await?

@@ -55,3 +55,18 @@ async fn the_write_back_of_locked_rows_waits_within_lock_timeout() {
         a: COMMIT => error 55P03";
     read_committed(script).await;
 }
+
+#[tokio::test]
+async fn the_holder_of_a_lost_packed_lock_does_not_commit_after_a_writer_of_its_row() {
+    let mut sessions = Sessions::over_fake().await;
+    let script = "
+        a: SET meridian.read_committed = on
+        a: BEGIN; SELECT count(*) FROM (SELECT FROM many ORDER BY id FOR UPDATE) s => 9100";
+    sessions.run(&format!("{MANY}{script}")).await;
+    sessions.fake().forget_locks();
+    let script = "
+        b: UPDATE many SET n = 1 WHERE id = 9099
+        a: COMMIT => error 40001
+        b: SELECT sum(n) FROM many => 1";
+    sessions.run(script).await;
+}

@@ -122,7 +122,7 @@ pub use locks::exports::ExportedSnapshot;
 pub use locks::{
     Handling, HeldLocks, LockedRow, LockedTable, Locking, Locks, MAX_MARKED_ROWS, NeededLocks, Premises,
     Reference, SchemaLock, TableUse, Tenure, Waiting, has_firm_locks, lock_on, locked_sequence,
-    sequence_lock, share_gate, table_lock, wait_event,
+    sequence_lock, table_lock, wait_event,
 };
 pub use measure::key as measure_key;
 pub use measure::{Measure, Measures};

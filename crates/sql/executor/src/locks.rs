@@ -92,23 +92,20 @@ pub fn locked_sequence(key: &[u8]) -> Option<Oid> {
     (keys::sequence(oid) == record).then_some(oid)
 }
 
-/// A key that is locked along with the modes SHARE and SHARE ROW EXCLUSIVE. A writer with ROW
-/// SHARE passes the locks on the table's own key (R24), so its commit checks this one.
-pub fn share_gate(storage: u32) -> Bytes {
-    keys::lock_marker(storage, u64::MAX)
-}
-
-/// The locks on these tables, followed by their [gates](share_gate), and the keys to watch. Only
-/// one mode is used on a gate, so it is always free.
+/// The locks on these tables, followed by their [gates](keys::share_gate), and the keys to watch.
+/// Only one mode is used on a gate, so it is always free.
 fn table_locks(tables: &[(u32, &str)], mode: LockMode) -> (Vec<Lock>, Vec<KeyRange>) {
     let locks = tables.iter().map(|&(storage, _)| table_lock(storage, mode));
     let shared = tables
         .iter()
         .filter(|_| matches!(mode, LockMode::Share | LockMode::ShareRowExclusive));
-    let gates = shared.map(|&(storage, _)| lock_on(share_gate(storage), LockMode::Share));
+    let gates = shared.map(|&(storage, _)| lock_on(keys::share_gate(storage), LockMode::Share));
     let watched = tables.iter().filter_map(|&(storage, _)| match mode {
         _ if mode.excludes_checks() => Some(span(keys::table_contents(storage))),
-        LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(storage, 0)))),
+        LockMode::ShareUpdateExclusive => Some(KeyRange::point(Key(keys::lock_marker(
+            storage,
+            keys::SHARE_UPDATE_MARKER,
+        )))),
         _ => None,
     });
     (locks.chain(gates).collect(), watched.collect())

@@ -5,11 +5,10 @@
 //! it (R24). Only then does the caller queue, in its own session, so that deadlocks are found.
 //!
 //! A transaction that has used the sequence passes, because the change is to wait for it. If it
-//! writes the table that owns the sequence, it holds the [key of users](users_key) for that.
+//! writes the table that owns the sequence, it holds the [`keys::sequence_users`] for that.
 //! It may go on to change the sequence itself, so changes share the gate, and exclude each other
 //! only after that wait, by the [`sequence_lock`]. Its holder is awaited too, so it also passes.
 
-use bytes::Bytes;
 use futures::future::try_join_all;
 use meridian_sql_ir::catalog::{Catalog, Sequence, keys};
 use meridian_sql_types::backends::WaitEvent;
@@ -47,12 +46,6 @@ fn gate_lock(sequence: &Sequence, mode: LockMode) -> Lock {
     lock_on(keys::sequence_gate(sequence.oid), mode)
 }
 
-/// A key that is only locked: in ROW SHARE by the users of a sequence, and briefly by a change that
-/// waits for them. It lies below the turn of the owning table, so it needs no request of its own.
-fn users_key(storage: u32, sequence: Oid) -> Bytes {
-    keys::lock_marker(storage, u64::MAX - 2 - u64::from(sequence.0))
-}
-
 /// The storage id of the table that owns a sequence.
 fn owner(catalog: &Catalog, sequence: Oid) -> Option<u32> {
     let (table, _) = catalog.sequence(sequence)?.owned_by?;
@@ -65,7 +58,7 @@ impl PendingSequences {
     pub fn against_users(catalog: &Catalog, changed: &[Oid], has_writers: impl Fn(u32) -> bool) -> Vec<Lock> {
         let lock = |oid: &Oid| {
             let storage = owner(catalog, *oid).filter(|storage| has_writers(*storage))?;
-            Some(lock_on(users_key(storage, *oid), LockMode::Exclusive))
+            Some(lock_on(keys::sequence_users(storage, *oid), LockMode::Exclusive))
         };
         changed.iter().filter_map(lock).collect()
     }
@@ -105,7 +98,7 @@ impl ExecutionContext {
                 lock.mode >= LockMode::ForNoKeyUpdate && keys::storage(&lock.key.0) == Some(storage)
             };
             if let Some(at) = locks.iter().position(is_row) {
-                let mut wanted = vec![lock_on(users_key(storage, *oid), LockMode::RowShare)];
+                let mut wanted = vec![lock_on(keys::sequence_users(storage, *oid), LockMode::RowShare)];
                 held.retain_uncovered(&mut wanted, Tenure::Firm);
                 locks.splice(at..at, wanted);
             }

@@ -579,9 +579,24 @@ pub fn lock_marker(storage: u32, marker: u64) -> Bytes {
     key.into()
 }
 
-/// The range of all such keys.
+/// The marker of all holders of SHARE UPDATE EXCLUSIVE, which conflict by writing it.
+pub const SHARE_UPDATE_MARKER: u64 = 0;
+
+/// The range of a table's lock markers.
 pub fn lock_markers(storage: u32) -> (Bytes, Bytes) {
     entries(storage, 0)
+}
+
+/// A key that is locked along with the modes SHARE and SHARE ROW EXCLUSIVE. A writer with ROW
+/// SHARE passes the locks on the table's own key (R24), so its commit checks this one.
+pub fn share_gate(storage: u32) -> Bytes {
+    lock_marker(storage, u64::MAX)
+}
+
+/// A key that is only locked: in ROW SHARE by the users of a sequence, and briefly by a change that
+/// waits for them. It lies below the turn of the owning table, so it needs no request of its own.
+pub fn sequence_users(storage: u32, sequence: Oid) -> Bytes {
+    lock_marker(storage, u64::MAX - 2 - u64::from(sequence.0))
 }
 
 /// A key that is only locked: to publish more of a table, or for a change that rules this out.

@@ -14,8 +14,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_executor::{
-    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, locked_sequence, sequence_lock, share_gate,
-    table_lock, wait_event,
+    PendingSequences, SchemaLock, Tenure, Waiting, lock_on, locked_sequence, sequence_lock, table_lock,
+    wait_event,
 };
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::expr::Env;
@@ -59,8 +59,10 @@ impl TransactionState {
             if has(LockMode::Share) || has_row_share && checks_ranges {
                 locks.insert(table_lock(storage, LockMode::RowExclusive));
             } else if has_row_share {
-                self.workspace
-                    .check_key_since(share_gate(storage), self.workspace.snapshot().unwrap_or_default());
+                self.workspace.check_key_since(
+                    keys::share_gate(storage),
+                    self.workspace.snapshot().unwrap_or_default(),
+                );
             }
         }
         for row in self.scope.locks.rows() {
@@ -91,7 +93,7 @@ impl TransactionState {
         for Lock { key: Key(key), .. } in needed {
             // A gate is always free, and the commit writes the versions of new parents.
             let is_settled = keys::storage(key).is_some_and(|storage| {
-                *key == share_gate(storage) || parents.iter().any(|parent| parent.storage == storage)
+                *key == keys::share_gate(storage) || parents.iter().any(|parent| parent.storage == storage)
             });
             if !is_settled && !self.workspace.usage(key).await?.is_written {
                 return Ok(false);
@@ -145,7 +147,7 @@ impl TransactionState {
                 _ => table_lock(storage, mode),
             });
             if matches!(mode, LockMode::Share | LockMode::ShareRowExclusive) {
-                locks.push(lock_on(share_gate(storage), LockMode::Share));
+                locks.push(lock_on(keys::share_gate(storage), LockMode::Share));
             }
             locks.extend(self.publication_gate(oid));
         }
@@ -371,5 +373,5 @@ fn is_publication_gate(lock: &Lock) -> bool {
 fn follows_table(lock: &Lock) -> bool {
     is_turn(lock)
         || is_publication_gate(lock)
-        || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == share_gate(storage))
+        || keys::storage(&lock.key.0).is_none_or(|storage| lock.key.0 == keys::share_gate(storage))
 }

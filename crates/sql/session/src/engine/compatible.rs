@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{LockedRow, SequenceState, share_gate};
+use meridian_sql_executor::{LockedRow, SequenceState};
 use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_transaction::logged;
@@ -60,7 +60,7 @@ impl TransactionState {
         let storage = keys::storage(key)?;
         let locks = &self.scope.locks;
         if refusal.written_at().is_none() {
-            let is_gate = *key == share_gate(storage) && !self.has_written(storage);
+            let is_gate = *key == keys::share_gate(storage) && !self.has_written(storage);
             return is_gate.then_some(CoarseCheck::Gate);
         }
         if keys::is_fence(key) {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, share_gate, table_lock, wait_event};
+use meridian_sql_executor::{Tenure, Waiting, has_firm_locks, lock_on, table_lock, wait_event};
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::hot_rows::Change;
 use meridian_sql_transaction::retry::Refusals;
@@ -184,7 +184,7 @@ impl Contender {
         };
         let keys = contended.chain(self.lost.keys().filter(|key| !is_covered(key)));
         let needed = |key: &Bytes| match keys::storage(key) {
-            Some(storage) if *key == share_gate(storage) => table_lock(storage, LockMode::RowExclusive),
+            Some(storage) if *key == keys::share_gate(storage) => table_lock(storage, LockMode::RowExclusive),
             _ => lock_on(key.clone(), mode(key)),
         };
         let mut locks: BTreeSet<Lock> = keys.map(needed).collect();

@@ -21,9 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use meridian_sql_executor::{
-    LockedRow, LockedTable, MAX_MARKED_ROWS, Tenure, Waiting, lock_on, share_gate, table_lock,
-};
+use meridian_sql_executor::{LockedRow, LockedTable, MAX_MARKED_ROWS, Tenure, Waiting, lock_on, table_lock};
 use meridian_sql_ir::catalog::{Catalog, Table, keys};
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::random::identifier;
@@ -275,8 +273,7 @@ impl TransactionState {
 
     async fn write_marker(&self, lock: LockedTable) -> SqlResult<()> {
         let number = match lock.mode {
-            // Its holders conflict by writing the same marker.
-            LockMode::ShareUpdateExclusive => 0,
+            LockMode::ShareUpdateExclusive => keys::SHARE_UPDATE_MARKER,
             mode => keys::first_marker(mode) | (identifier() >> 8),
         };
         let marker = keys::lock_marker(lock.storage, number);
@@ -385,7 +382,7 @@ impl TransactionState {
                         && self.locking_snapshot().is_some()
                         && !self.has_written(storage)
                     {
-                        self.workspace.check_key_since(share_gate(storage), *since);
+                        self.workspace.check_key_since(keys::share_gate(storage), *since);
                     }
                     // Without a value, this transaction or a later one has deleted the row.
                     self.workspace.write_since(key.clone(), value, *since).await?;

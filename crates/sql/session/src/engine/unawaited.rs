@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, share_gate, wait_event};
+use meridian_sql_executor::{Reference, Waiting, constraint_names, lock_on, wait_event};
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::store::Begin;
@@ -63,8 +63,10 @@ impl TransactionState {
             if let Some(storage) = keys::storage(&lock.key.0)
                 && (held.has(&weaker) || unconfirmed.contains(&weaker))
             {
-                self.workspace
-                    .check_key_since(share_gate(storage), self.workspace.snapshot().unwrap_or_default());
+                self.workspace.check_key_since(
+                    keys::share_gate(storage),
+                    self.workspace.snapshot().unwrap_or_default(),
+                );
             }
         }
     }

@@ -260,3 +260,21 @@ async fn a_bulk_locker_takes_lost_locks_again_unless_they_are_promised() {
     drop(firm);
     assert!(listed(&client).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_locker_learns_that_its_promised_locks_are_lost() {
+    let cluster = FakeCluster::new();
+    let client = cluster.client();
+    let holder = client.locker(LockerId::bulk(1, 0));
+    let wait = LockWait::Never {
+        wanted: 100,
+        unchanged_since: None,
+    };
+    holder
+        .lock_promised(request(0..100, wait), None, &|_, _| {})
+        .await
+        .unwrap();
+    assert!(holder.confirm().await);
+    cluster.forget_locks();
+    assert!(!holder.confirm().await && !holder.is_certain());
+}

@@ -7,6 +7,7 @@
 //! reads alone. And only readers whose own keys have to wait share a request: groups for a call of
 //! the local replica are separate.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,6 +43,8 @@ struct Groups {
     /// Of lone readers, one in so many opens a group.
     period: u64,
     state: Mutex<State>,
+    /// The members of the last group whose first reader had to wait too, until a call succeeds.
+    delayed: AtomicU64,
 }
 
 #[derive(Default)]
@@ -133,8 +136,11 @@ impl ClosedGroup {
 
 impl Groups {
     fn new(period: u64) -> Self {
-        let state = Mutex::default();
-        Self { period, state }
+        Self {
+            period,
+            state: Mutex::default(),
+            delayed: AtomicU64::new(0),
+        }
     }
 
     fn join(&self, keys: &[Bytes]) -> Role<'_> {
@@ -165,18 +171,34 @@ impl Groups {
 
     /// Reads by `read_now`, in a group if possible. `None` if these keys alone have to wait.
     async fn call(&self, keys: &[Bytes], read_now: impl Fn(&[Bytes]) -> Option<Found>) -> Option<Found> {
+        let mut members = 0;
         let shared = match self.join(keys) {
             Role::First(group) => group.gather(keys).await.and_then(|group| {
                 let found = read_now(&group.keys);
-                // Each saved call pays for about one more yield.
-                let saved = if found.is_some() { group.members.len() } else { 0 };
-                self.state.lock().lone_readers = LONE_READERS.saturating_sub(saved as u64);
+                members = group.members.len() as u64;
+                self.note_saved(if found.is_some() { members } else { 0 });
                 group.answer(&found?)
             }),
             Role::Member(answer) => answer.await.ok(),
             Role::Alone => None,
         };
-        shared.or_else(|| read_now(keys))
+        let found = shared.or_else(|| read_now(keys));
+        // Away from the owner, all wait whenever the closed timestamp runs out, even without
+        // writes. Groups pay again as soon as the next one has arrived.
+        if found.is_none() && members > 0 {
+            self.delayed.store(members, Relaxed);
+        } else if found.is_some() && self.delayed.load(Relaxed) > 0 {
+            let delayed = self.delayed.swap(0, Relaxed);
+            if delayed > 0 {
+                self.note_saved(delayed);
+            }
+        }
+        found
+    }
+
+    /// Each saved call pays for about one more yield.
+    fn note_saved(&self, calls: u64) {
+        self.state.lock().lone_readers = LONE_READERS.saturating_sub(calls);
     }
 }
 
@@ -288,6 +310,15 @@ mod tests {
         assert_eq!(calls, [Some(2), None, Some(4)]);
         let opens = |_: &u64| matches!(groups.join(&[]), Role::First(_));
         assert_eq!((0..LONE_CALLERS).filter(opens).count(), 1);
+    }
+
+    #[tokio::test]
+    async fn after_all_have_waited_readers_share_calls_once_one_succeeds() {
+        let groups = Groups::new(LONE_CALLERS);
+        assert_eq!(answering_calls(&groups, ["busy"; 3]).await, [None; 3]);
+        assert!(matches!(groups.join(&[]), Role::Alone));
+        let calls = answering_calls(&groups, ["a", "b", "c"]).await;
+        assert_eq!(calls, [Some(1), Some(2), Some(2)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -60,6 +60,10 @@ pub(crate) struct Cursor {
     later: VecDeque<KeyRange>,
     /// The most rows of the next page; 0: as many as fit.
     page_rows: u64,
+    /// Where storage has offered to divide `rest`, in ascending order.
+    borders: VecDeque<Bytes>,
+    /// It was divided at such a border.
+    is_part: bool,
     /// Outputs of the program. They precede `rows`.
     pub(crate) outputs: Vec<Bytes>,
     /// How many rows the program has read since the last page was returned.
@@ -94,6 +98,8 @@ impl Cursor {
             rest,
             later,
             page_rows: 0,
+            borders: VecDeque::new(),
+            is_part: false,
             outputs: Vec::new(),
             evaluated: 0,
             rows: Vec::new(),
@@ -105,6 +111,27 @@ impl Cursor {
     /// Gives the keys that other storage nodes hold to a new cursor, if there are any. Forwards.
     pub(crate) fn split_off(&mut self, shards: &Shards) -> Option<Self> {
         let border = shards.end_of_part(&self.rest.start).filter(|_| !self.read_all)?;
+        self.split_at(border)
+    }
+
+    /// Whether storage has offered to read parts of it in parallel.
+    pub(crate) fn has_parts(&self) -> bool {
+        !self.read_all && !self.borders.is_empty()
+    }
+
+    /// Keeps the first of these parts, and gives all further keys to a new cursor.
+    pub(crate) fn split_off_parts(&mut self) -> Option<Self> {
+        let mut borders = std::mem::take(&mut self.borders);
+        let border = Key(borders.pop_front()?);
+        if border <= self.rest.start || !self.rest.contains(&border.0) {
+            return None;
+        }
+        let mut next = self.split_at(&border)?;
+        (self.is_part, next.is_part, next.borders) = (true, true, borders);
+        Some(next)
+    }
+
+    fn split_at(&mut self, border: &Key) -> Option<Self> {
         let is_before = |range: &KeyRange| range.end.as_ref().is_some_and(|end| end <= border);
         let kept = match is_before(&self.rest) {
             true => self.later.partition_point(is_before),
@@ -165,6 +192,7 @@ impl Cursor {
         if spec.skips_leases {
             skip_records(&mut page, spec.reverse);
         }
+        self.borders = std::mem::take(&mut page.borders).into();
         self.page_rows = self.page_rows.saturating_mul(PAGE_GROWTH);
         let page = self.continue_after(part, page, spec.reverse);
         self.absorb(page, reading)
@@ -213,6 +241,7 @@ impl Cursor {
             end,
             row_prefix: row_keys.prefix,
             has_included: row_keys.has_included,
+            is_part: self.is_part,
             limit: spec.limit.map_or(self.page_rows, remaining),
             reverse: spec.reverse,
             keys_only: spec.keys_only || spec.count_only,

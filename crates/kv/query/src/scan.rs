@@ -25,7 +25,7 @@ use crate::txn::{SnapshotRef, Txn};
 
 /// Estimated bytes of a row in a message besides its key and value.
 const ROW_OVERHEAD: usize = 16;
-/// How many storage nodes prefetch for one scan besides the one whose rows come next.
+/// How many cursors prefetch for one scan besides the one whose rows come next.
 const MAX_AHEAD: usize = 7;
 
 /// The parameters of a scan.
@@ -166,7 +166,7 @@ pub(crate) struct Scan {
     deleted: DeletedRanges,
     /// Reads the keys that are returned next.
     cursor: Cursor,
-    /// Prefetch the keys of the following storage nodes.
+    /// Prefetch the keys of the following storage nodes, and the following parts of a long scan.
     ahead: VecDeque<Cursor>,
     /// The number of rows returned so far, or counted if `count_only`.
     handed_out: u64,
@@ -287,8 +287,28 @@ impl Scan {
                 None => break,
             }
         }
-        self.held
-            .resize(self.own_bytes + self.ahead.len() * 2 * processor.config.page_bytes)
+        let cursor_bytes = 2 * processor.config.page_bytes;
+        self.take_parts(cursor_bytes);
+        self.held.resize(self.own_bytes + self.ahead.len() * cursor_bytes)
+    }
+
+    /// Gives cursors to the parts that storage has offered, the nearest first, while memory lasts.
+    fn take_parts(&mut self, cursor_bytes: usize) {
+        let mut position = 0_usize;
+        while position <= self.ahead.len() && self.ahead.len() < MAX_AHEAD {
+            let bytes = self.own_bytes + (self.ahead.len() + 1) * cursor_bytes;
+            let cursor = match position {
+                0 => &mut self.cursor,
+                _ => &mut self.ahead[position - 1],
+            };
+            if cursor.has_parts()
+                && self.held.resize(bytes).is_ok()
+                && let Some(next) = cursor.split_off_parts()
+            {
+                self.ahead.insert(position, next);
+            }
+            position += 1;
+        }
     }
 
     fn hand_out(&mut self, page_bytes: usize) -> ScanPage {

@@ -141,6 +141,27 @@ async fn outputs_and_rows_show_each_key_once_and_in_order() {
 }
 
 #[tokio::test]
+async fn a_scan_that_wants_all_rows_takes_the_parts_that_storage_offers() {
+    let cluster = sharded().await;
+    cluster.world.core().page_rows = 3;
+    for number in 0..20 {
+        cluster.world.put(&key(number), "v");
+    }
+    let mut txn = begin(&cluster, Isolation::Snapshot).await;
+    for (first_page_rows, in_parts) in [(0, 17), (1, 0)] {
+        let request = ScanRequest {
+            first_page_rows,
+            ..request(&[(0, 20)], "mark parts")
+        };
+        let (text, _) = scanned(&mut txn, request).await;
+        assert_eq!(
+            (text.matches(';').count(), text.matches("part").count()),
+            (20, in_parts)
+        );
+    }
+}
+
+#[tokio::test]
 async fn many_ranges_take_one_request() {
     let cluster = Cluster::start().await;
     cluster.world.core().page_rows = 100;

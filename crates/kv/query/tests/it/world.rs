@@ -364,6 +364,15 @@ impl Core {
             page.evaluated = resolved as u64;
         }
         if !scan.program.is_empty() {
+            // Some lie beyond the range or the shard.
+            let later = self
+                .versions
+                .keys()
+                .filter(|key| page.more && key.0 > page.resume);
+            page.borders = later.step_by(3).take(4).map(|key| key.0.clone()).collect();
+            if scan.is_part && scan.program == "mark parts" {
+                page.rows.iter_mut().for_each(|row| row.value = "part".into());
+            }
             let rows = page.rows.drain(..);
             page.output = rows
                 .flat_map(|row| [&row.key[..], b"=", &row.value, b";"].concat())

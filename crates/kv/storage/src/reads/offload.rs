@@ -38,6 +38,11 @@ impl Offload {
         }
     }
 
+    /// Whether so few pages wait for a turn that a scan may ask for several at once.
+    pub(super) fn has_room(&self) -> bool {
+        self.threads.available_permits() > THREADS * 2 / 3
+    }
+
     /// Returns the read when [`Reading::step_offloaded`] breaks. The node ends only after `tasks`.
     pub(super) async fn run(self, mut reading: Reading, shared: Arc<Shared>, tasks: TaskTracker) -> Reading {
         let reader = shared.readers.token();

@@ -33,6 +33,8 @@ pub(super) const STREAM_FACTOR: usize = 4;
 const STREAM_BYTES: usize = 256 << 10;
 /// Streamed rows are copied to buffers of this size.
 const BUFFER_BYTES: usize = 32 << 10;
+/// The most borders that a page offers.
+const MAX_BORDERS: usize = 7;
 
 /// Walks a streamed chunk, for a read or its prefetch. Returns where the range continues.
 pub(super) fn stream_chunk(
@@ -57,6 +59,8 @@ pub(super) struct Scan {
     direction: Direction,
     keys_only: bool,
     count_only: bool,
+    /// It belongs to a long scan that was divided.
+    pub is_part: bool,
     predicates: Vec<Predicate>,
     rows_wanted: u64,
     bytes_wanted: usize,
@@ -80,6 +84,8 @@ struct Progress {
     begun: usize,
     /// How many more keys the page may look at.
     keys_left: usize,
+    /// How many it has looked at.
+    looked_at: usize,
     page: ScannedPage,
     bytes: usize,
 }
@@ -90,6 +96,7 @@ impl Progress {
             remaining: Some(first.clone()),
             begun: 0,
             keys_left,
+            looked_at: 0,
             page: ScannedPage::default(),
             bytes: 0,
         }
@@ -127,6 +134,7 @@ impl Scan {
             },
             keys_only: scan.keys_only,
             count_only: scan.count_only,
+            is_part: scan.is_part,
             predicates: scan.predicates,
             rows_wanted: if scan.limit == 0 {
                 max_rows
@@ -187,6 +195,9 @@ impl Scan {
         let mut steps = steps.clamp(1, self.progress.keys_left.max(1));
         self.work_factor = 1;
         while let Some(range) = self.next_range() {
+            if self.is_part && self.progress.begun == 0 {
+                store.expect_part(&range.start);
+            }
             let is_streamed = self.direction == Direction::Forward && store.is_streamed(&range.start);
             if is_streamed && self.is_evaluating() {
                 self.work_factor = STREAM_FACTOR as u32;
@@ -223,6 +234,22 @@ impl Scan {
             }
         }
         Ok(self.finish())
+    }
+
+    /// Divides what follows a finished page into parts that other processors can read.
+    pub fn offer_parts(&self, page: &mut ScannedPage, store: &dyn VersionStore) {
+        if !page.more || self.rows_wanted < u64::MAX {
+            return;
+        }
+        let current = self.further[..self.progress.begun].last().unwrap_or(&self.first);
+        let rest = KeyRange {
+            start: Key(page.resume.clone()),
+            end: current.end.clone(),
+        };
+        // Less than this page, so that few parts need a second one.
+        let versions = self.progress.looked_at as u64 * 7 / 8;
+        let borders = store.borders(&rest, versions, MAX_BORDERS);
+        page.borders = borders.into_iter().map(|key| key.0).collect();
     }
 
     /// Looks up the rows of a finished page, if the scan asks for them. Returns their number.
@@ -275,6 +302,7 @@ impl Scan {
                 visit(lent, version.value.as_ref().map(|value| (key, value)))
             })
         };
+        self.progress.looked_at += looked_at;
         Ok((usize::max(looked_at, work / WORK_PER_STEP), resume?))
     }
 

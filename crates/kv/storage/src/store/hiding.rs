@@ -202,6 +202,14 @@ impl VersionStore for HidingStore {
         )
     }
 
+    fn borders(&self, range: &KeyRange, versions: u64, count: usize) -> Vec<Key> {
+        self.store.borders(range, versions, count)
+    }
+
+    fn expect_part(&self, start: &Key) {
+        self.store.expect_part(start);
+    }
+
     fn is_streamed(&self, start: &Key) -> bool {
         self.base.is_none() && self.store.is_streamed(start)
     }

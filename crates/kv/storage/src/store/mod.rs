@@ -265,6 +265,15 @@ pub trait VersionStore: Send + Sync + 'static {
         false
     }
 
+    /// Up to `count` ascending keys within the rest of a long scan, with about so many versions
+    /// before each. None if it should not be divided. Only a hint.
+    fn borders(&self, _range: &KeyRange, _versions: u64, _count: usize) -> Vec<Key> {
+        Vec::new()
+    }
+
+    /// Announces that a walk from `start` is part of a scan that is too long for the cache.
+    fn expect_part(&self, _start: &Key) {}
+
     /// [`Self::walk_borrowed`] for a chunk of a long scan. An engine may read ahead, and should
     /// cache nothing.
     fn stream(

@@ -88,6 +88,28 @@ impl Admission {
         })
     }
 
+    /// Whether the scan that continues here has read more than the cache holds.
+    pub fn exceeds_cache(&self, start: &Key) -> bool {
+        self.find(start)
+            .is_some_and(|(_, mark)| mark.bytes > self.capacity)
+    }
+
+    /// Begins a trail for a part of such a scan, unless it has one.
+    pub fn expect_part(&mut self, start: &Key) {
+        if !self.exceeds_cache(start) {
+            let mark = Mark {
+                start: hash(start),
+                bytes: usize::MAX,
+                is_sparse: false,
+            };
+            self.remember(Trail {
+                next: mark,
+                last: mark,
+                long_from: None,
+            });
+        }
+    }
+
     /// Notes a chunk from the start of `range` up to `resume`, or to its end.
     pub fn passed(&mut self, range: &KeyRange, resume: Option<&Key>, chunk: &Chunk) {
         let added = chunk.bytes + chunk.values * size_of::<Row>();

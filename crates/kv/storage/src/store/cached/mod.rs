@@ -358,6 +358,18 @@ impl VersionStore for CachedStore {
         })
     }
 
+    fn borders(&self, range: &KeyRange, versions: u64, count: usize) -> Vec<Key> {
+        // Only an undivided scan can show that it fits.
+        if !self.admission.lock().exceeds_cache(&range.start) {
+            return Vec::new();
+        }
+        self.engine.borders(range, versions, count)
+    }
+
+    fn expect_part(&self, start: &Key) {
+        self.admission.lock().expect_part(start);
+    }
+
     fn is_streamed(&self, start: &Key) -> bool {
         self.admission.lock().is_streamed(start)
     }

@@ -6,6 +6,7 @@ use std::io::{BufReader, Seek, SeekFrom};
 use std::ops::Range;
 
 use lsm_tree::table::block::BlockType;
+use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::data_block::DataBlockParsedItem;
 use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock};
 use lsm_tree::{Error, GlobalTableId, Result, SeqNo, Slice, Table, TreeId};
@@ -80,16 +81,10 @@ impl Files {
         Ok(Some((table, BufReader::with_capacity(READ_BYTES, file))))
     }
 
-    /// The first block in an index that reaches `key`. Indexes are cached: all reads need them.
-    fn look_up(
-        &self,
-        table: &Table,
-        file: &File,
-        index: BlockHandle,
-        key: &[u8],
-    ) -> Result<Option<BlockHandle>> {
+    /// Indexes are cached: all reads need them.
+    fn index(&self, table: &Table, file: &File, index: BlockHandle) -> Result<IndexBlock> {
         let id = GlobalTableId::from((self.tree, table.id()));
-        let block = IndexBlock::new(match table.cache.get_block(id, index.offset()) {
+        Ok(IndexBlock::new(match table.cache.get_block(id, index.offset()) {
             Some(block) => block,
             None => {
                 let block = Block::from_file(file, index, table.metadata.index_block_compression)?;
@@ -97,7 +92,32 @@ impl Files {
                 table.cache.insert_block(id, index.offset(), block.clone());
                 block
             }
+        }))
+    }
+
+    /// The blocks in an index that reach the start, each with its last key.
+    fn entries(&self, table: &Table, file: &File, index: BlockHandle) -> Result<Vec<(Slice, BlockHandle)>> {
+        let block = self.index(table, file, index)?;
+        let mut entries = block.iter();
+        if !entries.seek(self.start.as_deref().unwrap_or_default(), SeqNo::MAX) {
+            return Ok(Vec::new());
+        }
+        let entries = entries.map(|entry| {
+            let last = entry.materialize(block.as_slice()).end_key().clone();
+            (last, BlockHandle::new(entry.offset, entry.size))
         });
+        Ok(entries.collect())
+    }
+
+    /// The first block in an index that reaches `key`.
+    fn look_up(
+        &self,
+        table: &Table,
+        file: &File,
+        index: BlockHandle,
+        key: &[u8],
+    ) -> Result<Option<BlockHandle>> {
+        let block = self.index(table, file, index)?;
         let mut entries = block.iter();
         if !entries.seek(key, SeqNo::MAX) {
             return Ok(None);
@@ -136,6 +156,32 @@ impl Source for Files {
 
     fn value(&self) -> &[u8] {
         &self.block[self.value.clone()]
+    }
+
+    fn blocks(&self, end: &[u8], mut records: u64) -> Result<Vec<(Slice, u64)>> {
+        let mut blocks = Vec::new();
+        for table in self.unread.as_slice() {
+            let file = File::open(table.path.as_path())?;
+            let in_block = table
+                .metadata
+                .item_count
+                .div_ceil(table.metadata.data_block_count.max(1));
+            let mut indexes = vec![table.regions.tli];
+            if table.regions.index.is_some() {
+                let partitions = self.entries(table, &file, table.regions.tli)?;
+                indexes = partitions.into_iter().map(|(_, index)| index).collect();
+            }
+            for index in indexes {
+                for (last, _) in self.entries(table, &file, index)? {
+                    if records == 0 || *end <= *last {
+                        return Ok(blocks);
+                    }
+                    records = records.saturating_sub(in_block);
+                    blocks.push((last, in_block));
+                }
+            }
+        }
+        Ok(blocks)
     }
 }
 

@@ -51,6 +51,12 @@ trait Source {
 
     /// The value of the current record.
     fn value(&self) -> &[u8];
+
+    /// Before the first record is read: the last key and the estimated records of each block, until
+    /// `end` or until they add up to `records`.
+    fn blocks(&self, _end: &[u8], _records: u64) -> Result<Vec<(Slice, u64)>> {
+        Ok(Vec::new())
+    }
 }
 
 /// The records of an iterator.
@@ -133,6 +139,24 @@ impl<'a> Stream<'a> {
 
     fn add(&mut self, records: impl Iterator<Item = io::Result<Record>> + 'a) {
         self.unopened.push(Box::new(Listed { records, value: None }));
+    }
+
+    /// Up to `count` keys with about so many records of files before each. Reads only indexes.
+    pub(super) fn borders(self, records: u64, count: usize) -> Result<Vec<Slice>> {
+        let mut blocks: Vec<(Slice, u64)> = Vec::new();
+        for source in &self.unopened {
+            blocks.extend(source.blocks(&self.end, records.saturating_mul(count as u64 + 1))?);
+        }
+        blocks.sort();
+        let (mut borders, mut passed) = (Vec::new(), 0_u64);
+        for (last, in_block) in blocks {
+            passed += in_block;
+            if passed >= records && borders.len() < count {
+                borders.push(last);
+                passed = 0;
+            }
+        }
+        Ok(borders)
     }
 
     /// The next key and its value.

@@ -224,3 +224,29 @@ fn a_long_scan_stops_streaming_among_tombstones() {
     let count = streamed_chunks(&store, 0, 5_000, 1);
     assert!((2..=5).contains(&count), "{count}");
 }
+
+#[test]
+fn borders_divide_the_versions_of_all_files_evenly() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = stepped(dir.path());
+    for first in [0, 1] {
+        store
+            .load(&writes((first..12_000).step_by(2), 10, true).versions)
+            .unwrap();
+    }
+    let range = KeyRange::new(key(1_000), key(8_500));
+    let borders = store.borders(&range, 2_000, 7);
+    assert_eq!(borders.len(), 3, "{borders:?}");
+    for (border, near) in borders.iter().zip([3_000, 5_000, 7_000]) {
+        assert!((key(near - 700)..key(near + 700)).contains(border), "{borders:?}");
+    }
+    assert_eq!(store.borders(&range, 2_000, 2), borders[..2]);
+}
+
+#[test]
+fn a_part_of_a_long_scan_is_streamed_from_its_start() {
+    let store = cached_rows(1_000);
+    store.expect_part(&key(500));
+    assert_eq!(streamed_chunks(&store, 500, 900, 1), 2);
+    assert_eq!(streamed_chunks(&store, 500, 900, 1), 0);
+}

@@ -407,6 +407,10 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         self.walk_streamed(range, at, max_steps, visit)
     }
 
+    fn borders(&self, range: &KeyRange, versions: u64, count: usize) -> Vec<Key> {
+        self.borders_in_files(range, versions, count).unwrap_or_default()
+    }
+
     fn sweep(
         &self,
         range: &KeyRange,

@@ -72,6 +72,21 @@ impl<T: Tree> TreeStore<T> {
         self.walk_borrowed(&rest, at, max_steps.saturating_sub(steps), visit)
     }
 
+    /// See [`VersionStore::borders`]. The scan itself meets any failure again.
+    pub(super) fn borders_in_files(&self, range: &KeyRange, versions: u64, count: usize) -> Option<Vec<Key>> {
+        if range.is_empty() {
+            return None;
+        }
+        let (start, end) = tree_bounds(range);
+        let records = self.tree.stream(&start, &end)?.borders(versions, count).ok()?;
+        let keys = records
+            .iter()
+            .filter_map(|record| encoding::key(encoding::split_version(record)?.0));
+        let mut keys: Vec<Key> = keys.filter(|key| *key > range.start).collect();
+        keys.dedup();
+        Some(keys)
+    }
+
     /// The same records as [`Self::range_at`].
     fn stream_at(&self, range: &KeyRange, at: Timestamp) -> Option<Stream<'_>> {
         if range.is_empty() {

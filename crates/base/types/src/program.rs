@@ -12,6 +12,11 @@ pub trait Program: Send {
     /// Takes the next entry, and returns about how many steps of ten nanoseconds that was. `None`:
     /// the entry is declined, and has had no effect.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<usize>;
+    /// Whether an entry can have no effect on the result, and the steps that it took to tell. It is
+    /// asked from the first declined entry on, and leaves the output as it is.
+    fn rejects(&mut self, _key: &[u8], _value: &[u8]) -> (bool, usize) {
+        (false, 0)
+    }
     /// How many rows the output has so far.
     fn rows(&self) -> u64;
     /// About how many bytes it has.

@@ -148,6 +148,21 @@ impl RowDecoder {
             && !self.indexed.iter().chain(&self.primary).any(is_json)
     }
 
+    /// The value of an entry without its large values, and the positions of the decoded columns
+    /// that it then lacks.
+    pub(crate) fn without_large<'a>(&self, value: &'a [u8]) -> SqlResult<(&'a [u8], Vec<usize>)> {
+        // The value of a secondary index's entry is no row.
+        if self.has_included || self.stored.is_empty() || !row::large::has_references(value) {
+            return Ok((value, Vec::new()));
+        }
+        let (references, rest) = row::large::split(value)?;
+        let lacking = self
+            .stored
+            .iter()
+            .filter(|column| references.iter().any(|large| large.column == column.id));
+        Ok((rest, lacking.map(|column| column.position).collect()))
+    }
+
     /// Decodes an entry into a row that is empty, or that holds an earlier result. The other
     /// columns are NULL. Only the entries of secondary indexes need their `key`.
     #[inline]

@@ -7,8 +7,10 @@ use meridian_types::{Program, StartProgram, is_table_key};
 /// A program that has taken the first entries of a page.
 pub(super) struct Evaluation {
     program: Box<dyn Program>,
-    /// The output precedes the rows of a page, so after one declined entry all are declined.
+    /// The output precedes the rows of a page, so after one declined entry it only filters.
     has_declined: bool,
+    /// Whether that has taken any work.
+    has_filtered: bool,
     has_panicked: bool,
     /// How many entries it has taken.
     pub taken: u64,
@@ -21,6 +23,7 @@ impl Evaluation {
         Some(Self {
             program: catch_unwind(|| start(program)).ok()??,
             has_declined: false,
+            has_filtered: false,
             has_panicked: false,
             taken: 0,
         })
@@ -28,7 +31,7 @@ impl Evaluation {
 
     /// Whether it may take more entries.
     pub fn is_open(&self) -> bool {
-        !self.has_declined
+        !self.has_declined || self.has_filtered
     }
 
     /// As [`Program::add`]. Only SQL engines can write the keys that it is given.
@@ -43,6 +46,19 @@ impl Evaluation {
         self.has_declined = work.is_none();
         self.taken += u64::from(work.is_some());
         work
+    }
+
+    /// As [`Program::rejects`], for an entry that [`Self::add`] has declined.
+    pub fn rejects(&mut self, key: &[u8], value: &[u8]) -> (bool, usize) {
+        if self.has_panicked || !is_table_key(key) {
+            return (false, 0);
+        }
+        let tested = catch_unwind(AssertUnwindSafe(|| self.program.rejects(key, value)));
+        self.has_panicked = tested.is_err();
+        let (is_rejected, work) = tested.unwrap_or_default();
+        self.has_filtered |= work > 0;
+        self.taken += u64::from(is_rejected);
+        (is_rejected, work)
     }
 
     /// The rows and the bytes of the output so far.

@@ -355,12 +355,17 @@ impl Scan {
         // R4 covers rejected and deleted versions too, because their absence is information.
         self.consulted.note(version.timestamp);
         let Some(value) = version.value else { return 0 };
-        let evaluation = self.evaluation.as_mut();
-        let work = evaluation.and_then(|evaluation| evaluation.add(version.key, value));
-        if work.is_none() && predicate::all_hold(&self.predicates, value) {
+        let (is_taken, work) = match &mut self.evaluation {
+            Some(evaluation) => match evaluation.add(version.key, value) {
+                Some(work) => (true, work),
+                None => evaluation.rejects(version.key, value),
+            },
+            None => (false, 0),
+        };
+        if !is_taken && predicate::all_hold(&self.predicates, value) {
             self.add_row(version, shared);
         }
-        work.unwrap_or(0)
+        work
     }
 
     fn add_row(&mut self, version: VersionRef<'_>, shared: Option<(&Key, &Bytes)>) {

@@ -33,6 +33,10 @@ impl Program for Listing {
         Some(1_000)
     }
 
+    fn rejects(&mut self, _: &[u8], value: &[u8]) -> (bool, usize) {
+        (value == [9], 1)
+    }
+
     fn rows(&self) -> u64 {
         self.output.len() as u64
     }
@@ -140,6 +144,8 @@ async fn what_a_program_does_not_compute_is_returned_as_rows() {
         );
         assert_eq!(page.evaluated, computed as u64, "{program}");
     }
+    let page = reader.scan(AGO, scan(&[(6, 11)], "decline")).await.unwrap();
+    assert_eq!((values(&page), page.evaluated), (vec![7, 8, 10], 2));
     let other_keys = ScanKeys {
         start: "a".into(),
         end: "z".into(),

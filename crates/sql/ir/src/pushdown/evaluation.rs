@@ -12,7 +12,7 @@ use super::output::{append_entry, append_group};
 use super::top::TopEntries;
 use super::{Aggregate, MAX_TOP_ROWS, Output, Program, Projection};
 use crate::RowDecoder;
-use crate::expr::{Env, Expr, Row};
+use crate::expr::{Env, Expr, Kind, Row};
 use crate::plan::{AggregateCall, SortKey};
 
 /// A longer row is declined if it would have to be decoded.
@@ -178,8 +178,10 @@ impl Projection {
     }
 }
 
-impl meridian_types::Program for Evaluation {
-    fn add(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+impl Evaluation {
+    /// Fills `row`, and returns the work that the entry takes. `None`: it is declined.
+    #[inline]
+    fn decode(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
         let work = (self.work + 2) * (1 + value.len() / BYTES_PER_ROUND)
             + self.pattern_bytes * (key.len() + value.len()) / COMPARISONS_PER_STEP;
         if self.work > 0 {
@@ -192,11 +194,47 @@ impl meridian_types::Program for Evaluation {
                 return None;
             }
         }
+        Some(work)
+    }
+}
+
+/// Whether the conjuncts hold that use none of the `lacking` columns.
+fn may_hold(filter: &Expr, lacking: &[usize], row: &Row, env: &Env) -> SqlResult<bool> {
+    let mut is_lacking =
+        |expr: &Expr| matches!(&expr.kind, Kind::Column(position) if lacking.contains(position));
+    if lacking.is_empty() || !filter.any(&mut is_lacking) {
+        return filter.holds(row, env);
+    }
+    if let Kind::And(conjuncts) = &filter.kind {
+        for conjunct in conjuncts {
+            if !may_hold(conjunct, lacking, row, env)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+impl meridian_types::Program for Evaluation {
+    fn add(&mut self, key: &[u8], value: &[u8]) -> Option<usize> {
+        let work = self.decode(key, value)?;
         let holds = |filter: &Expr| filter.holds(&self.row, self.env).ok();
         if self.filter.as_ref().map_or(Some(true), holds)? {
             self.sink.add(key, value, &self.row, self.env)?;
         }
         Some(work)
+    }
+
+    fn rejects(&mut self, key: &[u8], value: &[u8]) -> (bool, usize) {
+        if self.filter.is_some()
+            && let Ok((small, lacking)) = self.decoder.without_large(value)
+            && let Some(work) = self.decode(key, small)
+            && let Some(filter) = &self.filter
+        {
+            let holds = may_hold(filter, &lacking, &self.row, self.env);
+            return (matches!(holds, Ok(false)), work);
+        }
+        (false, 0)
     }
 
     fn rows(&self) -> u64 {

@@ -85,3 +85,22 @@ fn a_long_pattern_is_compared_with_short_texts_only() {
     assert!(program.add(&[], &stored(Datum::Null, &"a".repeat(100))).is_some());
     assert_eq!(program.add(&[], &stored(Datum::Null, &"a".repeat(10_000))), None);
 }
+
+#[test]
+fn a_row_with_a_large_value_is_tested_by_the_other_conjuncts() {
+    let mut program: serde_json::Value = serde_json::from_str(GROUPS).unwrap();
+    let has_b = serde_json::json!(["Not", 16, -1, [["IsNull", 16, -1, [[{"Column": 1}, 25, -1, []]]]]]);
+    let compares_a = program["filter"].take();
+    program["filter"] = serde_json::json!(["And", 16, -1, [has_b, compares_a]]);
+    let mut program = start(&serde_json::to_vec(&program).unwrap()).unwrap();
+    for (a, is_rejected) in [(1, true), (2, false)] {
+        // A reference to a text in the column 2.
+        let mut large = vec![27_u8, 23, 2, 10];
+        large.extend([1_u8; 21]);
+        row::encode(&[(1, &Datum::Int4(a))], &mut large);
+        assert_eq!(program.add(&[], &large), None);
+        assert_eq!(program.rejects(&[], &large).0, is_rejected);
+        assert_eq!(program.rejects(&[], &stored(Datum::Int4(a), "x")).0, is_rejected);
+    }
+    assert_eq!(program.finish(), Some(Vec::new()));
+}

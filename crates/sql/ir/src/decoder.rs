@@ -197,7 +197,9 @@ impl RowDecoder {
         }
         let mut reader = row::Reader::new(bytes)?;
         let known = match reader.column() {
-            Some(0) => reader.take()?.as_int().unwrap_or(0),
+            Some(0) if self.stored.iter().any(|column| column.missing.is_some()) => {
+                reader.take()?.as_int().unwrap_or(0)
+            }
             _ => 0,
         };
         for column in &self.stored {

@@ -126,10 +126,12 @@ pub fn copy_columns(mut bytes: &[u8], ids: &[u32], out: &mut Vec<u8>) -> SqlResu
 /// An upper bound for how deeply a value of a row is nested. Each level within a value begins with
 /// the kind of an array, a record or a range, or with that of an array or an object of jsonb.
 pub fn max_nesting(bytes: &[u8]) -> usize {
-    1 + bytes
-        .iter()
-        .filter(|byte| matches!(byte, 5 | 6 | 23 | 24 | 28))
-        .count()
+    // Sums of bytes without branches can use vector instructions.
+    let opens = |byte: &u8| {
+        u8::from(byte.wrapping_sub(5) < 2) + u8::from(byte.wrapping_sub(23) < 2) + u8::from(*byte == 28)
+    };
+    let count = |chunk: &[u8]| usize::from(chunk.iter().map(opens).sum::<u8>());
+    1 + bytes.chunks(128).map(count).sum::<usize>()
 }
 
 /// Reads a row value by value.

@@ -520,7 +520,7 @@ impl Commit {
             (additions, addition_reads)
         };
         let staged = self.partitioned.staged.as_ref();
-        let growth = self.workspace.state().sizes.growth;
+        let growth = self.workspace.state().sizes.growth();
         CommitOptions {
             // The store recognizes other deletions by their writes.
             is_deletion: growth == Growth::ByDeletion || (growth == Growth::None && changes_list),

@@ -47,7 +47,7 @@ async fn deletes_rows(workspace: &Workspace) -> SqlResult<bool> {
 impl Stager {
     pub(crate) async fn new(workspace: &Workspace) -> SqlResult<Self> {
         let shared = &workspace.shared;
-        let is_deletion = workspace.state().sizes.growth < Growth::Data;
+        let is_deletion = workspace.state().sizes.growth() < Growth::Data;
         Ok(Self {
             is_deletion,
             lease: Lease::take(shared, true).await?,

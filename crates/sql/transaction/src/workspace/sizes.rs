@@ -38,10 +38,9 @@ pub(crate) fn is_row_key(key: &[u8]) -> bool {
 }
 
 /// Why a transaction has stored rows or index entries. A full disk takes only deletions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Growth {
     /// It has stored none.
-    #[default]
     None,
     /// Only for the referential actions and triggers of `DELETE` statements.
     ByDeletion,
@@ -61,7 +60,10 @@ pub(crate) struct Sizes {
     /// The other keys, which no layer takes, with the epoch of their first write and their bytes.
     direct: BTreeMap<Bytes, (u64, usize)>,
     direct_bytes: usize,
-    pub(crate) growth: Growth,
+    /// The epoch of the first write of [`Growth::ByDeletion`] that is not undone.
+    grown_by_deletion: Option<u64>,
+    /// The same for [`Growth::Data`].
+    grown_by_data: Option<u64>,
     /// Whether the running statement is a `DELETE`.
     pub(super) is_deleting: bool,
 }
@@ -75,13 +77,21 @@ impl Sizes {
     }
 
     /// Notes that the running statement stores a row or an index entry.
-    pub(super) fn grow(&mut self) {
-        let growth = if self.is_deleting {
-            Growth::ByDeletion
+    pub(super) fn grow(&mut self, epoch: u64) {
+        let first = if self.is_deleting {
+            &mut self.grown_by_deletion
         } else {
-            Growth::Data
+            &mut self.grown_by_data
         };
-        self.growth = self.growth.max(growth);
+        first.get_or_insert(epoch);
+    }
+
+    pub(crate) fn growth(&self) -> Growth {
+        match (self.grown_by_data, self.grown_by_deletion) {
+            (Some(_), _) => Growth::Data,
+            (None, Some(_)) => Growth::ByDeletion,
+            (None, None) => Growth::None,
+        }
     }
 
     pub(crate) fn has_direct(&self, key: &Bytes) -> bool {
@@ -120,6 +130,8 @@ impl Sizes {
     }
 
     pub(super) fn roll_back(&mut self, mark: u64) {
+        self.grown_by_deletion.take_if(|epoch| *epoch > mark);
+        self.grown_by_data.take_if(|epoch| *epoch > mark);
         self.direct.retain(|_, (epoch, _)| *epoch <= mark);
         self.direct_bytes = self.direct.values().map(|(_, bytes)| bytes).sum();
     }

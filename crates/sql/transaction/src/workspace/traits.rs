@@ -59,7 +59,8 @@ impl Workspace {
         if !is_chunk || !is_alone || has_leases || state.is_read_only {
             return None;
         }
-        state.sizes.grow();
+        // No rollback of the buffer undoes them.
+        state.sizes.grow(0);
         Some(state.since())
     }
 }

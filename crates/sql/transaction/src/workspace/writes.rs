@@ -117,7 +117,7 @@ impl Workspace {
             value.as_ref().map_or(0, Bytes::len),
         )?;
         if value.is_some() && is_row_key(&key) {
-            state.sizes.grow();
+            state.sizes.grow(state.epoch());
         }
         let since = since.unwrap_or(state.since());
         if let Some(number) =

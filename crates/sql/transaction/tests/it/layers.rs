@@ -422,3 +422,23 @@ async fn undone_deletions_and_lock_markers_do_not_open_the_reserve_to_staged_par
         assert_eq!(store.state().claimed_deletions, claims);
     }
 }
+
+#[tokio::test]
+async fn undone_rows_neither_close_nor_open_the_reserve() {
+    // Whether a DELETE stores the row that is kept, and the one that is undone.
+    for (kept, undone, claims) in [(Some(true), false, 1), (Some(false), true, 0), (None, true, 0)] {
+        let (store, transactions) = cluster();
+        let txn = begin(&transactions).await;
+        txn.delete(row(1, 0)).await.unwrap();
+        if let Some(is_deleting) = kept {
+            txn.set_deleting(is_deleting);
+            txn.put(row(1, 1), number(1)).await.unwrap();
+        }
+        txn.savepoint("s".to_owned()).await.unwrap();
+        txn.set_deleting(undone);
+        txn.put(row(1, 2), number(1)).await.unwrap();
+        txn.rollback_to("s".to_owned()).await.unwrap();
+        txn.commit().await.unwrap();
+        assert_eq!(store.state().claimed_deletions, claims, "{kept:?} {undone}");
+    }
+}

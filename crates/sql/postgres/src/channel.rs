@@ -200,7 +200,6 @@ impl Channel {
         loop {
             let reason = match self.io.request().await? {
                 Request::CopyData(data) => {
-                    let data = self.io.with_next_lines(data);
                     interrupt::spend(data.len()).map_err(Stop::Refused)?;
                     self.io.attend(self.session.copy_in(data)).await??;
                     continue;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use futures::FutureExt;
 use meridian_sql_types::backends::Ssl;
 use meridian_sql_types::memory::{Budget, Held};
@@ -266,11 +266,6 @@ impl Io {
     pub(crate) fn take_execution(&mut self) -> Option<BytesMut> {
         let length = request::execution_length(&self.input).filter(|length| *length <= READ_BYTES)?;
         Some(self.input.split_to(length))
-    }
-
-    /// The data of a CopyData message, with the further lines that have arrived.
-    pub(crate) fn with_next_lines(&mut self, data: Bytes) -> Bytes {
-        request::join_lines(data, &mut self.input, READ_BYTES)
     }
 
     /// Lets messages that were taken come next again.

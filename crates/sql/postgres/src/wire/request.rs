@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -129,30 +129,6 @@ pub(crate) fn refused(input: &[u8], error: SqlError) -> Request {
             is_extended: kind.is_some_and(|kind| EXTENDED.contains(kind)),
         },
     }
-}
-
-/// Appends to `first` the data of the CopyData messages that follow it in the input, up to `limit`
-/// bytes in all. Many clients send a message for each line.
-pub(crate) fn join_lines(first: Bytes, input: &mut BytesMut, limit: usize) -> Bytes {
-    let (mut joined, mut last, mut rest) = (Vec::new(), &first[..], &input[..]);
-    // What follows the end marker need not be in any encoding.
-    while last.ends_with(b"\n")
-        && !last.trim_ascii_end().ends_with(b"\\.")
-        && rest.starts_with(b"d")
-        && let Some((message, after)) = next_length(rest).and_then(|length| rest.split_at_checked(length))
-        && let Some(data) = message.get(HEADER..)
-        && joined.len().max(first.len()) + data.len() <= limit
-    {
-        if joined.is_empty() {
-            joined.reserve(limit.min(first.len() + rest.len()));
-            joined.extend_from_slice(&first);
-        }
-        joined.extend_from_slice(data);
-        (last, rest) = (data, after);
-    }
-    let used = input.len() - rest.len();
-    input.advance(used);
-    if used == 0 { first } else { joined.into() }
 }
 
 /// Whether the input begins with Sync. Some drivers close their portal before it.
@@ -343,23 +319,6 @@ mod tests {
         assert_eq!(error.message, "invalid byte sequence for encoding \"UTF8\": 0xff");
         assert!(!is_extended);
         assert_eq!(next(&mut input), Ok(Some(Request::Sync)));
-    }
-
-    #[test]
-    fn lines_of_copy_that_have_arrived_are_joined() {
-        let check = |taken: &str, left: &str, expected: &str| {
-            let mut input = BytesMut::from([taken, left].concat().as_str());
-            assert_eq!(join_lines(Bytes::from_static(b"a\n"), &mut input, 7), expected);
-            assert_eq!(input, left);
-        };
-        let line = "d\0\0\0\x06b\n";
-        check(&line.repeat(2), line, "a\nb\nb\n");
-        check("d\0\0\0\x07\\.\n", line, "a\n\\.\n");
-        // Another message, an incomplete one and a malformed one.
-        for left in ["", "c\0\0\0\x04", "d\0\0\0\x06b", "d\0\0\0\x03"] {
-            check("", left, "a\n");
-            check(line, left, "a\nb\n");
-        }
     }
 
     #[test]

@@ -378,10 +378,7 @@ impl Session for FakeSession {
 
     fn copy_in(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         self.copied += data.iter().filter(|byte| **byte == b'\n').count();
-        if data
-            .split(|byte| *byte == b'\n')
-            .any(|line| line.starts_with(b"bad"))
-        {
+        if data.starts_with(b"bad") {
             let failed = self.fail(SqlError::new(state::BAD_COPY_FILE_FORMAT, "bad data"));
             return ready(failed).boxed();
         }

@@ -149,6 +149,25 @@ async fn data_is_read_in_whatever_parts_it_arrives() {
 }
 
 #[tokio::test]
+async fn an_unreadable_row_hides_no_invalid_row_before_it() {
+    let nodes = Nodes::open().await;
+    nodes
+        .run("a: CREATE TABLE t (k int PRIMARY KEY CHECK (k > 0))")
+        .await;
+    for (data, expected) in [
+        ("1\n-1\nx\n", "error 23514"),
+        ("\\N\nx\n", "error 23502"),
+        ("1\nx\n-1\n", "error 22P02"),
+        // Duplicates are found later.
+        ("1\n1\nx\n", "error 22P02"),
+    ] {
+        let copied = copy_in(&nodes.a, "COPY t FROM STDIN", data.as_bytes(), data.len()).await;
+        assert_eq!(code(&copied.unwrap_err()), expected, "{data}");
+    }
+    nodes.run("a: SELECT count(*) FROM t => 0").await;
+}
+
+#[tokio::test]
 async fn options_take_effect_or_are_refused() {
     let nodes = Nodes::open().await;
     nodes

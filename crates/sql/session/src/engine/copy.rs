@@ -400,7 +400,9 @@ impl EngineSession {
         let copy = self.copy.as_mut().ok_or_else(no_copy)?;
         copy.refusal.take().map_or(Ok(()), Err)?;
         let known = copy.rows.len();
-        copy.read(data, is_last)?;
+        if let Err(error) = copy.read(data, is_last) {
+            return Err(Box::pin(copy.earlier_fault()).await.unwrap_or(error));
+        }
         copy.count_memory(known)?;
         let indexes = copy
             .target

@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast::{Expr, QualifiedName};
+use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::Notice;
@@ -113,6 +114,23 @@ impl CopyIn {
             shown.excluded += given.saturating_sub(written);
         });
         Ok(())
+    }
+
+    /// The error of an unwritten row before one that cannot be read. The statement must then fail.
+    pub(super) async fn earlier_fault(&mut self) -> Option<SqlError> {
+        // Triggers must not see these rows without the spooled ones.
+        if self.rows.is_empty() || self.spool.is_some() {
+            return None;
+        }
+        self.count_memory(0).ok()?;
+        let error = self.write().await.err()?;
+        // PostgreSQL, too, finds these only after it has read a whole batch.
+        let late = [
+            state::UNIQUE_VIOLATION,
+            state::EXCLUSION_VIOLATION,
+            state::FOREIGN_KEY_VIOLATION,
+        ];
+        (!error.is_refusal() && !late.contains(&error.code)).then_some(error)
     }
 
     /// Takes the next data, and reads the rows that are whole with it.

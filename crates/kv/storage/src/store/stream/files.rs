@@ -129,10 +129,11 @@ impl Files {
 }
 
 impl Source for Files {
-    fn advance(&mut self, head: &mut Head) -> Result<bool> {
+    fn advance(&mut self, last: &[u8], head: &mut Head) -> Result<bool> {
+        let mut has_skipped = false;
         loop {
             let Some(record) = self.records.get(self.passed) else {
-                if self.read_block(&head.key)? {
+                if self.read_block(if has_skipped { &head.key[..] } else { last })? {
                     continue;
                 }
                 return Ok(false);
@@ -151,6 +152,7 @@ impl Source for Files {
                 head.is_removal = record.value_type.is_tombstone();
                 return Ok(true);
             }
+            has_skipped = true;
         }
     }
 

@@ -46,8 +46,8 @@ impl Head {
 
 /// Records in the order of their heads.
 trait Source {
-    /// Moves `head` to the next record. Returns `false` at the end.
-    fn advance(&mut self, head: &mut Head) -> Result<bool>;
+    /// Fills `head` with the record after that of the key `last`. Returns `false` at the end.
+    fn advance(&mut self, last: &[u8], head: &mut Head) -> Result<bool>;
 
     /// The value of the current record.
     fn value(&self) -> &[u8];
@@ -66,7 +66,7 @@ struct Listed<I> {
 }
 
 impl<I: Iterator<Item = io::Result<Record>>> Source for Listed<I> {
-    fn advance(&mut self, head: &mut Head) -> Result<bool> {
+    fn advance(&mut self, _last: &[u8], head: &mut Head) -> Result<bool> {
         let Some((key, seqno, value)) = self.records.next().transpose()? else {
             return Ok(false);
         };
@@ -87,8 +87,8 @@ pub struct Stream<'a> {
     unopened: Vec<Box<dyn Source + 'a>>,
     /// In the order of their heads. The first one has the current record.
     sources: Vec<(Head, Box<dyn Source + 'a>)>,
-    /// The key of the current record. No record has an empty one.
-    key: Vec<u8>,
+    /// The key of the record before the current one. No record has an empty one.
+    last: Vec<u8>,
     end: Vec<u8>,
 }
 
@@ -109,7 +109,7 @@ impl<'a> Stream<'a> {
         let mut stream = Self {
             unopened: Vec::new(),
             sources: Vec::new(),
-            key: Vec::new(),
+            last: Vec::new(),
             end: end.to_vec(),
         };
         let bounds = Slice::from(start)..Slice::from(end);
@@ -170,22 +170,19 @@ impl<'a> Stream<'a> {
             let Some((head, _)) = self.sources.first().filter(|(head, _)| head.key < self.end) else {
                 return Ok(None);
             };
-            if head.key != self.key {
-                self.key.clear();
-                self.key.extend_from_slice(&head.key);
-                if !head.is_removal {
-                    break;
-                }
+            if !head.is_removal && head.key != self.last {
+                break;
             }
             self.advance()?;
         }
-        Ok(Some((self.key.as_slice(), self.sources[0].1.value())))
+        let (head, source) = &self.sources[0];
+        Ok(Some((head.key.as_slice(), source.value())))
     }
 
     fn open(&mut self) -> Result<()> {
         for mut source in self.unopened.drain(..) {
             let mut head = Head::default();
-            if source.advance(&mut head)? {
+            if source.advance(&[], &mut head)? {
                 self.sources.push((head, source));
             }
         }
@@ -199,7 +196,8 @@ impl<'a> Stream<'a> {
         let Some(((head, source), others)) = self.sources.split_first_mut() else {
             return Ok(());
         };
-        if !source.advance(head)? {
+        std::mem::swap(&mut self.last, &mut head.key);
+        if !source.advance(&self.last, head)? {
             self.sources.remove(0);
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! store has them all. The record does.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -130,6 +131,23 @@ impl VersionStore for Watched {
         visit: &mut VisitVersion<'_>,
     ) -> Result<Option<Key>> {
         self.store.stream(range, at, max_steps, visit)
+    }
+
+    /// The tables of a run are smaller than a block of a file, so the next keys are the borders.
+    fn borders(&self, range: &KeyRange, _versions: u64, count: usize) -> Vec<Key> {
+        let mut keys = Vec::new();
+        // The scan itself meets any failure again.
+        let _ = self.store.walk(
+            range,
+            Timestamp::MAX,
+            Direction::Forward,
+            8 * count,
+            &mut |key, _| {
+                keys.push(key);
+                ControlFlow::Continue(())
+            },
+        );
+        keys.into_iter().skip(1).step_by(8).take(count).collect()
     }
 
     fn expire(&self, horizon: Timestamp) -> Result<Option<u64>> {

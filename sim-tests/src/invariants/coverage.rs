@@ -89,6 +89,7 @@ const PATHS: &[(&str, u64)] = &[
     ("other-history", 300),
     ("table-ingested", 200),
     ("scan-streamed", 300),
+    ("scan-divided", 300),
     ("frame-compressed", 300),
     ("frame-expanded", 300),
     ("entry-compressed", 300),

@@ -15,6 +15,7 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{ScanKeys, ScannedPage};
 use meridian_rpc::v1::{KeySpan, Row};
 use meridian_rpc::{KvError, convert, predicate};
+use meridian_types::mutation::PATHS;
 use meridian_types::{Key, KeyRange, Timestamp};
 use tokio::time::Instant;
 
@@ -128,6 +129,7 @@ impl Cursor {
         }
         let mut next = self.split_at(&border)?;
         (self.is_part, next.is_part, next.borders) = (true, true, borders);
+        tracing::trace!(target: PATHS, path = "scan-divided");
         Some(next)
     }
 

@@ -27,7 +27,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::job::{Job, Step, ranges_of};
-use super::offload::{LONG, Offload};
+use super::offload::LONG;
 use super::prefetch::{Lookup, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
 use crate::error::StoreError;
@@ -82,21 +82,19 @@ impl Reading {
         if shared.config.prefetch_threads > 0 {
             shared.common.pace.note_step(took > slow);
         }
+        if let (Job::Scan(scan), Ok(Step::Done(Answer::Page(page), _))) = (&self.job, &mut stepped) {
+            scan.offer_parts(page, shared);
+        }
         stepped
     }
 
     /// Reads a chunk on another thread. Breaks when the connection must answer, or prefetch the
     /// next chunk: a turn on a processor is not for waiting for the disk.
     pub fn step_offloaded(&mut self, shared: &Shared) -> ControlFlow<()> {
-        let mut stepped = self.step(shared, SLICE_STEPS, SLOW_CHUNK);
+        let stepped = self.step(shared, SLICE_STEPS, SLOW_CHUNK);
         let is_wanted = Instant::now() < self.deadline && !shared.shutdown.is_cancelled();
         if matches!(stepped, Ok(Step::More)) && is_wanted && !shared.common.pace.is_slow() {
             return ControlFlow::Continue(());
-        }
-        if let (Job::Scan(scan), Ok(Step::Done(Answer::Page(page), _))) = (&self.job, &mut stepped)
-            && shared.common.offload.as_ref().is_some_and(Offload::has_room)
-        {
-            scan.offer_parts(page, &*shared.store);
         }
         self.offloaded_step = Some(Box::new(stepped));
         ControlFlow::Break(())

@@ -15,6 +15,7 @@ use meridian_types::{Key, KeyRange, RowKeys, Timestamp};
 
 use super::evaluation::Evaluation;
 use super::job::{ROW_OVERHEAD_BYTES, Step};
+use super::offload::Offload;
 use super::prefetch::Lookup;
 use super::row_lookup::{MAX_ENTRIES, Rows};
 use crate::config::Config;
@@ -237,8 +238,9 @@ impl Scan {
     }
 
     /// Divides what follows a finished page into parts that other processors can read.
-    pub fn offer_parts(&self, page: &mut ScannedPage, store: &dyn VersionStore) {
-        if !page.more || self.rows_wanted < u64::MAX {
+    pub fn offer_parts(&self, page: &mut ScannedPage, shared: &Shared) {
+        let is_long = page.more && page.evaluated > 0 && self.rows_wanted == u64::MAX;
+        if !(is_long && shared.common.offload.as_ref().is_none_or(Offload::has_room)) {
             return;
         }
         let current = self.further[..self.progress.begun].last().unwrap_or(&self.first);
@@ -248,7 +250,7 @@ impl Scan {
         };
         // Less than this page, so that few parts need a second one.
         let versions = self.progress.looked_at as u64 * 7 / 8;
-        let borders = store.borders(&rest, versions, MAX_BORDERS);
+        let borders = shared.store.borders(&rest, versions, MAX_BORDERS);
         page.borders = borders.into_iter().map(|key| key.0).collect();
     }
 

@@ -72,11 +72,15 @@ impl Process {
     }
 
     pub(crate) async fn start(&mut self) {
+        self.start_logging("info").await;
+    }
+
+    pub(crate) async fn start_logging(&mut self, filter: &str) {
         let log = File::create(self.log()).unwrap();
         let mut serve = self.command("serve");
         serve
             .args(["--node", "all", "--log-format", "json"])
-            .env("MERIDIAN_LOG", "info")
+            .env("MERIDIAN_LOG", filter)
             .env("NOTIFY_SOCKET", self.dir.path().join("notify"))
             .stderr(log);
         self.child = Some(serve.spawn().unwrap());

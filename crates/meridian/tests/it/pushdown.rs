@@ -7,6 +7,7 @@ use std::time::Duration;
 use meridian::embedded::{Cluster, Options};
 use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
+use meridian_storage::store::FjallStore;
 use meridian_types::TableKey;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
@@ -42,6 +43,8 @@ const QUERIES: &[&str] = &[
     "SELECT id FROM parcel WHERE CASE depot WHEN 1 THEN fee WHEN 2 THEN 0 END BETWEEN 1 AND 2 AND code = 'c1'",
     "SELECT id FROM parcel WHERE size::text = 'large' AND sent > now() - interval '500 years' AND id % 40 = 2",
     "SELECT * FROM parcel WHERE id > 1100",
+    "SELECT id, fee FROM parcel WHERE weight > 2 ORDER BY id",
+    "SELECT id, fee FROM parcel WHERE weight > 2 ORDER BY id DESC",
     r#"SELECT count(*) FROM parcel WHERE lower(CASE WHEN is_paid THEN 'É' END COLLATE "C") = 'é'"#,
     "SELECT id, fee FROM parcel ORDER BY depot DESC, fee NULLS FIRST LIMIT 7 OFFSET 3",
     "SELECT id, size FROM parcel WHERE is_paid ORDER BY weight - id LIMIT 5",
@@ -328,4 +331,52 @@ async fn answers_are_the_same_across_the_borders_of_shards() {
         assert_eq!(counts, "1|1200", "{query}");
     }
     stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_are_the_same_when_a_shard_is_read_in_parallel() {
+    let (mut process, port) = sql_node();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    process.start().await;
+    let client = connect(address, "meridian").await;
+    client.batch_execute(SCHEMA).await.unwrap();
+    client
+        .batch_execute("CREATE TABLE filler (id int PRIMARY KEY); INSERT INTO filler VALUES (0)")
+        .await
+        .unwrap();
+    assert_eq!(answer(&client, "SELECT count(*) FROM parcel").await, "1200");
+    assert_eq!(process.stop().await, Some(0));
+
+    // Only a table in files and beyond the cache is divided.
+    let files = process.dir.path().join("all/storage");
+    assert!(files.join("fjall").is_dir());
+    let store = FjallStore::open_stepped(&files, 1 << 20, Duration::from_secs(60)).unwrap();
+    store.write_out().unwrap();
+    drop(store);
+    let path = process.dir.path().join("cluster.toml");
+    let config = std::fs::read_to_string(&path).unwrap();
+    let small = "[node.settings.storage]\nnewest_cache_bytes = 16384\npage_keys = 100";
+    std::fs::write(path, format!("{config}\n{small}")).unwrap();
+    process.start_logging("info,meridian::paths=trace").await;
+    let divisions = || {
+        std::fs::read_to_string(process.log())
+            .unwrap()
+            .matches("scan-divided")
+            .count()
+    };
+
+    let client = connect(address, "meridian").await;
+    for change in [
+        "BEGIN",
+        "UPDATE parcel SET fee = 99 WHERE id IN (1, 600); DELETE FROM parcel WHERE id % 400 = 5;
+         INSERT INTO parcel (id) VALUES (-1), (2000)",
+        // So many writes become a layer. The snapshot keeps what is not folded by then.
+        "INSERT INTO filler SELECT generate_series(1, 12500); COMMIT;
+         BEGIN ISOLATION LEVEL REPEATABLE READ; DELETE FROM parcel WHERE id = 700",
+    ] {
+        client.batch_execute(change).await.unwrap();
+        let before = divisions();
+        compare(&client).await;
+        assert!(divisions() > before, "{change}");
+    }
 }

@@ -121,6 +121,11 @@ impl RecentWrites {
         if self.runs.newest_at() <= start {
             return None;
         }
+        let keys: &[Key] = if self.runs.may_have_any(keys, start) {
+            keys
+        } else {
+            &[]
+        };
         let in_keys = keys
             .iter()
             .filter_map(|key| Some((self.runs.find(key.as_ref(), start)?, key.clone())));

@@ -2,10 +2,14 @@
 //!
 //! All keys of a commit have one timestamp and are evicted together. So they need no entries in the
 //! trees of single keys, and no allocation of their own.
+//!
+//! The chunks of a load lie *apart*: none reaches between the first and the last key of another.
+//! Such runs are found by their bounds. Only the keys of other runs are hashed.
 
 use std::collections::hash_map::Entry as Slot;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
+use std::ops::Bound::{Included, Unbounded};
 
 use meridian_types::{Key, KeyRange, TableKey, Timestamp, TxnId};
 
@@ -21,10 +25,10 @@ pub(super) struct Run {
     pub(super) at: Timestamp,
     pub(super) txn: TxnId,
     bytes: Vec<u8>,
-    /// For each key, its start and end offset in `bytes`, and its hash.
-    slots: Vec<(usize, usize, u64)>,
-    /// The hashes of the prefixes of the SQL indexes in which it has keys.
-    indexes: Vec<u64>,
+    /// For each key, its start and end offset in `bytes`.
+    slots: Vec<(usize, usize)>,
+    /// Of the prefixes of the SQL indexes in which it has keys, and of its keys unless it lies apart.
+    hashes: Vec<u64>,
 }
 
 impl Run {
@@ -43,7 +47,15 @@ impl Run {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.slots.iter().map(|(start, end, _)| &self.bytes[*start..*end])
+        self.slots.iter().map(|(start, end)| &self.bytes[*start..*end])
+    }
+
+    fn first(&self) -> &[u8] {
+        self.keys().next().unwrap_or_default()
+    }
+
+    fn last(&self) -> &[u8] {
+        &self.bytes[self.slots.last().map_or(0, |(start, _)| *start)..]
     }
 
     /// What is known about each of its keys.
@@ -55,7 +67,7 @@ impl Run {
 
     /// The first key that is not below `bound`.
     fn seek(&self, bound: &[u8]) -> Option<&[u8]> {
-        let key = |(start, end, _): &(usize, usize, u64)| &self.bytes[*start..*end];
+        let key = |(start, end): &(usize, usize)| &self.bytes[*start..*end];
         let below = self.slots.partition_point(|slot| key(slot) < bound);
         self.slots.get(below).map(key)
     }
@@ -103,8 +115,8 @@ impl Hasher for Unchanged {
 
 /// Runs, from the oldest to the newest.
 ///
-/// Invariant: `newest` has the hash of each key and index prefix of each run, with the number of
-/// the newest run in which one has that hash. No result depends on the hashes.
+/// Invariant: `newest` has all `hashes` of each run, with the number of the newest run that has
+/// that hash. No result depends on the hashes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Runs {
     runs: VecDeque<Run>,
@@ -114,6 +126,8 @@ pub(super) struct Runs {
     bytes_as_entries: usize,
     newest: HashMap<u64, usize, BuildHasherDefault<Unchanged>>,
     hashing: RandomState,
+    /// The numbers of the runs that lie apart, by their last keys. Hashed runs may overlap them.
+    apart: BTreeMap<Key, usize>,
 }
 
 impl Hash for Runs {
@@ -149,24 +163,38 @@ impl Runs {
         let slot = |key: &Key| {
             let start = bytes.len();
             bytes.extend_from_slice(&key.0);
-            (start, bytes.len(), self.hash_of(&key.0))
+            (start, bytes.len())
         };
         let slots: Vec<_> = sorted.iter().map(slot).collect();
-        let mut indexes: Vec<&[u8]> = sorted.iter().filter_map(|key| index_prefix(&key.0)).collect();
-        indexes.dedup();
-        let indexes: Vec<u64> = indexes.iter().map(|prefix| self.hash_of(prefix)).collect();
-        let position = self.runs.len();
-        // In a loop of its own, the cache misses in the table overlap.
-        for hash in slots.iter().map(|(_, _, hash)| hash).chain(&indexes) {
-            self.newest.insert(*hash, self.forgotten + position);
-        }
-        self.runs.push_back(Run {
+        let mut run = Run {
             at,
             txn,
             bytes,
             slots,
-            indexes,
-        });
+            hashes: Vec::new(),
+        };
+        let position = self.runs.len();
+        let (first, last) = (run.first(), run.last());
+        // A run across indexes would keep the loads of all between them from lying apart.
+        let index = index_prefix(first);
+        let is_apart = index == index_prefix(last) && self.apart_within(first, last).is_none();
+        let mut indexes: Vec<&[u8]> = match index.filter(|prefix| last.starts_with(prefix)) {
+            Some(only) => vec![only],
+            None => run.keys().filter_map(index_prefix).collect(),
+        };
+        indexes.dedup();
+        let mut hashes: Vec<u64> = indexes.into_iter().map(|prefix| self.hash_of(prefix)).collect();
+        if is_apart {
+            self.apart.insert(Key::from(last), self.forgotten + position);
+        } else {
+            hashes.extend(run.keys().map(|key| self.hash_of(key)));
+        }
+        // In a loop of its own, the cache misses in the table overlap.
+        for hash in &hashes {
+            self.newest.insert(*hash, self.forgotten + position);
+        }
+        run.hashes = hashes;
+        self.runs.push_back(run);
         self.bytes_as_entries += self.runs[position].bytes_as_entries();
         &self.runs[position]
     }
@@ -175,7 +203,10 @@ impl Runs {
     pub(super) fn pop_through(&mut self, through: Timestamp) -> Option<Run> {
         self.runs.front().filter(|run| run.at <= through)?;
         let run = self.runs.pop_front()?;
-        for hash in run.slots.iter().map(|(_, _, hash)| hash).chain(&run.indexes) {
+        if self.apart.get(run.last()) == Some(&self.forgotten) {
+            self.apart.remove(run.last());
+        }
+        for hash in &run.hashes {
             if let Slot::Occupied(slot) = self.newest.entry(*hash)
                 && *slot.get() == self.forgotten
             {
@@ -192,6 +223,20 @@ impl Runs {
         if self.newest_at() <= since {
             return None;
         }
+        let apart = self.apart_within(key, key);
+        let apart = apart.filter(|run| run.at > since && run.seek(key) == Some(key));
+        self.find_hashed(key, apart.map_or(since, |run| run.at)).or(apart)
+    }
+
+    /// The first run that lies apart and whose bounds overlap these, which are inclusive.
+    fn apart_within(&self, first: &[u8], last: &[u8]) -> Option<&Run> {
+        let (_, number) = self.apart.range::<[u8], _>((Included(first), Unbounded)).next()?;
+        self.runs
+            .get(number - self.forgotten)
+            .filter(|run| run.first() <= last)
+    }
+
+    fn find_hashed(&self, key: &[u8], since: Timestamp) -> Option<&Run> {
         let position = self.newest.get(&self.hash_of(key))? - self.forgotten;
         // It is the first of these, unless two keys have the same hash.
         let runs = self.runs.range(..=position).rev();
@@ -199,16 +244,26 @@ impl Runs {
             .find(|run| run.seek(key) == Some(key))
     }
 
+    /// False only if no run after `since` has one of the keys. Looks at no more runs than keys.
+    pub(super) fn may_have_any(&self, keys: &[Key], since: Timestamp) -> bool {
+        let [first, .., last] = keys else {
+            return true;
+        };
+        let overlaps = |run: &Run| *run.first() <= last.0[..] && first.0[..] <= *run.last();
+        let mut newer = self.after(since);
+        newer.by_ref().take(keys.len()).any(overlaps) || newer.next().is_some() || !keys.is_sorted()
+    }
+
     /// False only if no run has a key in the range. Each grant of a row lock watches ranges that no
     /// load writes, and must not search all runs for them.
     pub(super) fn may_overlap(&self, range: &KeyRange) -> bool {
         let start: &[u8] = &range.start.0;
         let ends_within = |prefix: &&[u8]| range.end.as_ref().is_some_and(|end| end.0.starts_with(prefix));
-        let hashed = match is_one_key(range) {
-            true => Some(start),
-            false => index_prefix(start).filter(ends_within),
-        };
-        hashed.is_none_or(|bytes| self.newest.contains_key(&self.hash_of(bytes)))
+        if is_one_key(range) {
+            return self.find(start, Timestamp::ZERO).is_some();
+        }
+        let index = index_prefix(start).filter(ends_within);
+        index.is_none_or(|prefix| self.newest.contains_key(&self.hash_of(prefix)))
     }
 
     fn hash_of(&self, key: &[u8]) -> u64 {
@@ -241,6 +296,21 @@ mod tests {
         Key::from(bytes.as_slice())
     }
 
+    #[test]
+    fn only_the_keys_of_overlapping_runs_are_hashed() {
+        let keys = |numbers: [u8; 2]| numbers.each_ref().map(key);
+        let mut runs = Runs::default();
+        for (at, numbers, hashed) in [(1, [5, 7], 0), (2, [1, 3], 0), (3, [3, 4], 2)] {
+            let run = runs.push(&keys(numbers), TxnId(Uuid::nil()), Timestamp(at));
+            assert_eq!(run.hashes.len(), hashed);
+        }
+        let found = [1, 2, 3, 7].map(|number| runs.find(&[number], Timestamp::ZERO).map(|run| run.at.0));
+        assert_eq!(found, [Some(2), None, Some(3), Some(1)]);
+        let may_have = |numbers, since| runs.may_have_any(&keys(numbers), Timestamp(since));
+        assert!(!may_have([5, 9], 1));
+        assert!(may_have([5, 9], 0) && may_have([4, 9], 1) && may_have([0, 1], 1) && may_have([9, 1], 1));
+    }
+
     proptest! {
         #[test]
         fn no_range_with_a_key_of_a_run_is_skipped(commits in vec(btree_set(0..16_u8, 1..3), 1..6)) {
@@ -256,7 +326,7 @@ mod tests {
                 }
             }
             runs.pop_through(Timestamp::MAX);
-            prop_assert!(runs.newest.is_empty());
+            prop_assert!(runs.newest.is_empty() && runs.apart.is_empty());
         }
 
         #[test]

@@ -58,7 +58,10 @@ impl Summary {
         let limit = self.max_spans / SHARE_OF_A_COMMIT;
         if gaps.len() > limit {
             gaps.select_nth_unstable(limit);
+            let (joined, _) = gaps[limit];
             gaps.truncate(limit);
+            // Serial keys have far more equal gaps than fit, and no row lies in any of them.
+            gaps.retain(|&(common, end)| common < joined || !are_consecutive(keys[end - 1], keys[end]));
         }
         let mut ends: Vec<usize> = gaps.into_iter().map(|(_, end)| end).collect();
         ends.push(keys.len());
@@ -145,6 +148,12 @@ impl Summary {
     }
 }
 
+/// Whether the keys differ only by one in their last byte.
+fn are_consecutive(key: &[u8], next: &[u8]) -> bool {
+    let both = key.split_last().zip(next.split_last());
+    both.is_some_and(|((a, stem), (b, other))| a.checked_add(1) == Some(*b) && stem == other)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -168,6 +177,21 @@ mod tests {
         assert!(!summary.may_hold(&"catalog".into(), Timestamp(1)));
         assert!(!summary.may_overlap(&KeyRange::prefix("t2/".into()), Timestamp(1)));
         assert!(summary.may_overlap(&KeyRange::prefix("t3/".into()), Timestamp(1)));
+    }
+
+    #[test]
+    fn serial_keys_take_few_spans() {
+        for (step, spans) in [(1, 4), (2, 129)] {
+            let keys: Vec<_> = (0..1_024_u16).step_by(step).map(u16::to_be_bytes).collect();
+            let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+            let mut summary = Summary::new(512);
+            let _ = summary.add_sorted(&keys, Timestamp(2));
+            assert_eq!(summary.spans.len(), spans);
+            assert!(
+                keys.iter()
+                    .all(|key| summary.may_hold(&Key::from(*key), Timestamp(1)))
+            );
+        }
     }
 
     proptest! {

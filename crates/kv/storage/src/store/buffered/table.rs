@@ -119,11 +119,7 @@ impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
         let Content { changes, bulk } = &mut *content;
         if bulk_bytes > 0 {
             self.bulk_bytes.fetch_add(bulk_bytes, Ordering::Relaxed);
-            for (key, value) in batch.bulk.iter() {
-                if let Some(slot) = changes.get_mut(key) {
-                    *slot = Slot::Value(S::from(value));
-                }
-            }
+            overwrite(changes, &batch.bulk);
             bulk.extend(batch.bulk);
         }
         for (key, value) in batch.changes {
@@ -157,6 +153,23 @@ impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
         let bulk = content.bulk.range(Bound::Unbounded, Bound::Unbounded);
         let mut all = merged(changes, bulk, Direction::Forward);
         take(&mut all)
+    }
+}
+
+/// Gives the changed keys among the records their new values.
+fn overwrite<S: for<'a> From<&'a [u8]>>(changes: &mut BTreeMap<TableKey, Slot<S>>, records: &Records) {
+    let mut records = records.iter().peekable();
+    while let Some((key, value)) = records.next() {
+        let mut later = changes.range_mut::<[u8], _>((Bound::Included(key), Bound::Unbounded));
+        match later.next() {
+            Some((changed, slot)) if changed.as_slice() == key => *slot = Slot::Value(S::from(value)),
+            next => {
+                // One search answers for all records up to the next changed key.
+                let end = next.map(|(changed, _)| changed.as_slice());
+                let is_unchanged = |other: &[u8]| key <= other && end.is_none_or(|end| other < end);
+                while records.next_if(|(other, _)| is_unchanged(other)).is_some() {}
+            }
+        }
     }
 }
 

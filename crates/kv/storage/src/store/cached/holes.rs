@@ -19,6 +19,8 @@ use crate::store::{Direction, VersionWrite};
 /// So many adjacent tombstones make a hole, or a further part of one. Debug builds need fewer, so
 /// that the small tables of the simulation have holes. Unit tests count the steps of a release.
 pub(super) const MIN_TOMBSTONES: u64 = if CAN_BREAK && !cfg!(test) { 2 } else { 16 };
+/// Only one of so many writes looks for the next hole, which is wasted on scattered keys.
+const WRITES_PER_GAP: usize = 32;
 const MAX_PARTS: usize = 16;
 /// Holes may take this fraction of the cache's capacity on top of it, but at least `MIN_BYTES`.
 const CACHE_FRACTION: u64 = 64;
@@ -244,13 +246,22 @@ impl Holes {
         if self.holes.is_empty() {
             return;
         }
-        for write in writes {
+        // Keys without a hole. The sorted writes of a load are nearly all in a few such gaps.
+        let mut gap: Option<KeyRange> = None;
+        for (index, write) in writes.iter().enumerate() {
+            if gap.as_ref().is_some_and(|gap| gap.contains(&write.key.0)) {
+                continue;
+            }
             if let Some(hole) = self.start_of(&write.key).and_then(|start| self.remove(&start)) {
                 hole.cut(&write.key)
                     .into_iter()
                     .flatten()
                     .for_each(|side| self.insert(side));
                 self.make_room();
+            } else if (index + 1).is_multiple_of(WRITES_PER_GAP) {
+                let next = self.holes.range::<Key, _>(&write.key..).next();
+                let (start, end) = (write.key.clone(), next.map(|(start, _)| start.clone()));
+                gap = Some(KeyRange { start, end });
             }
         }
     }

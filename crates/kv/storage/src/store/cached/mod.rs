@@ -43,8 +43,8 @@ use meridian_types::{Key, KeyRange, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
-    AppliedBatch, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit, VisitNewest,
-    VisitRef, VisitVersion, stop_if,
+    AppliedBatch, BULK_ASCENT, Direction, Progress, Swept, VersionRef, VersionStore, VersionWrite, Visit,
+    VisitNewest, VisitRef, VisitVersion, stop_if,
 };
 use crate::error::StoreError;
 use admission::{Admission, Chunk};
@@ -180,6 +180,31 @@ impl CachedStore {
         Ok(newest)
     }
 
+    /// Looks each write up in the cache, or each cached key in a bulk write that has more keys.
+    fn update_shards(&self, writes: &[VersionWrite]) {
+        let update = |write: &VersionWrite| self.shard(write.key.as_ref()).applied(write);
+        let cached = || {
+            self.shards
+                .iter()
+                .map(|shard| shard.lock().count())
+                .sum::<usize>()
+        };
+        if writes.len() < BULK_ASCENT || writes.len() < cached() {
+            writes.iter().for_each(update);
+            return;
+        }
+        let least = cached().max(BULK_ASCENT);
+        for ascent in writes.chunk_by(|write, next| write.key < next.key) {
+            match ascent.len() < least {
+                true => ascent.iter().for_each(update),
+                false => self
+                    .shards
+                    .iter()
+                    .for_each(|shard| shard.lock().applied_ascent(ascent)),
+            }
+        }
+    }
+
     /// Updates the cache after a change of the engine. If the change failed, the engine's content
     /// is unknown, so the cache is turned off for good.
     fn after<R>(&self, changed: Result<R>, tell: impl FnOnce(&Self)) -> Result<R> {
@@ -264,9 +289,7 @@ impl CachedStore {
 impl VersionStore for CachedStore {
     fn apply(&self, batch: &AppliedBatch) -> Result<()> {
         self.after(self.engine.apply(batch), |cached| {
-            for write in &batch.versions {
-                cached.shard(write.key.as_ref()).applied(write);
-            }
+            cached.update_shards(&batch.versions);
             cached.spans.lock().applied(&batch.versions);
             // After the spans, because a survey that begins later must see the batch in them.
             cached.holes.lock().applied(&batch.versions);

@@ -140,6 +140,28 @@ impl Shard {
         }
     }
 
+    /// Like [`Self::applied`] for writes with ascending keys, which may belong to any shard.
+    pub fn applied_ascent(&mut self, writes: &[VersionWrite]) {
+        let Some((first, last)) = writes.first().zip(writes.last()) else {
+            return;
+        };
+        self.changes += 1;
+        let bounds = &first.key.0[..]..=&last.key.0[..];
+        let keys = self.newest.iter().map(|(key, _)| key.as_slice());
+        let written: Vec<usize> = keys
+            .filter(|key| bounds.contains(key))
+            .filter_map(|key| writes.binary_search_by(|write| write.key.0[..].cmp(key)).ok())
+            .collect();
+        for index in written {
+            self.applied(&writes[index]);
+        }
+    }
+
+    /// The number of cached keys.
+    pub fn count(&self) -> usize {
+        self.newest.len()
+    }
+
     /// Removes all entries after the engine's content was replaced.
     pub fn forget(&mut self) {
         self.changes += 1;

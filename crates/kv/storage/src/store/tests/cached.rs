@@ -59,6 +59,22 @@ fn reads_fill_the_cache_and_writes_update_it() {
 }
 
 #[test]
+fn a_bulk_write_updates_cached_keys_and_outdates_lookups() {
+    let bulk = |at: u64| {
+        let keys: Vec<String> = (0..BULK_ASCENT).map(|row| format!("j{row:03}")).collect();
+        let keys = keys.iter().map(String::as_str).chain(["k"]);
+        let writes: Vec<_> = keys.map(|key| (key, at, Some("x"))).collect();
+        batch(&writes)
+    };
+    let (cached, engine) = Engine::cached(SMALL);
+    engine.next(Meanwhile::AppliedWhileRead(bulk(20)));
+    assert_eq!((found(&*cached, 15), found(&*cached, 25)), (None, Some(20)));
+    cached.apply(&bulk(30)).unwrap();
+    assert!(cached.is_cached(b"k", Timestamp(35)));
+    assert_eq!(found(&*cached, 35), Some(30));
+}
+
+#[test]
 fn missing_keys_are_cached_too() {
     let (cached, _) = Engine::cached(SMALL);
     assert_eq!((found(&*cached, 5), found(&*cached, 9)), (None, None));

@@ -232,3 +232,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_long_write_cuts_the_holes_on_both_sides_of_its_other_keys() {
+    let cached = CachedStore::new(Arc::new(MemoryStore::new()), SMALL, Arc::default());
+    cached.apply(&writes(1_000..3_000, 1, false)).unwrap();
+    let holed = KeyRange::new(key(1_000), key(3_000));
+    let keys = |at| {
+        scan(
+            &cached,
+            holed.clone(),
+            (at, Direction::Forward),
+            CHUNK,
+            usize::MAX,
+        )
+        .keys
+    };
+    assert!(keys(1).is_empty());
+    let numbers = (0..100).chain([1_500]).chain(4_000..4_100).chain([2_500]);
+    cached.apply(&writes(numbers, 2, true)).unwrap();
+    assert_eq!(keys(2), [key(1_500), key(2_500)]);
+}

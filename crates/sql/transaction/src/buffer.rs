@@ -15,6 +15,7 @@ use bytes::Bytes;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::{Budget, Held};
+use meridian_types::Write;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::{SmallVec, smallvec};
 
@@ -30,7 +31,7 @@ const FAN_IN: usize = 16;
 /// The memory of a version in a memtable, besides its key and value.
 const ENTRY_BYTES: usize = 160;
 /// The memory is counted in steps of this size, so that small transactions do not count at all.
-const COUNTED_STEP_BYTES: usize = 256 << 10;
+pub(crate) const COUNTED_STEP_BYTES: usize = 256 << 10;
 /// Bloom filters have 16 bits for each key, as long as all of a transaction stay within the limit.
 const FILTER_BYTES_PER_KEY: usize = 2;
 const MAX_FILTER_BYTES: usize = 64 << 20;
@@ -228,13 +229,23 @@ impl Buffer {
         (is_new, is_full || has_grown)
     }
 
-    /// Seals a full memtable, compacts runs and counts the memory. It may be cancelled.
-    pub(crate) async fn settle(&self) -> SqlResult<()> {
+    /// The memory of writes at which they should become a run.
+    pub(crate) fn run_limit(&self) -> usize {
         let resources = &self.shared.resources;
         let is_scarce =
             self.state().held.as_ref().is_some_and(Held::is_scarce) && resources.temp_space.is_some();
         // Where memory is scarce, the buffers of many sessions must not use it up.
-        let limit = resources.thresholds.buffer_bytes / if is_scarce { 8 } else { 1 };
+        resources.thresholds.buffer_bytes / if is_scarce { 8 } else { 1 }
+    }
+
+    /// Seals a full memtable, compacts runs and counts the memory. It may be cancelled.
+    pub(crate) fn settle(&self) -> impl Future<Output = SqlResult<()>> {
+        self.settle_with(0)
+    }
+
+    /// The same, and counts the memory in which the caller collects the next run.
+    pub(crate) async fn settle_with(&self, other_bytes: usize) -> SqlResult<()> {
+        let (resources, limit) = (&self.shared.resources, self.run_limit());
         if self.state().memtable_bytes >= limit {
             self.seal();
             pause().await;
@@ -248,7 +259,7 @@ impl Buffer {
             }
         }
         let state = &mut *self.state();
-        let bytes = state.memtable_bytes + state.run_bytes;
+        let bytes = state.memtable_bytes + state.run_bytes + other_bytes;
         match &mut state.held {
             Some(held) => held.set(bytes),
             None => self.budget.reserve(bytes).map(|held| state.held = Some(held)),
@@ -262,11 +273,32 @@ impl Buffer {
             return;
         };
         let memtable = memtable.lock();
-        let filter_bytes = state.filter_bytes(memtable.len(), state.runs.len());
+        let versions = memtable
+            .iter()
+            .map(|(key, versions)| (key.clone(), &versions[..]));
+        self.push_run(state, versions);
+    }
+
+    /// Adds ascending writes to a buffer that gets no single ones.
+    pub(crate) fn write_run(&self, writes: impl ExactSizeIterator<Item = Write>) {
+        let state = &mut *self.state();
+        assert!(state.memtable.is_none(), "a run overtakes a memtable");
+        let (epoch, since) = (state.epochs.for_write(), 0);
+        state.memtable_epoch = epoch;
+        let versions = writes.map(|Write { key, value }| (key.0, [Version { epoch, since, value }]));
+        self.push_run(state, versions);
+    }
+
+    fn push_run<V: AsRef<[Version]>>(
+        &self,
+        state: &mut State,
+        keys: impl ExactSizeIterator<Item = (Bytes, V)>,
+    ) {
+        let filter_bytes = state.filter_bytes(keys.len(), state.runs.len());
         let block_keys = self.shared.resources.thresholds.chunk_keys();
-        let mut writer = RunWriter::new(None, block_keys, memtable.len(), filter_bytes);
-        for (key, versions) in memtable.iter() {
-            writer.add(key.clone(), versions);
+        let mut writer = RunWriter::new(None, block_keys, keys.len(), filter_bytes);
+        for (key, versions) in keys {
+            writer.add(key, versions.as_ref());
         }
         writer.end();
         state

@@ -1,20 +1,24 @@
 //! Turns writes in any order into ascending chunks, which every stage of a commit handles in bulk.
 //!
 //! A key above all earlier ones of its index joins that index's *tail*, which leaves as soon as it
-//! fills a chunk. So ordered input is never sorted. Other keys wait in a write buffer, which is an
-//! external merge sort, until the sorter is *drained*.
+//! fills a chunk. So ordered input is never sorted. Other keys wait until the sorter is *drained*:
+//! in an arena, and when that is full as a run of a write buffer, which is an external merge sort.
 //!
 //! The order only saves time. A sorter that lacks memory or temporary space drains early.
+
+mod arena;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
 use meridian_types::Write;
 
-use crate::buffer::{ALL, Buffer};
+use self::arena::{Arena, Sorted};
+use crate::buffer::{ALL, Buffer, COUNTED_STEP_BYTES};
 use crate::merge::Merge;
 use crate::pipeline::write;
 use crate::{CHUNK_BYTES, Transactions, Workspace};
@@ -36,6 +40,11 @@ pub struct Sorter {
     tail_bytes: usize,
     /// Invariant: its write of a key is newer than one in a tail.
     buffer: Arc<Buffer>,
+    /// Invariant: its write of a key is the newest.
+    arena: Arena,
+    /// How much of the arena's memory the buffer has counted.
+    counted_bytes: usize,
+    /// Of the buffer and the arena.
     buffered_keys: usize,
     buffered_bytes: usize,
     due: Due,
@@ -62,12 +71,13 @@ struct Chunk {
     bytes: usize,
 }
 
-/// Merges the tails with the buffer.
+/// Merges the tails, the buffer and the arena.
 struct Drain {
     tails: VecDeque<Write>,
     buffered: Merge,
-    /// The next write of `buffered`.
-    head: Option<Write>,
+    sorted: Sorted,
+    /// The next write of each of these three.
+    heads: [Option<Write>; 3],
     chunk: Chunk,
     has_begun: bool,
 }
@@ -97,31 +107,45 @@ impl Tail {
     }
 }
 
+/// Takes the writes of the least key, and returns the last of them.
+fn take_least(heads: &mut [Option<Write>]) -> Option<Write> {
+    let present = heads
+        .iter()
+        .enumerate()
+        .rev()
+        .filter_map(|(at, head)| Some((at, &head.as_ref()?.key.0)));
+    let (at, _) = present.min_by_key(|(_, key)| *key)?;
+    let least = heads[at].take()?;
+    for older in &mut heads[..at] {
+        older.take_if(|older| older.key == least.key);
+    }
+    Some(least)
+}
+
 impl Drain {
     /// The next chunk, and whether it is the last.
     async fn next(&mut self, max_keys: usize) -> SqlResult<(Vec<Write>, bool)> {
         let mut versions = Vec::new();
         loop {
-            if self.head.is_none() {
+            let [tail, buffered, sorted] = &mut self.heads;
+            if tail.is_none() {
+                *tail = self.tails.pop_front();
+            }
+            if buffered.is_none() {
                 let key = self.buffered.next(&mut versions).await?;
-                self.head = key
+                *buffered = key
                     .zip(versions.pop())
                     .map(|(key, newest)| write(key, newest.value));
             }
-            let is_last = self.head.is_none() && self.tails.is_empty();
+            if sorted.is_none() {
+                *sorted = self.sorted.next();
+            }
+            let is_last = self.heads.iter().all(Option::is_none);
             if is_last || self.chunk.writes.len() >= max_keys || self.chunk.bytes >= CHUNK_BYTES {
                 self.has_begun = true;
                 return Ok((std::mem::take(&mut self.chunk).writes, is_last));
             }
-            let next = match (self.tails.front(), &self.head) {
-                (Some(tail), Some(head)) if tail.key.0 == head.key.0 => {
-                    self.tails.pop_front();
-                    self.head.take()
-                }
-                (Some(tail), Some(head)) if tail.key.0 < head.key.0 => self.tails.pop_front(),
-                _ => self.head.take().or_else(|| self.tails.pop_front()),
-            };
-            if let Some(next) = next {
+            if let Some(next) = take_least(&mut self.heads) {
                 self.chunk.push(next);
             }
         }
@@ -136,6 +160,8 @@ impl Sorter {
             tails: BTreeMap::new(),
             tail_bytes: 0,
             buffer: Arc::new(workspace.buffer.sibling()),
+            arena: Arena::default(),
+            counted_bytes: 0,
             buffered_keys: 0,
             buffered_bytes: 0,
             due: Due::Nothing,
@@ -168,8 +194,9 @@ impl Sorter {
         if !tail.is_below(&write.key.0) {
             self.buffered_keys += 1;
             self.buffered_bytes += bytes_of(&write);
-            let (_, must_settle) = self.buffer.write(write.key.0, 0, write.value);
-            if must_settle {
+            self.arena.add(&write.key.0, write.value.as_deref());
+            let limit = self.shared.resources.thresholds.buffer_bytes;
+            if self.arena.memory_bytes() >= limit.min(self.counted_bytes + COUNTED_STEP_BYTES) {
                 self.due = Due::Settling;
             }
             return;
@@ -189,7 +216,7 @@ impl Sorter {
         if matches!(self.due, Due::Drain(_)) || (self.tail_bytes == 0 && !self.is_sorting()) {
             return;
         }
-        self.tail_bytes = 0;
+        (self.tail_bytes, self.counted_bytes) = (0, 0);
         self.due = Due::Drain(Box::new(Drain {
             tails: self
                 .tails
@@ -197,7 +224,8 @@ impl Sorter {
                 .flat_map(|tail| tail.take().writes)
                 .collect(),
             buffered: Merge::new(self.buffer.reading(&ALL, None).sources, &ALL, false),
-            head: None,
+            sorted: self.arena.sort(),
+            heads: [None, None, None],
             chunk: Chunk::default(),
             has_begun: false,
         }));
@@ -214,11 +242,21 @@ impl Sorter {
         !is_wide && (has_space || self.buffered_bytes < resources.thresholds.buffer_bytes)
     }
 
+    /// Turns a full arena into a run, and counts the memory.
+    async fn grow(&mut self) -> SqlResult<()> {
+        if self.arena.memory_bytes() >= self.buffer.run_limit().max(1) {
+            self.buffer.write_run(self.arena.sort());
+            pause().await;
+        }
+        self.counted_bytes = self.arena.memory_bytes();
+        self.buffer.settle_with(self.counted_bytes).await
+    }
+
     /// Lets the buffer spill if that is due, or else drains it.
     pub(crate) async fn settle(&mut self) {
         if matches!(self.due, Due::Settling) {
             // A buffer that fails to settle keeps all of its writes.
-            match self.may_grow() && self.buffer.settle().await.is_ok() {
+            match self.may_grow() && self.grow().await.is_ok() {
                 true => self.due = Due::Nothing,
                 false => self.drain(),
             }
@@ -248,7 +286,7 @@ impl Sorter {
     }
 
     /// For each key, the write that it holds. No drain may be under way.
-    pub(crate) async fn get(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Option<Bytes>>>> {
+    pub(crate) async fn get(&mut self, keys: &[Bytes]) -> SqlResult<Vec<Option<Option<Bytes>>>> {
         let in_tail = |key: &Bytes| {
             let tail = self
                 .tails
@@ -259,9 +297,9 @@ impl Sorter {
             Some(writes[position].value.clone())
         };
         let mut buffered = self.buffer.get(keys, None, false).await?.into_iter();
-        let newest = |key: &Bytes| match buffered.next().flatten() {
-            Some(version) => Some(version.value),
-            None => in_tail(key),
+        let newest = |key: &Bytes| {
+            let in_buffer = buffered.next().flatten().map(|version| version.value);
+            self.arena.get(key).or(in_buffer).or_else(|| in_tail(key))
         };
         Ok(keys.iter().map(newest).collect())
     }

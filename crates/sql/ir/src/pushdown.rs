@@ -6,6 +6,7 @@
 //! | `node` | the expressions of a program, and which ones are allowed |
 //! | `evaluation` | runs a program for one page |
 //! | `groups`, `top` | partial aggregates; top-N |
+//! | `columns` | scans some columns of rows, with their keys |
 //! | `output` | the format of what a program returns |
 //!
 //! A program is JSON. It names functions by their signatures, and a storage node declines it if it
@@ -13,6 +14,7 @@
 //! a program means. No error leaves a storage node: it declines the entry, and the executor meets
 //! the error itself if it gets that far.
 
+mod columns;
 mod evaluation;
 mod groups;
 mod node;
@@ -26,13 +28,14 @@ use meridian_sql_types::Datum;
 use meridian_types::limits::MAX_PROGRAM_BYTES;
 use serde::{Deserialize, Serialize};
 
+pub use self::columns::scan_columns;
 pub use self::evaluation::start;
 pub use self::groups::Groups;
 use self::node::{Node, Signature, Writer};
 pub use self::node::{built_in, is_combinable, is_pushable};
 pub use self::output::{Entries, decode_group, found_rows};
 use crate::RowDecoder;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Table};
 use crate::expr::{Env, Expr};
 use crate::plan::{PartialAggregate, Pushdown, TableScan, TopRows};
 
@@ -72,6 +75,8 @@ enum Projection {
     Row,
     /// The columns of that with these ascending ids.
     Columns(Vec<u32>),
+    /// The same, and its key after the id of the index.
+    KeyedColumns(Vec<u32>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -139,20 +144,29 @@ fn encode(
         filter,
         output,
     };
-    let text = serde_json::to_vec(&program).ok()?;
-    (text.len() <= MAX_PROGRAM_BYTES).then(|| text.into())
+    program.encode()
+}
+
+impl Program {
+    fn encode(&self) -> Option<Bytes> {
+        let text = serde_json::to_vec(self).ok()?;
+        (text.len() <= MAX_PROGRAM_BYTES).then(|| text.into())
+    }
+}
+
+/// What a stored row must keep so that these columns can be decoded.
+fn column_ids(table: &Table, decoded: &[bool]) -> Vec<u32> {
+    let columns = table.columns.iter().zip(decoded);
+    let ids = columns.filter_map(|(column, is_decoded)| is_decoded.then_some(column.id));
+    // The id 0 says which columns the row knows.
+    [0].into_iter().chain(ids).collect()
 }
 
 impl Projection {
     fn of(scan: &TableScan) -> Self {
         match &scan.projection {
             _ if scan.index > 0 => Self::Entry,
-            Some(decoded) if decoded.contains(&false) => {
-                let columns = scan.table.columns.iter().zip(decoded);
-                let ids = columns.filter_map(|(column, is_decoded)| is_decoded.then_some(column.id));
-                // The id 0 says which columns the row knows.
-                Self::Columns([0].into_iter().chain(ids).collect())
-            }
+            Some(decoded) if decoded.contains(&false) => Self::Columns(column_ids(&scan.table, decoded)),
             _ => Self::Row,
         }
     }

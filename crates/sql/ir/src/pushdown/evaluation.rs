@@ -12,6 +12,7 @@ use super::output::{append_entry, append_group};
 use super::top::TopEntries;
 use super::{Aggregate, MAX_TOP_ROWS, Output, Program, Projection};
 use crate::RowDecoder;
+use crate::catalog::keys::after_index;
 use crate::expr::{Env, Expr, Kind, Row};
 use crate::plan::{AggregateCall, SortKey};
 
@@ -167,9 +168,13 @@ impl Projection {
         if matches!(self, Self::Row) && row::large::has_references(value) {
             return Err(SqlError::internal("only the executor reads large values"));
         }
-        let key = if matches!(self, Self::Entry) { key } else { &[] };
+        let key = match self {
+            Self::Entry => key,
+            Self::KeyedColumns(_) => after_index(key),
+            Self::Row | Self::Columns(_) => &[],
+        };
         append_entry(out, key, |out| match self {
-            Self::Columns(ids) => row::copy_columns(value, ids, out),
+            Self::Columns(ids) | Self::KeyedColumns(ids) => row::copy_columns(value, ids, out),
             Self::Entry | Self::Row => {
                 out.extend_from_slice(value);
                 Ok(())

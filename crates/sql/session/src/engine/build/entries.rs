@@ -39,8 +39,8 @@ pub(super) struct EntryMaker {
     rules: TableRules,
     /// That of the index.
     position: usize,
-    /// The positions of the columns that it needs.
-    used: Vec<usize>,
+    /// For each column, whether the entries depend on it.
+    pub(super) needed: Vec<bool>,
     decoder: RowDecoder,
 }
 
@@ -99,7 +99,7 @@ impl EntryMaker {
         }
         ahead.clear();
         loaded.clear();
-        let is_used = |at: usize| self.used.contains(&at);
+        let is_used = |at: usize| self.needed.get(at) == Some(&true);
         let (mut reader, mut bytes) = (
             LargeReader::new(txn, table),
             loaded_bytes(table, stored, &is_used),
@@ -161,7 +161,7 @@ impl Engine {
             env,
             rules,
             position,
-            used,
+            needed,
             decoder,
         })
     }

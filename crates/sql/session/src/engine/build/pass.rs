@@ -12,7 +12,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 use meridian_sql_executor::Entry;
 use meridian_sql_ir::catalog::{Job, Table, keys};
-use meridian_sql_ir::store::{Begin, KeyValue, Pages, Scan, Transaction, last_key, pace};
+use meridian_sql_ir::pushdown::scan_columns;
+use meridian_sql_ir::store::{Begin, KeyValue, Pages, Transaction, last_key, pace};
 use meridian_sql_transaction::{Sorter, Throttle};
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
@@ -316,13 +317,8 @@ impl Engine {
         ) else {
             return Ok(None);
         };
-        let (start, end) = rows_after(table, &job.position);
-        let scan = Scan {
-            start,
-            end,
-            ..Scan::default()
-        };
-        let pages = open.txn.scan(scan).await?;
+        let range = rows_after(table, &job.position);
+        let pages = scan_columns(&*open.txn, table, &maker.needed, range).await?;
         Ok(Some(Box::new(Pass {
             origin: Origin {
                 txn: open.txn.clone(),

@@ -60,6 +60,9 @@ pub async fn run(args: &BulkArgs) -> Result<()> {
     Ok(())
 }
 
+/// A multiplicative hash of the accounts' key. Their columns all ascend with it, or are constant.
+const SCATTERED: &str = "(aid::bigint * 2654435761 % 4294967296)";
+
 #[derive(Serialize)]
 struct Figure<'a> {
     system: &'a str,
@@ -81,10 +84,13 @@ impl Bench<'_> {
             self.with_peak_memory("load", self.load()).await?;
         }
         if self.args.has(Part::Index) {
-            let create = self.time("index", "CREATE INDEX by_branch ON pgbench_accounts (bid)");
-            self.with_peak_memory("index", create).await?;
-            // The later parts must not depend on the choice of this one.
-            self.time("index, dropping", "DROP INDEX by_branch").await?;
+            for (what, key) in [("index", "bid"), ("unordered index", SCATTERED)] {
+                let create = format!("CREATE INDEX measured ON pgbench_accounts ({key})");
+                self.with_peak_memory(what, self.time(what, &create)).await?;
+                // The later parts must not depend on the choice of this one.
+                self.time(&format!("{what}, dropping"), "DROP INDEX measured")
+                    .await?;
+            }
         }
         for (part, script) in [(Part::Select, "select-only"), (Part::Tpcb, "tpcb-like")] {
             if self.args.has(part) {

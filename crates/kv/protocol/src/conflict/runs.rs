@@ -312,6 +312,38 @@ mod tests {
     }
 
     proptest! {
+        /// Narrow runs lie apart, touch, overlap and cross indexes.
+        #[test]
+        fn searches_by_bounds_agree_with_a_list(
+            has_indexes in any::<bool>(),
+            steps in vec((0..16_u8, btree_set(0..4_u8, 1..4), 0..9_u64, vec(0..20_u8, 0..4)), 1..16),
+        ) {
+            let named = |number: u8| if has_indexes { entry(&number) } else { key(&number) };
+            let mut runs = Runs::default();
+            let mut plain: Vec<(Timestamp, Vec<Key>)> = Vec::new();
+            for ((first, offsets, back, asked), now) in steps.into_iter().zip(10_u64..) {
+                let keys: Vec<Key> = offsets.iter().map(|offset| named(first + offset)).collect();
+                runs.push(&keys, TxnId(Uuid::nil()), Timestamp(now));
+                plain.push((Timestamp(now), keys));
+                let asked: Vec<Key> = asked.into_iter().map(named).collect();
+                for since in (now - 10..=now).map(Timestamp) {
+                    for key in (0..20).map(named) {
+                        let newest = plain.iter().rfind(|(at, keys)| *at > since && keys.contains(&key));
+                        let found = runs.find(&key.0, since);
+                        prop_assert_eq!(found.map(|run| run.at), newest.map(|(at, _)| *at));
+                        if newest.is_some() {
+                            prop_assert!(!asked.contains(&key) || runs.may_have_any(&asked, since));
+                            prop_assert!(runs.may_overlap(&KeyRange::prefix(key.clone())));
+                            prop_assert!(runs.may_overlap(&KeyRange::point(key)));
+                        }
+                    }
+                }
+                let through = Timestamp(now - back);
+                while runs.pop_through(through).is_some() {}
+                plain.retain(|(at, _)| *at > through);
+            }
+        }
+
         #[test]
         fn no_range_with_a_key_of_a_run_is_skipped(commits in vec(btree_set(0..16_u8, 1..3), 1..6)) {
             let mut runs = Runs::default();

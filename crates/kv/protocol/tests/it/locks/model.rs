@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_protocol::locks::{CommitKeys, LockAction, LockChange, LockEvent, LockTable, LockerRequest};
+use meridian_protocol::locks::{
+    CommitKeys, LockAction, LockChange, LockEvent, LockStep, LockTable, LockerRequest,
+};
 use meridian_types::{
-    Key, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockWait, LockerId, Timestamp,
+    Key, LOCK_CERTAIN_FOR, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockEntry, LockMode, LockWait, LockerId,
+    Timestamp,
 };
 
 use super::{Range, locker};
@@ -308,6 +311,57 @@ fn bulk_lockers_wait_and_exclude_like_others() {
         };
         for (found, expected) in run(mixed).into_iter().zip(run(locker)) {
             assert_eq!(found, expected);
+        }
+    });
+}
+
+#[test]
+fn a_lock_is_reclaimed_only_while_nobody_else_can_have_had_it() {
+    for_each_seed(200, |seed| {
+        let (mut rng, mut range) = (Rng::new(seed), Range::new());
+        let key = |number: usize| Key::from(&[number as u8]);
+        let (lease_left, may_reclaim) = (Duration::from_secs(seed % 3), !rng.one_in(8));
+        let (mut ends, mut written) = (lease_left + LOCK_CERTAIN_FOR, BTreeSet::new());
+        range.table.begin_grace(ends, may_reclaim);
+        for number in 0..100 {
+            range.pass(Duration::from_millis(50 * rng.below(5) as u64));
+            if rng.one_in(6) {
+                let unclaimed = [key(number + rng.below(20))];
+                let commit = CommitKeys {
+                    written: &unclaimed,
+                    ..CommitKeys::default()
+                };
+                assert_eq!(range.table.locked_key(&commit), None);
+                written.extend(unclaimed);
+            }
+            let holder = if rng.one_in(5) {
+                locker(1)
+            } else {
+                LockerId::bulk(2, 0)
+            };
+            let [take, confirm] =
+                [LockAction::Take(LockWait::Patiently), LockAction::Confirm].map(|action| LockerRequest {
+                    locker: holder,
+                    action,
+                    locks: vec![Lock {
+                        key: key(number),
+                        mode: LockMode::ForUpdate,
+                    }],
+                    is_firm: true,
+                });
+            assert_eq!(range.table.is_too_early(&take), range.now < ends);
+            assert_eq!(range.table.is_too_early(&confirm), range.now < lease_left);
+            if range.now < lease_left {
+                continue;
+            }
+            let LockStep::Done(lost) = range.table.apply(&confirm, |_| Timestamp::ZERO) else {
+                panic!("a confirmation waits");
+            };
+            let is_kept = may_reclaim && range.now < ends && !written.contains(&key(number));
+            assert_eq!(lost.taken.is_empty(), is_kept);
+            if is_kept && holder.is_bulk() {
+                ends = (range.now + Duration::from_millis(500)).clamp(ends, lease_left + LOCK_LEASE);
+            }
         }
     });
 }

@@ -188,6 +188,39 @@ fn turn() -> impl Strategy<Value = Turn> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
+    /// The ascents of a batch overlap, and have more or fewer keys than the cache.
+    #[test]
+    fn bulk_writes_leave_no_stale_key_or_hole(
+        capacity in prop::sample::select(vec![SMALL, 1 << 20]),
+        read in prop::collection::vec(0..800_u64, 1..200),
+        batches in prop::collection::vec(
+            prop::collection::vec((0..500_u64, 1..3_usize, 1..2 * BULK_ASCENT, 0..4_u64, any::<bool>()), 1..4),
+            2..6,
+        ),
+    ) {
+        let ((cached, _), plain) = (Engine::cached(capacity), MemoryStore::new());
+        let both: [&dyn VersionStore; 2] = [&*cached, &plain];
+        let (mut now, at) = (20_u64, 10_000_u64);
+        for ascents in batches {
+            let mut batch = AppliedBatch::default();
+            for (start, step, count, back, exists) in ascents {
+                now += 1;
+                let numbers = (start..).step_by(step).take(count);
+                batch.versions.extend(writes(numbers, (now - back) * 100 + now, exists).versions);
+            }
+            for store in both {
+                store.apply(&batch).unwrap();
+            }
+            for number in &read {
+                let [got, wanted] = both.map(|store| store.newest(&key(*number).0, Timestamp(at)).unwrap());
+                prop_assert_eq!(got, wanted);
+            }
+            let forward = (at, Direction::Forward);
+            let [got, wanted] = both.map(|store| scan(store, KeyRange::all(), forward, CHUNK, usize::MAX));
+            prop_assert_eq!(got.keys, wanted.keys);
+        }
+    }
+
     #[test]
     fn skipping_holes_changes_no_answer(
         capacity in prop::sample::select(vec![SMALL, 1 << 20]),

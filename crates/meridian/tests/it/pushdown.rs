@@ -9,6 +9,9 @@ use meridian_client::Builder;
 use meridian_client::fake::FakeCluster;
 use meridian_storage::store::FjallStore;
 use meridian_types::TableKey;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
@@ -379,4 +382,45 @@ async fn answers_are_the_same_when_a_shard_is_read_in_parallel() {
         compare(&client).await;
         assert!(divisions() > before, "{change}");
     }
+}
+
+/// The table has too many rows for one step, old rows, NULLs and a value that storage declines.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn indexes_that_are_built_from_random_projections_agree_with_their_table() {
+    let (_dir, cluster, address) = start().await;
+    connect(address, "meridian")
+        .await
+        .batch_execute("CREATE DATABASE other")
+        .await
+        .unwrap();
+    let client = connect(address, "other").await;
+    for statement in [
+        "CREATE TABLE t (id int PRIMARY KEY, gone int, a int, note text, b int)",
+        "INSERT INTO t SELECT i, i, nullif(i * 7919 % 101, 3), 'n' || i, i % 7 FROM generate_series(1, 9000) i",
+        "ALTER TABLE t DROP COLUMN gone",
+        "ALTER TABLE t ADD COLUMN late int DEFAULT 5",
+        "UPDATE t SET late = nullif(id % 3, 0) WHERE id % 100 < 3",
+        "UPDATE t SET note = (SELECT string_agg(md5(i::text), '') FROM generate_series(1, 40000) i) WHERE id = 8000",
+        "SET enable_seqscan = off",
+    ] {
+        client.batch_execute(statement).await.unwrap();
+    }
+    let mut terms = ["a", "b", "late", "length(note)", "(id % 11)", "(a + late)"];
+    terms.shuffle(&mut StdRng::seed_from_u64(1));
+    for pair in terms.chunks(2) {
+        let order = format!("{}, id", pair.join(", "));
+        let query = format!("SELECT {order} FROM t ORDER BY {order}");
+        let expected = answer(&client, &query).await;
+        assert_eq!(expected.lines().count(), 9_000);
+        client
+            .batch_execute(&format!("CREATE INDEX built ON t ({order})"))
+            .await
+            .unwrap();
+        let plan = answer(&client, &format!("EXPLAIN {query}")).await;
+        assert!(plan.contains("built"), "{plan}");
+        assert!(answer(&client, &query).await == expected, "{order}");
+        client.batch_execute("DROP INDEX built").await.unwrap();
+    }
+    drop(client);
+    cluster.shutdown().await;
 }

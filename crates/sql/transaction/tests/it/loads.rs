@@ -1,11 +1,16 @@
 //! Bulk loads, and the sorter that makes their chunks.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use meridian_sql_ir::store::{ChecksSince, Transaction};
+use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::{ChecksSince, Transaction, read_range};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::Sorter;
 use meridian_sql_types::SqlResult;
 use meridian_types::{Key, Write};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
 use crate::store::{Fault, TestStore};
 use crate::{begin, cluster, fill, number, process, row, values};
@@ -56,6 +61,43 @@ async fn a_load_keeps_the_last_write_of_each_key_with_any_temporary_space() {
         txn.delete(row(storage, 3)).await.unwrap();
         txn.commit().await.unwrap();
         assert_eq!(values(&*begin(&transactions).await, storage).await, [2; 120]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_random_load_agrees_with_a_map() {
+    for (seed, quota_bytes) in (0..30).zip([0, 1_000, u64::MAX].into_iter().cycle()) {
+        let (mut rng, mut model) = (SmallRng::seed_from_u64(seed), BTreeMap::<Bytes, Bytes>::new());
+        let transactions = process(&TestStore::default(), &TempSpace::in_memory(quota_bytes));
+        let txn = begin(&transactions).await;
+        let storage = txn.begin_bulk_load().await.unwrap().unwrap();
+        for step in 0..300_u16 {
+            // Keys rise slowly, and some differ only in trailing zeros or after a long prefix.
+            let mut key = row(storage, rng.random_range(0..=step / 30)).to_vec();
+            key.extend(std::iter::repeat_n(0_u8, 9 * rng.random_range(0..3_usize)));
+            key.extend(std::iter::repeat_n(255_u8, rng.random_range(0..2_usize)));
+            let key = Bytes::from(key);
+            match rng.random_range(0..100_u8) {
+                0 => txn.flush_loads().await.unwrap(),
+                1..20 => {
+                    model.remove(&key);
+                    txn.delete(key).await.unwrap();
+                }
+                20..45 => {
+                    let expected = [model.get(&key).cloned()];
+                    assert_eq!(txn.get(vec![key], false).await.unwrap(), expected, "seed {seed}");
+                }
+                _ => {
+                    let value = Bytes::from(step.to_string().repeat(rng.random_range(0..3_usize)));
+                    model.insert(key.clone(), value.clone());
+                    txn.put(key, value).await.unwrap();
+                }
+            }
+        }
+        txn.commit().await.unwrap();
+        let reader = begin(&transactions).await;
+        let stored = read_range(&*reader, keys::entries(storage, 1)).await.unwrap();
+        assert_eq!(stored, Vec::from_iter(model), "seed {seed}");
     }
 }
 

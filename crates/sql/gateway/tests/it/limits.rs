@@ -107,13 +107,13 @@ async fn long_texts_of_do_and_execute() {
     let list = "1,".repeat(250_000);
     let block = format!(
         "DO $$ BEGIN
-            EXECUTE repeat(';', 500000) || 'CREATE TABLE t AS SELECT 7';
+            EXECUTE repeat(';', 500000) || 'CREATE TABLE t AS SELECT 7; PREPARE p AS TABLE t';
             RETURN;
             PERFORM ARRAY[{list}1];
         END $$"
     );
     rows(&client, &block).await;
-    assert_eq!(rows(&client, "TABLE t").await, ["7"]);
+    assert_eq!(rows(&client, "EXECUTE p").await, ["7"]);
 }
 
 #[tokio::test]

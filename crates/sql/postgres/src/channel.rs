@@ -234,7 +234,7 @@ impl Channel {
         loop {
             let (rows, done) = self.io.attend(self.session.copy_out(portal)).await??;
             for row in rows {
-                self.io.responses.copy_data(row).map_err(Stop::Refused)?;
+                self.io.responses.copy_row(row).map_err(Stop::Refused)?;
                 self.io.flush_if_full().await?;
             }
             if let Some(tag) = done {

@@ -171,6 +171,31 @@ pub struct CopyFormat {
     pub columns: usize,
 }
 
+/// A message of COPY … TO STDOUT.
+#[derive(Debug)]
+pub struct CopyRow {
+    /// Its content, without the digits of long values.
+    pub bytes: Bytes,
+    /// Those values, at ascending positions of `bytes`. Each of their bytes is sent as two digits.
+    pub hexadecimal: Vec<(usize, Bytes)>,
+}
+
+impl CopyRow {
+    /// A message with just these bytes.
+    pub fn plain(bytes: impl Into<Bytes>) -> Self {
+        Self {
+            bytes: bytes.into(),
+            hexadecimal: Vec::new(),
+        }
+    }
+
+    /// The length of what the client gets.
+    pub fn sent_bytes(&self) -> usize {
+        let digits = self.hexadecimal.iter().map(|(_, value)| 2 * value.len());
+        self.bytes.len() + digits.sum::<usize>()
+    }
+}
+
 /// The rows of an open statement. It is only a handle, because the session keeps the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Portal(pub u64);
@@ -307,7 +332,7 @@ pub trait Session: Send {
     fn copy_end(&mut self, failure: Option<String>) -> BoxFuture<'_, SqlResult<String>>;
 
     /// The next data of COPY … TO STDOUT, one row or more. The second value is the tag at the end.
-    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>>;
+    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<CopyRow>, Option<String>)>>;
 
     /// The client has sent Sync, or the end of a simple query: commits the transaction if there is
     /// no block. After an error it is rolled back instead.

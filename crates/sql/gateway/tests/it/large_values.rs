@@ -401,4 +401,31 @@ async fn returning_one_counts_less_than_three_times_its_size() {
     let copied = client.copy_out("COPY t (body) TO STDOUT").await.unwrap();
     let copied = copied.try_collect::<Vec<Bytes>>().await.unwrap().concat();
     assert_eq!(copied.len(), BYTES + 1);
+    let copied = client.copy_out("COPY t (data) TO STDOUT").await.unwrap();
+    let copied = copied.try_collect::<Vec<Bytes>>().await.unwrap().concat();
+    assert_eq!(copied.len(), 2 * BYTES + 4);
+}
+
+#[tokio::test]
+async fn copy_writes_long_bytea_like_its_text() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    for options in [
+        "",
+        "CSV",
+        "CSV FORCE QUOTE *",
+        r"CSV NULL '\x'",
+        "CSV QUOTE '6'",
+        "ENCODING 'LATIN1'",
+    ] {
+        let mut lines = Vec::new();
+        for ty in ["bytea", "text"] {
+            let query =
+                format!("SELECT 'é', v::{ty} a, 1, v::{ty} b FROM decode(repeat('61', 131072), 'hex') v");
+            let copy = format!("COPY ({query}) TO STDOUT {options}");
+            let copied = client.copy_out(&copy).await.unwrap();
+            lines.push(copied.try_collect::<Vec<Bytes>>().await.unwrap());
+        }
+        assert!(lines[0] == lines[1], "{options}");
+    }
 }

@@ -3,7 +3,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_sql_types::charset::{Charset, utf8};
 use meridian_sql_types::error::state;
-use meridian_sql_types::session::{CopyFormat, Notice, Notification, ResultColumn, TransactionStatus};
+use meridian_sql_types::session::{
+    CopyFormat, CopyRow, Notice, Notification, ResultColumn, TransactionStatus,
+};
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyBothResponse, CopyData, CopyDone, CopyInResponse, CopyOutResponse};
@@ -281,6 +283,22 @@ impl Responses {
         let start = self.bytes.len();
         self.put(&CopyData::new(Bytes::new()))?;
         self.insert(start, vec![(self.bytes.len(), Part::Plain(data))])
+    }
+
+    pub(crate) fn copy_row(&mut self, row: CopyRow) -> SqlResult<()> {
+        if row.hexadecimal.is_empty() {
+            return self.copy_data(row.bytes);
+        }
+        let start = self.bytes.len();
+        self.put(&CopyData::new(Bytes::new()))?;
+        let (end, mut parts, mut taken) = (self.bytes.len(), Vec::new(), 0);
+        for (position, value) in row.hexadecimal {
+            parts.push((end, Part::Plain(row.bytes.slice(taken..position))));
+            parts.push((end, Part::Hexadecimal(value)));
+            taken = position;
+        }
+        parts.push((end, Part::Plain(row.bytes.slice(taken..))));
+        self.insert(start, parts)
     }
 
     pub(crate) fn copy_done(&mut self) {

@@ -11,8 +11,8 @@ use futures::future::{BoxFuture, pending, ready};
 use meridian_postgres::{Gate, Limits, serve_and_drain};
 use meridian_sql_types::error::{ErrorNames, state};
 use meridian_sql_types::session::{
-    Batch, CopyFormat, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement, StatementKind,
-    TransactionStatus,
+    Batch, CopyFormat, CopyRow, Execution, Notice, Portal, Prepared, ResultColumn, Session, Statement,
+    StatementKind, TransactionStatus,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type};
 use meridian_tls::NodeTls;
@@ -397,10 +397,10 @@ impl Session for FakeSession {
         ready(ended).boxed()
     }
 
-    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>> {
+    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<CopyRow>, Option<String>)>> {
         async move {
             let batch = self.fetch(portal, 0).await?;
-            let line = |row: Vec<Datum>| Bytes::from(format!("{}\n", row[0].as_text().unwrap()));
+            let line = |row: Vec<Datum>| CopyRow::plain(format!("{}\n", row[0].as_text().unwrap()));
             let done = batch.done.map(|tag| tag.replace("SELECT", "COPY"));
             Ok((batch.rows.into_iter().map(line).collect(), done))
         }

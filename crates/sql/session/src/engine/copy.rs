@@ -10,7 +10,6 @@ mod whole;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use meridian_sql_binder::{Binder, Found};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::plan::{Plan, WriteMode};
@@ -18,7 +17,7 @@ use meridian_sql_parser::ast::{self, CopyEndpoint, CopySource};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::progress::{Activity, Shown};
-use meridian_sql_types::session::{CopyFormat, Execution, Portal, Prepared};
+use meridian_sql_types::session::{CopyFormat, CopyRow, Execution, Portal, Prepared};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use self::encoding::Decoder;
@@ -526,7 +525,7 @@ impl EngineSession {
         Ok(())
     }
 
-    pub(super) async fn copy_rows(&mut self, portal: Portal) -> SqlResult<(Vec<Bytes>, Option<String>)> {
+    pub(super) async fn copy_rows(&mut self, portal: Portal) -> SqlResult<(Vec<CopyRow>, Option<String>)> {
         let copy = self
             .copies
             .get_mut(&portal.0)

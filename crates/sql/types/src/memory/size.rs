@@ -132,14 +132,15 @@ pub fn sent_row(row: &[Datum], context: Option<&Context>) -> usize {
     row.iter().map(sent).fold(0, usize::saturating_add)
 }
 
-/// The memory for a row's line in COPY TO, into which long values are written directly.
+/// The memory for a row's line in COPY TO, into which long texts are written directly. A long
+/// `bytea` becomes digits only while it is sent.
 pub fn copied_row(row: &[Datum], context: &Context) -> usize {
     let copied = |value: &Datum| match value {
         _ if is_converted(value, context) => written(value, 0).saturating_mul(COPIES),
         Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => {
             written(value, 1).min(2 * text.len())
         }
-        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => 2 * bytes.len(),
+        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => bytes.len(),
         _ => flattened(value, written(value, 0)).saturating_mul(COPIES),
     };
     row.iter().map(copied).fold(0, usize::saturating_add)

@@ -12,7 +12,7 @@ use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
-    Batch, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
+    Batch, CopyRow, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
     TransactionStatus, Upcoming, misdescribed,
 };
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
@@ -228,7 +228,7 @@ impl Session for EngineSession {
         .boxed()
     }
 
-    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<Bytes>, Option<String>)>> {
+    fn copy_out(&mut self, portal: Portal) -> BoxFuture<'_, SqlResult<(Vec<CopyRow>, Option<String>)>> {
         async move {
             let result = self.copy_rows(portal).await;
             if let Ok((_, Some(tag))) = &result {

@@ -1,6 +1,7 @@
 //! Writes the rows of COPY … TO STDOUT.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
@@ -8,6 +9,7 @@ use meridian_sql_executor::Rows;
 use meridian_sql_types::interrupt;
 use meridian_sql_types::memory::size::UNCOPIED_BYTES;
 use meridian_sql_types::progress::Shown;
+use meridian_sql_types::session::CopyRow;
 use meridian_sql_types::types::text;
 use meridian_sql_types::{Context, Datum, SqlResult, Type};
 
@@ -23,6 +25,8 @@ struct Field<'a> {
     text: Cow<'a, str>,
     /// Each of these bytes follows the text as two digits.
     hexadecimal: &'a [u8],
+    /// The same, for digits that need no escapes. They are not written into the line.
+    deferred: Option<&'a Bytes>,
 }
 
 impl<'a> Field<'a> {
@@ -30,19 +34,26 @@ impl<'a> Field<'a> {
         Self {
             text: text.into(),
             hexadecimal: &[],
+            deferred: None,
         }
     }
 
-    fn of(value: &'a Datum, ty: Type, context: &Context) -> Self {
+    fn of(value: &'a Datum, ty: Type, format: &Format, context: &Context) -> Self {
         match value {
             Datum::Text(text) | Datum::Json(text) => {
                 interrupt::tick(value.steps());
                 Self::plain(&**text)
             }
-            Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES && !context.bytea_escape => Self {
-                text: "\\x".into(),
-                hexadecimal: &bytes[..],
-            },
+            Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES && !context.bytea_escape => {
+                let mut field = Self::plain("\\x");
+                let special = [format.delimiter, format.quote, format.escape];
+                if format.charset.is_plain() && !special.iter().any(u8::is_ascii_hexdigit) {
+                    field.deferred = Some(bytes);
+                } else {
+                    field.hexadecimal = &bytes[..];
+                }
+                field
+            }
             _ => Self::plain(text::to_string(value, ty, context)),
         }
     }
@@ -74,7 +85,7 @@ pub(in crate::engine) struct CopyOut {
 
 impl CopyOut {
     /// The next CopyData messages, and at the end the tag.
-    pub(super) async fn next(&mut self, context: &Context) -> SqlResult<(Vec<Bytes>, Option<String>)> {
+    pub(super) async fn next(&mut self, context: &Context) -> SqlResult<(Vec<CopyRow>, Option<String>)> {
         let (mut out, is_binary) = (Vec::new(), self.format.kind == FormatKind::Binary);
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         if is_first && !is_binary && self.format.header != Header::Absent {
@@ -82,7 +93,7 @@ impl CopyOut {
             out.push(self.line(&names, true)?);
         }
         let Some(batch) = self.rows.try_next().await? else {
-            out.extend(is_binary.then(|| Bytes::from(self.binary_message(TRAILER))));
+            out.extend(is_binary.then(|| CopyRow::plain(self.binary_message(TRAILER))));
             return Ok((out, Some(format!("COPY {}", self.count))));
         };
         for row in batch {
@@ -95,7 +106,7 @@ impl CopyOut {
         }
         context.progress.update(|shown| {
             (shown.done, shown.copied) = (self.count, self.count);
-            shown.bytes += out.iter().map(|data| data.len() as u64).sum::<u64>();
+            shown.bytes += out.iter().map(|data| data.sent_bytes() as u64).sum::<u64>();
         });
         Ok((out, None))
     }
@@ -113,7 +124,7 @@ impl CopyOut {
         bytes
     }
 
-    fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
+    fn binary_row(&self, row: &[Datum], context: &Context) -> SqlResult<CopyRow> {
         let mut fields: Vec<Option<Cow<'_, [u8]>>> = Vec::with_capacity(row.len());
         let charset = self.format.charset;
         let is_uncopied = |length: usize| length >= UNCOPIED_BYTES && charset.is_plain();
@@ -143,21 +154,37 @@ impl CopyOut {
             bytes.put_i32(field.len().try_into().unwrap_or(i32::MAX));
             bytes.extend_from_slice(&field);
         }
-        Ok(bytes.into())
+        Ok(CopyRow::plain(bytes))
     }
 
-    fn text_row(&self, row: &[Datum], context: &Context) -> SqlResult<Bytes> {
+    fn text_row(&self, row: &[Datum], context: &Context) -> SqlResult<CopyRow> {
         interrupt::catch(|| {
             let fields = row
                 .iter()
                 .zip(&self.types)
-                .map(|(value, ty)| (!value.is_null()).then(|| Field::of(value, *ty, context)));
+                .map(|(value, ty)| (!value.is_null()).then(|| Field::of(value, *ty, &self.format, context)));
             self.line(&fields.collect::<Vec<_>>(), false)
         })
     }
 
-    /// Passes the line with these fields to `put`, piece by piece.
-    fn write_line(&self, fields: &[Option<Field<'_>>], is_header: bool, mut put: impl FnMut(&[u8])) {
+    /// Passes the line with these fields to `put`, piece by piece. Returns the deferred values, with
+    /// their positions in it.
+    fn write_line(
+        &self,
+        fields: &[Option<Field<'_>>],
+        is_header: bool,
+        mut put: impl FnMut(&[u8]),
+    ) -> Vec<(usize, Bytes)> {
+        let (length, mut deferred) = (Cell::new(0_usize), Vec::new());
+        let mut put = |piece: &[u8]| {
+            length.set(length.get() + piece.len());
+            put(piece);
+        };
+        let mut defer = |field: &Field<'_>| {
+            if let Some(value) = field.deferred {
+                deferred.push((length.get(), value.clone()));
+            }
+        };
         let (delimiter, quote, escape) = (self.format.delimiter, self.format.quote, self.format.escape);
         for (position, field) in fields.iter().enumerate() {
             if position > 0 {
@@ -171,9 +198,11 @@ impl CopyOut {
                 field.for_each_piece(|piece| {
                     put_escaped(piece, b'\\', |byte| after_backslash(byte, delimiter), &mut put)
                 });
+                defer(field);
                 continue;
             }
-            let is = |text: &str| field.hexadecimal.is_empty() && field.text == text;
+            let is =
+                |text: &str| field.hexadecimal.is_empty() && field.deferred.is_none() && field.text == text;
             let mut needs_quotes = is(&self.format.null)
                 || !is_header && self.format.force_quote.contains(&position)
                 || is("\\.") && fields.len() == 1;
@@ -182,18 +211,21 @@ impl CopyOut {
             field.for_each_piece(|piece| needs_quotes |= piece.iter().any(is_special));
             if !needs_quotes {
                 field.for_each_piece(&mut put);
+                defer(field);
                 continue;
             }
             let escaped = |byte: u8| (byte == quote || byte == escape).then_some(byte);
             put(&[quote]);
             field.for_each_piece(|piece| put_escaped(piece, escape, escaped, &mut put));
+            defer(field);
             put(&[quote]);
         }
         put(b"\n");
+        deferred
     }
 
     /// A line with these fields.
-    fn line(&self, fields: &[Option<Field<'_>>], is_header: bool) -> SqlResult<Bytes> {
+    fn line(&self, fields: &[Option<Field<'_>>], is_header: bool) -> SqlResult<CopyRow> {
         let mut capacity = fields.iter().flatten().map(Field::length).sum::<usize>() + 2 * fields.len();
         if capacity >= UNCOPIED_BYTES {
             // One escape too many would double the buffer.
@@ -201,14 +233,15 @@ impl CopyOut {
             self.write_line(fields, is_header, |piece| capacity += piece.len());
         }
         let mut line: Vec<u8> = Vec::with_capacity(capacity);
-        self.write_line(fields, is_header, |piece| line.extend_from_slice(piece));
-        Ok(match self.format.charset {
+        let hexadecimal = self.write_line(fields, is_header, |piece| line.extend_from_slice(piece));
+        let bytes: Bytes = match self.format.charset {
             charset if charset.is_plain() => line.into(),
             charset => charset
                 .encode(&String::from_utf8_lossy(&line))?
                 .into_owned()
                 .into(),
-        })
+        };
+        Ok(CopyRow { bytes, hexadecimal })
     }
 }
 

@@ -13,6 +13,7 @@
 //!
 //! Invariant: a chunk is never changed, and exists exactly as long as one row refers to it.
 
+pub(crate) mod compression;
 mod reader;
 
 use std::cmp::Reverse;

@@ -41,6 +41,7 @@ fn all(of_engine: EngineFunctions) -> impl Iterator<Item = &'static WaitingFunct
         crate::triggers::FUNCTIONS,
         crate::signals::FUNCTIONS,
         crate::passwords::FUNCTIONS,
+        crate::large::compression::FUNCTIONS,
         crate::slots::FUNCTIONS,
         crate::locks::view::FUNCTIONS,
         crate::locks::exports::FUNCTIONS,

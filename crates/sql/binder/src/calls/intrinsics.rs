@@ -1,7 +1,7 @@
 //! Functions that depend on what only the binder knows: a type, a collation, a precision.
 
 use meridian_sql_ir::catalog::EnumType;
-use meridian_sql_ir::expr::{Env, Expr, Kind};
+use meridian_sql_ir::expr::{ColumnId, Env, Expr, Kind};
 use meridian_sql_ir::function::Descriptor;
 use meridian_sql_parser::ast::ValueFunction;
 use meridian_sql_types::collation::Collation;
@@ -14,11 +14,13 @@ use crate::Binder;
 use crate::collation::Derivation;
 use crate::composites::JSON_FUNCTIONS;
 use crate::expr::{let_in, oid_constant, text_constant};
+use crate::scope::is_column;
 use crate::type_names::MAX_TIME_PRECISION;
 
-pub(super) const NAMES: [&str; 5] = [
+pub(super) const NAMES: [&str; 6] = [
     "pg_typeof",
     "pg_collation_for",
+    "pg_column_compression",
     "enum_first",
     "enum_last",
     "enum_range",
@@ -73,6 +75,10 @@ impl Binder<'_> {
                 return self.populate_call(name, base, json);
             }
             ("pg_collation_for", [arg]) => (self.collation_name(arg)?, arg),
+            ("pg_column_compression", [arg]) => match arg.kind {
+                Kind::Var(id) => return self.stored_compression(id).map(Some),
+                _ => (Expr::null(Oid::TEXT), arg),
+            },
             ("enum_first", [arg]) if is_enum(arg) => (
                 Expr::call(&ENUM_FIRST, vec![oid_constant(arg.ty.oid)], arg.ty),
                 arg,
@@ -108,6 +114,30 @@ impl Binder<'_> {
             Kind::Const(_) => result,
             _ => let_in(arg.take(), result),
         }))
+    }
+
+    /// How a column's value is compressed in its row.
+    fn stored_compression(&self, id: ColumnId) -> SqlResult<Expr> {
+        for entry in self.visible_levels().flat_map(|level| level.entries()) {
+            let range = &entry.range;
+            let position = range
+                .columns
+                .iter()
+                .position(|column| is_column(&column.value, id));
+            if !range.key.is_empty()
+                && let Some((table, column)) = position.and_then(|at| range.source(at))
+                && self.catalog.table(table).is_some()
+            {
+                let column = Expr::constant(Datum::Int8(i64::from(column)), Oid::INT8);
+                let mut args = vec![oid_constant(table), column];
+                args.extend_from_slice(&range.key);
+                return self.internal_call("stored compression", args, Oid::TEXT.into());
+            }
+        }
+        Err(
+            SqlError::unsupported("pg_column_compression of a column that is not a table's")
+                .hint("Call it in the query that names the table."),
+        )
     }
 
     fn collation_name(&self, value: &Expr) -> SqlResult<Expr> {

@@ -429,3 +429,17 @@ async fn copy_writes_long_bytea_like_its_text() {
         assert!(lines[0] == lines[1], "{options}");
     }
 }
+
+#[tokio::test]
+async fn pg_column_compression_tells_how_a_value_is_stored() {
+    let server = Server::open().await;
+    let script = "
+        CREATE TABLE t (id int, body text)
+        INSERT INTO t VALUES (1, repeat('a', 9000)), (2, 'short'), (3, NULL)
+        ALTER TABLE t ALTER body SET STORAGE EXTERNAL
+        INSERT INTO t VALUES (4, repeat('a', 9000))
+        SELECT id, pg_column_compression(body) FROM t WHERE pg_column_compression(body) IS NOT NULL => 1|lz4
+        SELECT count(pg_column_compression(id)), count(pg_column_compression(body || 'a')) FROM t => 0|0
+        SELECT pg_column_compression(body) FROM (TABLE t) s => error 0A000";
+    run(&server.connect().await, script).await;
+}

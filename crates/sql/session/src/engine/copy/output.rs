@@ -167,8 +167,8 @@ impl CopyOut {
         })
     }
 
-    /// Passes the line with these fields to `put`, piece by piece. Returns the deferred values, with
-    /// their positions in it.
+    /// Passes the line with these fields to `put`, piece by piece. Returns the deferred values,
+    /// with their positions in it.
     fn write_line(
         &self,
         fields: &[Option<Field<'_>>],

@@ -11,11 +11,6 @@ use meridian_sql_types::{SqlError, SqlResult};
 
 use super::Ddl;
 
-/// After so many labels in one direction, more are expected there.
-const SERIES_GAPS: usize = 16;
-/// The next label of such a series takes this part of the room, instead of half.
-const SERIES_DIVISOR: i64 = 64;
-
 impl Ddl<'_> {
     pub(super) async fn create_enum(&mut self, create: &ast::CreateEnum) -> SqlResult<()> {
         let ast::CreateEnum { name, labels } = create;
@@ -101,36 +96,11 @@ fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
             Err(SqlError::over_limit("no further label fits between these two")
                 .hint("Create a type with all labels, and convert the columns to it."))
         }
-        (Some(before), Some(after)) => {
-            let room = after - before;
-            let (lower, higher) = found.labels.split_at(index);
-            let gap = |pair: &[(i64, String)]| pair[1].0 - pair[0].0;
-            Ok(if continues_series(lower.windows(2).rev().map(gap), room) {
-                before + series_step(room)
-            } else if continues_series(higher.windows(2).map(gap), room) {
-                after - series_step(room)
-            } else {
-                before.midpoint(after)
-            })
-        }
+        (Some(before), Some(after)) => Ok(before.midpoint(after)),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
         (None, None) => Ok(0),
     }
-}
-
-fn series_step(room: i64) -> i64 {
-    (room / SERIES_DIVISOR).max(1)
-}
-
-/// Whether the gaps on one side, the nearest first, were cut off this room one after another.
-fn continues_series(gaps: impl Iterator<Item = i64>, mut room: i64) -> bool {
-    let series = gaps.take(SERIES_GAPS).take_while(|&gap| {
-        let was_half = gap.abs_diff(room) <= 1;
-        room += gap;
-        was_half || gap == series_step(room)
-    });
-    series.count() == SERIES_GAPS
 }
 
 fn index_of(found: &EnumType, label: &str) -> SqlResult<usize> {

@@ -8,7 +8,6 @@ use tokio_postgres::Client;
 use tokio_postgres::types::{FromSql, Type};
 
 use crate::nodes::Nodes;
-use crate::server::{Server, rows};
 
 /// Begins a transaction that the engine cannot replay.
 const BEGIN: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s; RELEASE s";
@@ -152,28 +151,4 @@ async fn stored_bounds_of_ranges_keep_the_attributes_of_their_type() {
         a: ALTER TYPE c ADD ATTRIBUTE y int => error 0A000
         a: DROP TABLE t; ALTER TYPE c ADD ATTRIBUTE y int")
     .await;
-}
-
-#[tokio::test]
-async fn an_enum_takes_a_long_series_of_labels_at_one_place() {
-    let server = Server::open().await;
-    let client = server.connect().await;
-    rows(&client, "CREATE TYPE e AS ENUM ('0', '1000', '2000')").await;
-    let rising = (1..=60).map(|n| (10 * n, "BEFORE '1000'"));
-    let falling = (1..=60).map(|n| (2000 - n, "AFTER '1000'"));
-    let within = (1..=6).map(|n| (600 - n, "AFTER '590'"));
-    let (mut labels, mut text) = (vec![0, 1000, 2000], String::new());
-    for (label, place) in rising.chain(falling).chain(within) {
-        text += &format!("ALTER TYPE e ADD VALUE '{label}' {place};");
-        labels.push(label);
-    }
-    rows(&client, &text).await;
-    labels.sort_unstable();
-    let labels: Vec<String> = labels.iter().map(i32::to_string).collect();
-    for query in [
-        "SELECT DISTINCT v FROM unnest(enum_range(NULL::e)) v ORDER BY v",
-        "SELECT enumlabel FROM pg_enum WHERE enumtypid = 'e'::regtype ORDER BY enumsortorder",
-    ] {
-        assert_eq!(rows(&client, query).await, labels);
-    }
 }

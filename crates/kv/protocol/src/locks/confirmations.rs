@@ -8,12 +8,11 @@
 //!   └───────────────── requests for firm locks wait ─────────────────┘
 //! ```
 //! Commits do not wait for it. A lock that would have held one of them up cannot be reclaimed.
-//! A bulk locker needs many confirmations, so the period goes on while these succeed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_types::{Grant, Key, KeyRange, LOCK_CERTAIN_FOR, LOCK_LEASE, Lock};
+use meridian_types::{Grant, Key, KeyRange, LOCK_CERTAIN_FOR, Lock};
 
 use super::queues::Requester;
 use super::{CommitKeys, LockAction, LockTable, LockerRequest};
@@ -23,16 +22,11 @@ use crate::conflict::is_one_key;
 const MAX_PASSED_BYTES: usize = 16 << 20;
 const MAX_DELETED_RANGES: usize = 256;
 const KEY_OVERHEAD_BYTES: usize = 64;
-/// How long a grace period waits for a bulk locker's next confirmation. With more than
-/// [`LOCK_CERTAIN_FOR`], that one would seem too early.
-const NEXT_PART_WITHIN: Duration = Duration::from_millis(500);
 
 /// The grace period of a table.
 #[derive(Debug)]
 pub(super) struct Grace {
     pub(super) ends: Duration,
-    /// By then the leases at the predecessor have ended, so holders accept no reclaimed lock.
-    latest_end: Duration,
     /// `None`: no lock can be reclaimed.
     passed: Option<Passed>,
 }
@@ -90,10 +84,8 @@ impl LockTable {
     /// Begins a grace period. `may_reclaim`: every holder within its lease has last heard from the
     /// predecessor, so no owner in between can have given its locks away.
     pub fn begin_grace(&mut self, length: Duration, may_reclaim: bool) {
-        let ends = self.now.saturating_add(length);
         self.grace = (!length.is_zero()).then(|| Grace {
-            ends,
-            latest_end: ends.saturating_add(LOCK_LEASE).saturating_sub(LOCK_CERTAIN_FOR),
+            ends: self.now.saturating_add(length),
             passed: may_reclaim.then(Passed::default),
         });
     }
@@ -126,14 +118,6 @@ impl LockTable {
             if !self.holds(requester.locker, lock) {
                 lost.taken.push(position);
             }
-        }
-        if let Some(grace) = &mut self.grace
-            && grace.passed.is_some()
-            && requester.locker.is_bulk()
-            && lost.taken.is_empty()
-        {
-            let next_part = self.now.saturating_add(NEXT_PART_WITHIN);
-            grace.ends = grace.ends.max(next_part.min(grace.latest_end));
         }
         lost
     }

@@ -10,8 +10,7 @@ use meridian_protocol::locks::{CommitKeys, LockAction, LockStep, LockTable, Lock
 use meridian_types::LockMode::{self, *};
 use meridian_types::LockWait::{self, Briefly, Patiently, Together};
 use meridian_types::{
-    Grant, Key, KeyRange, LOCK_CERTAIN_FOR, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockerId, TABLES_PREFIX,
-    Timestamp,
+    Grant, Key, KeyRange, LOCK_LEASE, LOCK_YIELDS_AFTER, Lock, LockerId, TABLES_PREFIX, Timestamp,
 };
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -584,22 +583,4 @@ fn a_full_range_keeps_the_grant_with_which_it_warns() {
     assert!(keeps(2, 3));
     assert!((3..60).all(|session| !keeps(session, 100)));
     assert!(range.table.size_bytes() < 10 * LIMIT);
-}
-
-#[test]
-fn a_grace_period_goes_on_for_up_to_a_lease_while_a_bulk_locker_reclaims() {
-    let first_loss = |id: LockerId, pause_ms: u64| {
-        let mut range = Range::new();
-        range.table.begin_grace(LOCK_CERTAIN_FOR, true);
-        (0..100_u8).find_map(|part| {
-            let now = Duration::from_millis(pause_ms * u64::from(part));
-            range.table.advance(now);
-            assert!(range.table.grace_left() <= LOCK_CERTAIN_FOR);
-            let step = range.apply(id, LockAction::Confirm, vec![Key::from(&[part])], ForUpdate);
-            (step != LockStep::Done(Grant::default())).then_some(now)
-        })
-    };
-    assert_eq!(first_loss(LockerId::bulk(1, 0), 250), Some(LOCK_LEASE));
-    assert_eq!(first_loss(LockerId::bulk(1, 0), 1_000), Some(LOCK_CERTAIN_FOR));
-    assert_eq!(first_loss(locker(1), 250), Some(LOCK_CERTAIN_FOR));
 }

@@ -321,7 +321,7 @@ fn a_lock_is_reclaimed_only_while_nobody_else_can_have_had_it() {
         let (mut rng, mut range) = (Rng::new(seed), Range::new());
         let key = |number: usize| Key::from(&[number as u8]);
         let (lease_left, may_reclaim) = (Duration::from_secs(seed % 3), !rng.one_in(8));
-        let (mut ends, mut written) = (lease_left + LOCK_CERTAIN_FOR, BTreeSet::new());
+        let (ends, mut written) = (lease_left + LOCK_CERTAIN_FOR, BTreeSet::new());
         range.table.begin_grace(ends, may_reclaim);
         for number in 0..100 {
             range.pass(Duration::from_millis(50 * rng.below(5) as u64));
@@ -359,9 +359,6 @@ fn a_lock_is_reclaimed_only_while_nobody_else_can_have_had_it() {
             };
             let is_kept = may_reclaim && range.now < ends && !written.contains(&key(number));
             assert_eq!(lost.taken.is_empty(), is_kept);
-            if is_kept && holder.is_bulk() {
-                ends = (range.now + Duration::from_millis(500)).clamp(ends, lease_left + LOCK_LEASE);
-            }
         }
     });
 }

@@ -27,7 +27,8 @@ pub(super) struct Run {
     bytes: Vec<u8>,
     /// For each key, its start and end offset in `bytes`.
     slots: Vec<(usize, usize)>,
-    /// Of the prefixes of the SQL indexes in which it has keys, and of its keys unless it lies apart.
+    /// Of the prefixes of the SQL indexes in which it has keys, and of its keys unless it lies
+    /// apart.
     hashes: Vec<u64>,
 }
 

@@ -3,7 +3,7 @@
 
 use std::hash::BuildHasher;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use meridian_types::Write;
@@ -11,6 +11,7 @@ use meridian_types::Write;
 use crate::pipeline::write;
 
 const PREFIX_BYTES: usize = size_of::<u128>();
+const BLOCK_BYTES: usize = 32 << 10;
 const DELETION: u32 = u32::MAX;
 
 #[derive(Default)]
@@ -34,9 +35,11 @@ struct Slot {
     value_bytes: u32,
 }
 
-/// The newest write of each key, ascending. Each keeps the whole arena in memory.
+/// The newest write of each key, ascending. They are copied into small blocks, so that a chunk
+/// which still commits does not keep the arena after its memory has ceased to count.
 pub(super) struct Sorted {
-    bytes: Bytes,
+    bytes: Vec<u8>,
+    block: BytesMut,
     slots: std::vec::IntoIter<Slot>,
 }
 
@@ -119,7 +122,8 @@ impl Arena {
         slots.sort_unstable_by(|a, b| compare(a, b).then(b.start.cmp(&a.start)));
         slots.dedup_by(|a, b| compare(a, b).is_eq());
         Sorted {
-            bytes: bytes.into(),
+            bytes,
+            block: BytesMut::new(),
             slots: slots.into_iter(),
         }
     }
@@ -130,8 +134,16 @@ impl Iterator for Sorted {
 
     fn next(&mut self) -> Option<Write> {
         let (slot, bytes) = (self.slots.next()?, &self.bytes);
-        let value = slot.value(bytes).map(|value| bytes.slice_ref(value));
-        Some(write(bytes.slice_ref(slot.key(bytes)), value))
+        let block = &mut self.block;
+        let mut copy = |part: &[u8]| {
+            if block.capacity() < part.len() {
+                *block = BytesMut::with_capacity(BLOCK_BYTES.min(bytes.len()).max(part.len()));
+            }
+            block.extend_from_slice(part);
+            block.split().freeze()
+        };
+        let key = copy(slot.key(bytes));
+        Some(write(key, slot.value(bytes).map(copy)))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -146,6 +158,17 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+
+    #[test]
+    fn a_sorted_write_does_not_keep_the_arena() {
+        let mut arena = Arena::default();
+        arena.add(b"key", Some(b"value"));
+        let mut sorted = arena.sort();
+        let Write { key, value } = sorted.next().unwrap();
+        for part in [key.0, value.unwrap()] {
+            assert!(!sorted.bytes.as_ptr_range().contains(&part.as_ptr()));
+        }
+    }
 
     #[test]
     fn it_agrees_with_a_map_on_keys_that_differ_in_padding_or_after_the_prefix() {

@@ -404,6 +404,29 @@ async fn returning_one_counts_less_than_three_times_its_size() {
     let copied = client.copy_out("COPY t (data) TO STDOUT").await.unwrap();
     let copied = copied.try_collect::<Vec<Bytes>>().await.unwrap().concat();
     assert_eq!(copied.len(), 2 * BYTES + 4);
+    for (copy, fits) in [
+        ("COPY t (data) TO STDOUT (ENCODING 'LATIN1')", true),
+        ("COPY t (data) TO STDOUT (FORMAT csv, QUOTE '7')", false),
+        (
+            "COPY t (body) TO STDOUT (FORMAT binary, ENCODING 'LATIN1')",
+            false,
+        ),
+    ] {
+        let copied = client.copy_out(copy).await.unwrap();
+        let error = copied.try_collect::<Vec<Bytes>>().await.err();
+        let code = error.as_ref().map(|error| error.code().unwrap().code());
+        assert_eq!(code, (!fits).then_some("53200"), "{copy}");
+    }
+}
+
+#[tokio::test]
+async fn copy_encodes_a_long_text_between_its_characters() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let copy = "COPY (SELECT 'a' || repeat('é', 70000)) TO STDOUT (ENCODING 'LATIN1')";
+    let copied = client.copy_out(copy).await.unwrap();
+    let copied = copied.try_collect::<Vec<Bytes>>().await.unwrap().concat();
+    assert!(copied == [vec![b'a'], vec![0xe9; 70_000], vec![b'\n']].concat());
 }
 
 #[tokio::test]

@@ -264,6 +264,7 @@ impl EngineSession {
                 rows,
                 count: 0,
                 has_begun: false,
+                extra: None,
                 _shown: show(frame, "COPY TO", table, "sending"),
             },
         );

@@ -6,7 +6,9 @@ use std::cell::Cell;
 use bytes::{BufMut, Bytes};
 use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
+use meridian_sql_types::charset::Charset;
 use meridian_sql_types::interrupt;
+use meridian_sql_types::memory::Held;
 use meridian_sql_types::memory::size::UNCOPIED_BYTES;
 use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::CopyRow;
@@ -17,7 +19,7 @@ use super::format::{Format, FormatKind, Header, SIGNATURE};
 
 /// The field count that ends the binary format.
 const TRAILER: i16 = -1;
-/// How many bytes become hexadecimal digits at once.
+/// How many bytes become hexadecimal digits, or change their encoding, at once.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// The text of a value, which is not copied before it is written into its line.
@@ -46,8 +48,7 @@ impl<'a> Field<'a> {
             }
             Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES && !context.bytea_escape => {
                 let mut field = Self::plain("\\x");
-                let special = [format.delimiter, format.quote, format.escape];
-                if format.charset.is_plain() && !special.iter().any(u8::is_ascii_hexdigit) {
+                if has_plain_digits(format) {
                     field.deferred = Some(bytes);
                 } else {
                     field.hexadecimal = &bytes[..];
@@ -80,6 +81,8 @@ pub(in crate::engine) struct CopyOut {
     pub(super) rows: Rows<'static>,
     pub(super) count: u64,
     pub(super) has_begun: bool,
+    /// The [`Self::extra_bytes`] of the last batch.
+    pub(super) extra: Option<Held>,
     pub(super) _shown: Option<Shown>,
 }
 
@@ -92,10 +95,15 @@ impl CopyOut {
             let names = Vec::from_iter(self.names.iter().map(|name| Some(Field::plain(name.as_str()))));
             out.push(self.line(&names, true)?);
         }
+        drop(self.extra.take());
         let Some(batch) = self.rows.try_next().await? else {
             out.extend(is_binary.then(|| CopyRow::plain(self.binary_message(TRAILER))));
             return Ok((out, Some(format!("COPY {}", self.count))));
         };
+        let extra = self.extra_bytes(&batch, context);
+        if extra > 0 {
+            self.extra = Some(context.memory.reserve(extra)?);
+        }
         for row in batch {
             out.push(if is_binary {
                 self.binary_row(&row, context)?
@@ -109,6 +117,22 @@ impl CopyOut {
             shown.bytes += out.iter().map(|data| data.sent_bytes() as u64).sum::<u64>();
         });
         Ok((out, None))
+    }
+
+    /// The memory for long values that the options add. The executor counts only what follows from
+    /// the session's settings.
+    fn extra_bytes(&self, batch: &[Vec<Datum>], context: &Context) -> usize {
+        let converts = self.format.kind == FormatKind::Binary && !self.format.charset.is_plain();
+        let escapes = !has_plain_digits(&self.format) && !context.bytea_escape;
+        if !(context.client_encoding.is_plain() && (converts || escapes)) {
+            return 0;
+        }
+        let lengths = batch.iter().flatten().map(|value| match value {
+            Datum::Text(text) | Datum::Json(text) if converts => text.len(),
+            Datum::Bytea(bytes) if escapes => bytes.len(),
+            _ => 0,
+        });
+        lengths.filter(|length| *length >= UNCOPIED_BYTES).sum()
     }
 
     /// Begins a message of the binary format. Drivers expect a row or the trailer in each, so the
@@ -134,7 +158,13 @@ impl CopyOut {
                 Datum::Text(text) | Datum::Json(text) if is_uncopied(text.len()) => {
                     Some(Cow::Borrowed(text.as_bytes()))
                 }
-                Datum::Bytea(bytes) if is_uncopied(bytes.len()) => Some(Cow::Borrowed(&bytes[..])),
+                Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => {
+                    let mut field = Vec::with_capacity(text.len());
+                    let mut put = |piece: &[u8]| field.extend_from_slice(piece);
+                    interrupt::catch(|| put_encoded(text, charset, &mut put))?;
+                    Some(Cow::Owned(field))
+                }
+                Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => Some(Cow::Borrowed(&bytes[..])),
                 _ => {
                     let mut field = Vec::new();
                     interrupt::catch(|| charset.write_binary(value, *ty, context, &mut field))?;
@@ -174,11 +204,19 @@ impl CopyOut {
         fields: &[Option<Field<'_>>],
         is_header: bool,
         mut put: impl FnMut(&[u8]),
-    ) -> Vec<(usize, Bytes)> {
+    ) -> SqlResult<Vec<(usize, Bytes)>> {
         let (length, mut deferred) = (Cell::new(0_usize), Vec::new());
         let mut put = |piece: &[u8]| {
             length.set(length.get() + piece.len());
             put(piece);
+        };
+        let (charset, mut encoded) = (self.format.charset, SqlResult::Ok(()));
+        let mut put = |piece: &[u8]| {
+            if charset.is_plain() || piece.is_ascii() {
+                put(piece);
+            } else if encoded.is_ok() {
+                encoded = put_encoded(&String::from_utf8_lossy(piece), charset, &mut put);
+            }
         };
         let mut defer = |field: &Field<'_>| {
             if let Some(value) = field.deferred {
@@ -221,7 +259,7 @@ impl CopyOut {
             put(&[quote]);
         }
         put(b"\n");
-        deferred
+        encoded.map(|()| deferred)
     }
 
     /// A line with these fields.
@@ -230,19 +268,30 @@ impl CopyOut {
         if capacity >= UNCOPIED_BYTES {
             // One escape too many would double the buffer.
             capacity = 0;
-            self.write_line(fields, is_header, |piece| capacity += piece.len());
+            self.write_line(fields, is_header, |piece| capacity += piece.len())?;
         }
         let mut line: Vec<u8> = Vec::with_capacity(capacity);
-        let hexadecimal = self.write_line(fields, is_header, |piece| line.extend_from_slice(piece));
-        let bytes: Bytes = match self.format.charset {
-            charset if charset.is_plain() => line.into(),
-            charset => charset
-                .encode(&String::from_utf8_lossy(&line))?
-                .into_owned()
-                .into(),
-        };
+        let hexadecimal = self.write_line(fields, is_header, |piece| line.extend_from_slice(piece))?;
+        let bytes = Bytes::from(line);
         Ok(CopyRow { bytes, hexadecimal })
     }
+}
+
+/// Whether hexadecimal digits need neither escapes nor quotes.
+fn has_plain_digits(format: &Format) -> bool {
+    let special = [format.delimiter, format.quote, format.escape];
+    !special.iter().any(u8::is_ascii_hexdigit)
+}
+
+/// Encodes a text in pieces, so that it needs no second copy.
+fn put_encoded(mut text: &str, charset: Charset, put: &mut impl FnMut(&[u8])) -> SqlResult<()> {
+    while !text.is_empty() {
+        let split = (PIECE_BYTES..text.len()).find_map(|at| text.split_at_checked(at));
+        let (piece, rest) = split.unwrap_or((text, ""));
+        put(&charset.encode(piece)?);
+        text = rest;
+    }
+    Ok(())
 }
 
 /// What follows the backslash, if the text format escapes this byte.

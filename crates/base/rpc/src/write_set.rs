@@ -7,18 +7,22 @@
 //! A [`CommitBasis`] follows. Its fields have other numbers, so a decoder of either message skips
 //! the other one.
 
+mod records;
 mod within;
 
 use bytes::{Buf, Bytes};
 use meridian_types::Timestamp;
 use prost::Message;
 
-use crate::internal::{CommitBasis, WriteSet};
+use crate::internal::{CommitBasis, WriteRecord, WriteSet};
 
 pub use within::within;
 
 /// Precedes a write set that deletes ranges.
 const DELETES_RANGES: u8 = 0;
+/// The numbers of the fields of `WriteSet`.
+const WRITES: u32 = 1;
+const DELETED: u32 = 2;
 
 impl CommitBasis {
     /// That of a transaction with this start.
@@ -45,8 +49,11 @@ pub fn encode_with(set: &WriteSet, basis: &CommitBasis) -> Bytes {
     };
     let mut payload = Vec::with_capacity(mark.len() + set.encoded_len() + basis.encoded_len());
     payload.extend_from_slice(mark);
+    let WriteSet { writes, deleted } = set;
+    writes.iter().for_each(|write| records::put(write, &mut payload));
+    prost::encoding::message::encode_repeated(DELETED, deleted, &mut payload);
     // Only a buffer that cannot grow refuses a message.
-    let _ = set.encode(&mut payload).and_then(|()| basis.encode(&mut payload));
+    let _ = basis.encode(&mut payload);
     payload.into()
 }
 
@@ -64,7 +71,20 @@ pub fn decode(mut payload: Bytes) -> Result<WriteSet, String> {
     if deletes_ranges {
         payload.advance(1);
     }
-    let set = WriteSet::decode(payload).map_err(|error| error.to_string())?;
+    let mut set = WriteSet {
+        writes: Vec::with_capacity(records::count(&payload)),
+        deleted: Vec::new(),
+    };
+    let mut rest: &[u8] = &payload;
+    while let Some((key, value)) = records::take(&mut rest) {
+        set.writes.push(WriteRecord {
+            key: payload.slice_ref(key),
+            value: value.map(|value| payload.slice_ref(value)),
+        });
+    }
+    let taken = payload.len() - rest.len();
+    payload.advance(taken);
+    set.merge(payload).map_err(|error| error.to_string())?;
     if set.deleted.is_empty() == deletes_ranges {
         return Err("the mark for deleted ranges does not match the content".to_owned());
     }
@@ -74,7 +94,7 @@ pub fn decode(mut payload: Bytes) -> Result<WriteSet, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::{DeletedRange, WriteRecord};
+    use crate::internal::DeletedRange;
 
     #[test]
     fn only_programs_that_know_deleted_ranges_can_read_them() {
@@ -98,6 +118,37 @@ mod tests {
         assert!(decode(payload.slice(1..)).is_err(), "the mark is missing");
         assert!(decode(Bytes::from_static(&[DELETES_RANGES])).is_err());
         assert_eq!(decode(Bytes::new()), Ok(WriteSet::default()));
+    }
+
+    #[test]
+    fn writes_are_encoded_and_decoded_as_prost_does() {
+        let bytes = |length: usize| Bytes::from(vec![0x0a_u8; length]);
+        let lengths = [(0, None), (0, Some(0)), (1, None), (127, Some(128)), (2, Some(1))];
+        let writes = lengths.map(|(key, value)| WriteRecord {
+            key: bytes(key),
+            value: value.map(bytes),
+        });
+        let set = WriteSet {
+            writes: writes.into(),
+            deleted: Vec::new(),
+        };
+        let payload = encode(&set);
+        assert_eq!(payload, set.encode_to_vec());
+        let check = |payload: Bytes| {
+            let expected = WriteSet::decode(payload.clone()).ok();
+            assert_eq!(
+                decode(payload).ok(),
+                expected.filter(|set| set.deleted.is_empty())
+            );
+        };
+        for index in 1..payload.len() {
+            check(payload.slice(..=index));
+            for byte in [0, 1, 0x0a, 0x12, 0x1a, 0x80] {
+                let mut changed = payload.to_vec();
+                changed[index] = byte;
+                check(changed.into());
+            }
+        }
     }
 
     #[test]

@@ -8,11 +8,8 @@ use meridian_types::KeyRange;
 use meridian_types::mutation::{Rule, is_broken};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use super::DELETES_RANGES;
+use super::{DELETED, DELETES_RANGES, WRITES, records};
 
-/// The numbers of the fields of `WriteSet`.
-const WRITES: u32 = 1;
-const DELETED: u32 = 2;
 /// The numbers of the fields of `WriteRecord` and `DeletedRange`.
 const KEY_OR_START: u32 = 1;
 const END: u32 = 2;
@@ -53,6 +50,12 @@ impl Kept {
         let (mut kept, mut deletes_ranges) = (Self::default(), false);
         while !rest.is_empty() {
             let start = payload.len() - rest.len();
+            if let Some((key, _)) = records::take(&mut rest) {
+                if keys.contains(key) {
+                    kept.add(start..payload.len() - rest.len());
+                }
+                continue;
+            }
             let is_kept = match next_field(&mut rest)? {
                 (WRITES, write) => keys.contains(bytes_of(write?, KEY_OR_START)?),
                 (DELETED, range) => {

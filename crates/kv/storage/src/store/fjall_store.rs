@@ -437,9 +437,14 @@ impl Tree for FjallTree {
     /// of the changes, or all of them and all earlier batches.
     fn ingest<K: AsRef<[u8]>>(&self, changes: impl Iterator<Item = (K, Option<Slice>)>) -> fjall::Result<()> {
         let mut inflow = self.admit()?;
-        if self.mode == Mode::Threads {
-            // Only a flush by fjall's threads replaces a long log.
-            self.versions.rotate_memtable()?;
+        if self.mode == Mode::Threads && self.versions.tree.active_memtable().size() > 0 {
+            if self.may_replace_log()? {
+                // Only a flush by fjall's threads does that. It also starts a compaction.
+                self.versions.rotate_memtable()?;
+            } else {
+                // As those threads do before they flush a memtable.
+                self.database.persist(PersistMode::SyncAll)?;
+            }
         }
         // The keyspace's own ingestion would start a compaction, which is left to `CatchUp`. It
         // would also keep commits out, as `inflow` does.

@@ -251,6 +251,11 @@ impl FjallTree {
         Ok(())
     }
 
+    /// Whether a flush may begin a new log. With a margin, because some file systems compress.
+    pub(super) fn may_replace_log(&self) -> io::Result<bool> {
+        Ok(allocated_bytes(&self.log()?) >= LOG_END / 2)
+    }
+
     /// The log that fjall writes.
     fn log(&self) -> io::Result<PathBuf> {
         let mut newest = 0_u64;

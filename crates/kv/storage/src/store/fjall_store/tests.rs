@@ -46,7 +46,11 @@ impl FjallStore {
 fn ingested_files_are_compacted_without_the_threads_of_fjall() {
     let dir = tempfile::tempdir().unwrap();
     let tree = FjallTree::open(dir.path(), &Budget::new(1 << 20), WORKERS).unwrap();
-    for _ in 0..catch_up::LOAD_RUNS {
+    for _ in 0..catch_up::LOAD_RUNS / 2 {
+        // The ingestion flushes this commit, as a run of its own.
+        let mut batch = tree.batch();
+        tree.insert(&mut batch, b"key", Slice::from("older"));
+        tree.commit(batch).unwrap();
         tree.ingest([(b"key", Some(Slice::from("value")))].into_iter())
             .unwrap();
     }

@@ -37,6 +37,7 @@ impl Consulted {
     }
 
     /// Notes a visible version.
+    #[inline]
     pub fn note(&mut self, timestamp: Timestamp) {
         self.newest = self.newest.max(timestamp);
     }

@@ -167,13 +167,37 @@ pub(super) fn key_bytes(prefix: &[u8]) -> Option<Cow<'_, [u8]>> {
     Some(key.into())
 }
 
-/// [`key`] in a buffer that is used again.
-#[inline]
-pub(super) fn key_in<'a>(prefix: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-    let escaped = prefix.strip_prefix(&[VERSIONS])?.strip_suffix(&TERMINATOR)?;
-    buffer.resize(escaped.len(), 0);
-    let length = unescape(escaped, buffer)?;
-    buffer.get(..length)
+/// [`key`] for neighbouring keys. Their common start, the *stem*, is decoded once.
+#[derive(Default)]
+pub(super) struct KeyDecoder {
+    /// Escaped. Invariant: it decodes to the first `stem_bytes` of `key`.
+    stem: Vec<u8>,
+    stem_bytes: usize,
+    key: Vec<u8>,
+}
+
+impl KeyDecoder {
+    /// A new stem leaves about so many bytes of its key.
+    const ENDING_BYTES: usize = 3;
+
+    #[inline]
+    pub(super) fn decode(&mut self, prefix: &[u8]) -> Option<&[u8]> {
+        let escaped = prefix.strip_prefix(&[VERSIONS])?.strip_suffix(&TERMINATOR)?;
+        if self.key.len() < escaped.len() {
+            self.key.resize(escaped.len(), 0);
+        }
+        if escaped.len() > self.stem.len() + 2 * Self::ENDING_BYTES || !escaped.starts_with(&self.stem) {
+            let stem = &escaped[..escaped.len().saturating_sub(Self::ENDING_BYTES)];
+            // It must not end within an escape.
+            let stem = stem.strip_suffix(&[0_u8]).unwrap_or(stem);
+            self.stem.clear();
+            self.stem_bytes = 0;
+            self.stem_bytes += unescape(stem, &mut self.key)?;
+            self.stem.extend_from_slice(stem);
+        }
+        let ending = unescape(&escaped[self.stem.len()..], &mut self.key[self.stem_bytes..])?;
+        self.key.get(..self.stem_bytes + ending)
+    }
 }
 
 /// Returns the length of the key.
@@ -286,6 +310,17 @@ mod tests {
     fn any_key() -> impl Strategy<Value = Vec<u8>> {
         // Few distinct bytes, so that prefixes and escapes often collide.
         prop::collection::vec(prop::sample::select(vec![0, 1, 2, 0xfe, 0xff]), 0..6)
+    }
+
+    #[test]
+    fn a_stem_may_end_anywhere_among_escapes() {
+        let mut decoder = KeyDecoder::default();
+        for n in 0..1_024_usize {
+            let byte = |bit: usize| [0_u8, 0xff][(n >> bit) & 1];
+            let plain: Vec<u8> = (0..n / 100).rev().map(byte).collect();
+            let encoded = version(&plain, Timestamp(1));
+            assert_eq!(decoder.decode(split(&encoded).unwrap().0), Some(&plain[..]));
+        }
     }
 
     /// These bytes are in stores of released versions, and must be readable for ever.

@@ -28,7 +28,7 @@ impl<T: Tree> TreeStore<T> {
             return self.walk_borrowed(range, at, max_steps, visit);
         };
         tracing::trace!(target: PATHS, path = "scan-streamed");
-        let (mut steps, mut current, mut key) = (0, KeyVersions::default(), Vec::new());
+        let (mut steps, mut current, mut keys) = (0, KeyVersions::default(), encoding::KeyDecoder::default());
         loop {
             let (encoded, value) = match stream.next_record() {
                 Ok(Some(record)) => record,
@@ -55,7 +55,7 @@ impl<T: Tree> TreeStore<T> {
             }
             current.done = true;
             let version = VersionRef {
-                key: self.corrupt("a key", encoding::key_in(prefix, &mut key))?,
+                key: self.corrupt("a key", keys.decode(prefix))?,
                 timestamp,
                 value: self.corrupt("a value", encoding::decode_value(value))?,
             };

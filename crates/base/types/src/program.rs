@@ -17,6 +17,10 @@ pub trait Program: Send {
     fn rejects(&mut self, _key: &[u8], _value: &[u8]) -> (bool, usize) {
         (false, 0)
     }
+    /// Whether its scan will not be repeated, so that caching the entries would be wasted.
+    fn reads_once(&self) -> bool {
+        false
+    }
     /// How many rows the output has so far.
     fn rows(&self) -> u64;
     /// About how many bytes it has.

@@ -29,6 +29,11 @@ impl Evaluation {
         })
     }
 
+    /// As [`Program::reads_once`].
+    pub fn reads_once(&self) -> bool {
+        self.program.reads_once()
+    }
+
     /// Whether it may take more entries.
     pub fn is_open(&self) -> bool {
         !self.has_declined || self.has_filtered

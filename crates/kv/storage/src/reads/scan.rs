@@ -60,7 +60,7 @@ pub(super) struct Scan {
     direction: Direction,
     keys_only: bool,
     count_only: bool,
-    /// It belongs to a long scan that was divided.
+    /// It belongs to a long scan that was divided, or to one that reads its rows once.
     pub is_part: bool,
     predicates: Vec<Predicate>,
     rows_wanted: u64,
@@ -126,6 +126,7 @@ impl Scan {
         let max_rows = if rows.is_some() { MAX_ENTRIES } else { u64::MAX };
         let first = range_from_bytes(scan.start, scan.end);
         let asked = usize::try_from(scan.page_bytes).unwrap_or(usize::MAX);
+        let evaluation = Evaluation::start(config.programs, &scan.program);
         Ok(Self {
             further: ascending_ranges(&first, scan.further)?,
             direction: if scan.reverse {
@@ -135,7 +136,7 @@ impl Scan {
             },
             keys_only: scan.keys_only,
             count_only: scan.count_only,
-            is_part: scan.is_part,
+            is_part: scan.is_part || evaluation.as_ref().is_some_and(Evaluation::reads_once),
             predicates: scan.predicates,
             rows_wanted: if scan.limit == 0 {
                 max_rows
@@ -149,7 +150,7 @@ impl Scan {
                 asked.min(config.max_page_bytes)
             },
             page_keys: config.page_keys,
-            evaluation: Evaluation::start(config.programs, &scan.program),
+            evaluation,
             progress: Progress::new(&first, config.page_keys),
             first,
             buffer: BytesMut::new(),

@@ -9,6 +9,9 @@ use crate::RowDecoder;
 use crate::catalog::{Table, keys};
 use crate::store::{KeyValue, Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Transaction};
 
+/// So many rows are unpacked at once. Those of a whole page would not fit a processor's cache.
+const BATCH_ROWS: usize = 512;
+
 /// The rows in a range, with at least the `needed` columns. Those that storage declines are whole.
 pub async fn scan_columns(
     txn: &dyn Transaction,
@@ -26,7 +29,11 @@ pub async fn scan_columns(
         };
         if let Some(pages) = txn.scan_with_program(scan).await? {
             let prefix = start.slice(..start.len() - keys::after_index(&start).len());
-            return Ok(Box::new(Projected { prefix, pages }));
+            return Ok(Box::new(Projected {
+                prefix,
+                pages,
+                page: ProgramPage::default(),
+            }));
         }
     }
     let scan = Scan {
@@ -53,34 +60,44 @@ struct Projected {
     /// Of the keys of all rows. Storage leaves it out, because its own also names the database.
     prefix: Bytes,
     pages: Box<dyn ProgramPages>,
+    /// What is left of the last page.
+    page: ProgramPage,
 }
 
-fn rows_of(page: ProgramPage, prefix: &[u8]) -> SqlResult<Vec<KeyValue>> {
-    let mut rows = Vec::new();
-    for output in &page.outputs {
-        let entries = Entries(output).collect::<SqlResult<Vec<_>>>()?;
-        let bytes = entries.iter().map(|(rest, _)| prefix.len() + rest.len()).sum();
-        let mut keys = BytesMut::with_capacity(bytes);
-        rows.extend(entries.into_iter().map(|(rest, row)| {
-            keys.extend_from_slice(prefix);
-            keys.extend_from_slice(rest);
-            (keys.split().freeze(), output.slice_ref(row))
-        }));
+/// Takes the next rows out of a page. There are none only at its end.
+fn take_rows(page: &mut ProgramPage, prefix: &[u8]) -> SqlResult<Vec<KeyValue>> {
+    let Some(output) = page.outputs.iter_mut().find(|output| !output.is_empty()) else {
+        return Ok(std::mem::take(&mut page.entries));
+    };
+    let (mut unread, mut entries) = (Entries(&output[..]), Vec::with_capacity(BATCH_ROWS));
+    for entry in unread.by_ref().take(BATCH_ROWS) {
+        entries.push(entry?);
     }
-    rows.extend(page.entries);
+    let bytes = entries.iter().map(|(rest, _)| prefix.len() + rest.len()).sum();
+    let mut keys = BytesMut::with_capacity(bytes);
+    let rows = entries.into_iter().map(|(rest, row)| {
+        keys.extend_from_slice(prefix);
+        keys.extend_from_slice(rest);
+        (keys.split().freeze(), output.slice_ref(row))
+    });
+    let rows: Vec<KeyValue> = rows.collect();
+    *output = output.slice_ref(unread.0);
     Ok(rows)
 }
 
 impl Pages for Projected {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
         Box::pin(async move {
-            while let Some(page) = self.pages.next().await? {
-                let rows = rows_of(page, &self.prefix)?;
+            loop {
+                let rows = take_rows(&mut self.page, &self.prefix)?;
                 if !rows.is_empty() {
                     return Ok(rows);
                 }
+                match self.pages.next().await? {
+                    Some(page) => self.page = page,
+                    None => return Ok(rows),
+                }
             }
-            Ok(Vec::new())
         })
     }
 }
@@ -104,15 +121,23 @@ mod tests {
             ([&prefix[..], &[rest]].concat().into(), stored.into())
         };
         let mut running = crate::pushdown::start(&program(vec![0, 2]).unwrap()).unwrap();
-        for (key, stored) in [entry(1, &[0, 1, 2, 3]), entry(2, &[1])] {
+        assert!(running.reads_once());
+        for (key, stored) in std::iter::repeat_n(entry(1, &[0, 1, 2, 3]), BATCH_ROWS).chain([entry(2, &[1])])
+        {
             running.add(&key, &stored).unwrap();
         }
-        let page = ProgramPage {
+        let mut page = ProgramPage {
             outputs: vec![running.finish().unwrap().into()],
             entries: vec![entry(3, &[1, 2])],
             ..ProgramPage::default()
         };
-        let expected = [entry(1, &[0, 2]), entry(2, &[]), entry(3, &[1, 2])];
-        assert_eq!(rows_of(page, &prefix).unwrap(), expected);
+        for expected in [
+            vec![entry(1, &[0, 2]); BATCH_ROWS],
+            vec![entry(2, &[])],
+            vec![entry(3, &[1, 2])],
+            Vec::new(),
+        ] {
+            assert_eq!(take_rows(&mut page, &prefix).unwrap(), expected);
+        }
     }
 }

@@ -242,6 +242,17 @@ impl meridian_types::Program for Evaluation {
         (false, 0)
     }
 
+    fn reads_once(&self) -> bool {
+        // Only index builds use this projection.
+        matches!(
+            self.sink,
+            Sink::Entries {
+                projection: Projection::KeyedColumns(_),
+                ..
+            }
+        )
+    }
+
     fn rows(&self) -> u64 {
         match self.sink {
             Sink::Entries { rows, .. } => rows,

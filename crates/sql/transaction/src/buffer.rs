@@ -28,6 +28,8 @@ use crate::{Span, Transactions};
 
 /// So many runs of one level are compacted into one of the next.
 const FAN_IN: usize = 16;
+/// The same where no lookup has to search them all, and memory is not scarce.
+const WIDE_FAN_IN: usize = 64;
 /// The memory of a version in a memtable, besides its key and value.
 const ENTRY_BYTES: usize = 160;
 /// The memory is counted in steps of this size, so that small transactions do not count at all.
@@ -51,6 +53,8 @@ pub(crate) const ALL: Span = (
 pub(crate) struct Buffer {
     shared: Arc<Transactions>,
     pub(crate) budget: Arc<Budget>,
+    /// Without lookups by key, runs have no filters, and move to files unmerged.
+    pub(crate) has_lookups: bool,
     state: Mutex<State>,
 }
 
@@ -113,23 +117,13 @@ impl State {
         self.run_bytes = self.runs.iter().map(|tier| tier.memory_bytes).sum();
     }
 
-    /// The size of a Bloom filter for a run that replaces those from this position on. It takes
-    /// half of the room at most, so that later runs have filters too.
-    fn filter_bytes(&self, keys: usize, position: usize) -> usize {
-        let used: usize = self.runs[..position]
-            .iter()
-            .map(|tier| tier.run.filter_bytes())
-            .sum();
-        (keys * FILTER_BYTES_PER_KEY).min(MAX_FILTER_BYTES.saturating_sub(used) / 2)
-    }
-
     /// The position of the first run of those to compact, if it is time to.
-    fn due(&self, max_memory_bytes: usize) -> Option<usize> {
+    fn due(&self, fan_in: usize, max_memory_bytes: usize) -> Option<usize> {
         let level = self.runs.last()?.level;
         let position = self.runs.partition_point(|tier| tier.level > level);
         let tiers = &self.runs[position..];
         let bytes: usize = tiers.iter().map(|tier| tier.memory_bytes).sum();
-        (tiers.len() >= FAN_IN || level == 0 && bytes >= max_memory_bytes).then_some(position)
+        (tiers.len() >= fan_in || level == 0 && bytes >= max_memory_bytes).then_some(position)
     }
 }
 
@@ -139,6 +133,7 @@ impl Buffer {
         Self {
             shared,
             budget,
+            has_lookups: true,
             state,
         }
     }
@@ -250,9 +245,15 @@ impl Buffer {
             self.seal();
             pause().await;
         }
-        let max_memory_bytes = resources.temp_space.as_ref().map_or(usize::MAX, |_| 2 * limit);
+        let is_wide = !self.has_lookups && limit == resources.thresholds.buffer_bytes;
+        let (fan_in, kept_bytes) = if is_wide {
+            (WIDE_FAN_IN, 0)
+        } else {
+            (FAN_IN, 2 * limit)
+        };
+        let max_memory_bytes = resources.temp_space.as_ref().map_or(usize::MAX, |_| kept_bytes);
         loop {
-            let due = self.state().due(max_memory_bytes);
+            let due = self.state().due(fan_in, max_memory_bytes);
             match due {
                 Some(position) => self.compact(position).await?,
                 None => break,
@@ -264,6 +265,19 @@ impl Buffer {
             Some(held) => held.set(bytes),
             None => self.budget.reserve(bytes).map(|held| state.held = Some(held)),
         }
+    }
+
+    /// The size of a Bloom filter for a run that replaces those from this position on. It takes
+    /// half of the room at most, so that later runs have filters too.
+    fn filter_bytes(&self, state: &State, keys: usize, position: usize) -> usize {
+        if !self.has_lookups {
+            return 0;
+        }
+        let used: usize = state.runs[..position]
+            .iter()
+            .map(|tier| tier.run.filter_bytes())
+            .sum();
+        (keys * FILTER_BYTES_PER_KEY).min(MAX_FILTER_BYTES.saturating_sub(used) / 2)
     }
 
     /// Turns the memtable into a run.
@@ -294,7 +308,7 @@ impl Buffer {
         state: &mut State,
         keys: impl ExactSizeIterator<Item = (Bytes, V)>,
     ) {
-        let filter_bytes = state.filter_bytes(keys.len(), state.runs.len());
+        let filter_bytes = self.filter_bytes(state, keys.len(), state.runs.len());
         let block_keys = self.shared.resources.thresholds.chunk_keys();
         let mut writer = RunWriter::new(None, block_keys, keys.len(), filter_bytes);
         for (key, versions) in keys {
@@ -318,13 +332,15 @@ impl Buffer {
             let keys = inputs.iter().map(|tier| tier.run.keys()).sum();
             let space = resources.temp_space.as_ref().map(|space| (space, &self.budget));
             let block_keys = resources.thresholds.chunk_keys();
-            let writer = RunWriter::new(space, block_keys, keys, state.filter_bytes(keys, position));
+            let writer = RunWriter::new(space, block_keys, keys, self.filter_bytes(&state, keys, position));
             // Marks that come later see all of these versions or none.
             (inputs, state.epochs.clone(), writer)
         };
         let other_bytes = self.file_bytes();
+        let is_adopted = !self.has_lookups && inputs.len() == 1 && writer.adopt(&inputs[0].run);
+        let unwritten = &inputs[usize::from(is_adopted)..];
         let mut merge = Merge::new(
-            inputs.iter().map(|tier| Source::Run(tier.run.clone())),
+            unwritten.iter().map(|tier| Source::Run(tier.run.clone())),
             &ALL,
             false,
         );

@@ -94,8 +94,14 @@ impl Chunk {
 }
 
 impl Tail {
-    fn is_below(&self, key: &Bytes) -> bool {
-        self.chunk.writes.last().map_or(&self.passed, |last| &last.key.0) < key
+    fn is_below(&self, key: &[u8]) -> bool {
+        let last: &[u8] = self
+            .chunk
+            .writes
+            .last()
+            .map_or(&self.passed, |last| &last.key.0)
+            .as_ref();
+        last < key
     }
 
     fn take(&mut self) -> Chunk {
@@ -155,11 +161,22 @@ impl Drain {
 impl Sorter {
     /// An empty sorter, whose memory and files count like the writes of this transaction.
     pub fn new(workspace: &Workspace) -> Self {
+        Self::with_buffer(workspace, workspace.buffer.sibling())
+    }
+
+    /// The same for a caller that looks up no key. It sorts faster.
+    pub fn without_lookups(workspace: &Workspace) -> Self {
+        let mut buffer = workspace.buffer.sibling();
+        buffer.has_lookups = false;
+        Self::with_buffer(workspace, buffer)
+    }
+
+    fn with_buffer(workspace: &Workspace, buffer: Buffer) -> Self {
         Self {
             shared: workspace.shared.clone(),
             tails: BTreeMap::new(),
             tail_bytes: 0,
-            buffer: Arc::new(workspace.buffer.sibling()),
+            buffer: Arc::new(buffer),
             arena: Arena::default(),
             counted_bytes: 0,
             buffered_keys: 0,
@@ -192,13 +209,7 @@ impl Sorter {
         let (index, write) = (index_of(&key), write(key, value));
         let tail = self.tails.entry(index).or_default();
         if !tail.is_below(&write.key.0) {
-            self.buffered_keys += 1;
-            self.buffered_bytes += bytes_of(&write);
-            self.arena.add(&write.key.0, write.value.as_deref());
-            let limit = self.shared.resources.thresholds.buffer_bytes;
-            if self.arena.memory_bytes() >= limit.min(self.counted_bytes + COUNTED_STEP_BYTES) {
-                self.due = Due::Settling;
-            }
+            self.add_to_arena(&write.key.0, write.value.as_deref());
             return;
         }
         self.tail_bytes += bytes_of(&write);
@@ -208,6 +219,30 @@ impl Sorter {
         } else if self.tail_bytes >= CHUNK_BYTES {
             let largest = self.tails.iter().max_by_key(|(_, tail)| tail.chunk.bytes);
             self.due = Due::Tail(largest.map_or(index, |(index, _)| *index));
+        }
+    }
+
+    /// Adds a borrowed write if it would be copied anyway. `false`: use [`Self::add`].
+    pub fn try_copy(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let is_copied = self.is_sorting()
+            && !self.is_due()
+            && self
+                .tails
+                .get(&index_of(key))
+                .is_some_and(|tail| !tail.is_below(key));
+        if is_copied {
+            self.add_to_arena(key, Some(value));
+        }
+        is_copied
+    }
+
+    fn add_to_arena(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.buffered_keys += 1;
+        self.buffered_bytes += key.len() + value.unwrap_or_default().len();
+        self.arena.add(key, value);
+        let limit = self.shared.resources.thresholds.buffer_bytes;
+        if self.arena.memory_bytes() >= limit.min(self.counted_bytes + COUNTED_STEP_BYTES) {
+            self.due = Due::Settling;
         }
     }
 

@@ -31,10 +31,12 @@ async fn take_due(sorter: &mut Sorter, keys: &mut Vec<Bytes>) {
 async fn only_keys_that_come_out_of_order_wait_in_files() {
     let space = TempSpace::in_memory(u64::MAX);
     let txn = begin(&process(&TestStore::default(), &space)).await;
-    let (mut sorter, mut keys) = (Sorter::new(&txn), Vec::new());
+    let (mut sorter, mut keys) = (Sorter::without_lookups(&txn), Vec::new());
     for (ordered, other) in (0..).zip(shuffled()) {
         for key in [row(7, ordered), row(8, other)] {
-            sorter.add(key, Some(number(1)));
+            if !sorter.try_copy(&key, &number(1)) {
+                sorter.add(key, Some(number(1)));
+            }
             take_due(&mut sorter, &mut keys).await;
         }
     }

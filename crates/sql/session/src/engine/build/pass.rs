@@ -185,6 +185,10 @@ impl Pass {
         if self.origin.index.is_unique {
             self.arena.extend_from_slice(&self.rows_read.to_be_bytes());
         }
+        if self.sorter.try_copy(&self.arena, value) {
+            self.arena.clear();
+            return;
+        }
         let key = self.arena.split().freeze();
         self.arena.extend_from_slice(value);
         self.sorter.add(key, Some(self.arena.split().freeze()));
@@ -332,7 +336,7 @@ impl Engine {
             entries: Vec::new().into_iter(),
             scratch: self.entry_scratch(),
             arena: BytesMut::new(),
-            sorter: Sorter::new(&open.workspace),
+            sorter: Sorter::without_lookups(&open.workspace),
             throttle: Throttle::new(&self.transactions),
             ready: VecDeque::new(),
             left: Left::default(),

@@ -5,16 +5,18 @@
 //! Each new row asks whether its unique keys are free. No other transaction writes these rows, so
 //! that is mostly known without the store.
 
+mod filter;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fastbloom::BloomFilter;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction, pace};
 use meridian_sql_types::SqlResult;
 use meridian_types::Write;
 
+use self::filter::Filter;
 use crate::lease::Lease;
 use crate::pipeline::{Pipeline, persist};
 use crate::run::hash;
@@ -25,7 +27,6 @@ use crate::{Clock, Workspace};
 const DEPTH: usize = 3;
 /// The capacities of the Bloom filters, 21 MiB in all. The last takes all further keys.
 const FILTER_KEYS: [usize; 5] = [1 << 15, 1 << 17, 1 << 19, 1 << 21, 1 << 23];
-const FILTER_BITS_PER_KEY: usize = 16;
 
 /// The loads of one transaction. All methods are cancel-safe.
 pub(crate) struct Chunks {
@@ -175,7 +176,7 @@ impl Chunks {
 #[derive(Default)]
 struct SentKeys {
     indexes: BTreeMap<IndexId, SentIndex>,
-    filters: Vec<BloomFilter>,
+    filters: Vec<Filter>,
     /// How many more keys the last filter is made for.
     room: usize,
 }
@@ -203,14 +204,15 @@ impl SentKeys {
         if self.room < writes.len()
             && let Some(&count) = FILTER_KEYS.get(self.filters.len())
         {
-            self.filters
-                .push(BloomFilter::with_num_bits(count * FILTER_BITS_PER_KEY).expected_items(count));
+            self.filters.push(Filter::new(count));
             self.room = count;
         }
         self.room = self.room.saturating_sub(writes.len());
         if let Some(filter) = self.filters.last_mut() {
-            for write in writes {
-                filter.insert_hash(hash(&write.key.0));
+            // Apart from the hashing, the cache misses of the filter overlap.
+            let hashes: Vec<u64> = writes.iter().map(|write| hash(&write.key.0)).collect();
+            for hash in hashes {
+                filter.insert(hash);
             }
         }
     }
@@ -219,7 +221,7 @@ impl SentKeys {
         let index = self.indexes.entry(index_of(key)).or_default();
         index.is_filtered |= index.greatest.is_empty();
         *key <= index.greatest
-            && (!index.is_filtered || self.filters.iter().any(|filter| filter.contains_hash(hash(key))))
+            && (!index.is_filtered || self.filters.iter().any(|filter| filter.may_have(hash(key))))
     }
 }
 

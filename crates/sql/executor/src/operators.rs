@@ -186,7 +186,22 @@ impl ExecutionContext {
         if !exprs.iter().all(is_plain) {
             return self.lazily(input, RowStep::Project(exprs), env);
         }
-        self.mapped(input, move |row| {
+        let columns = exprs.iter().zip(0_usize..);
+        let kept = columns
+            .take_while(|(expr, at)| position(expr) == Some(*at))
+            .count();
+        let added = &exprs[kept..];
+        let only_adds = added.iter().all(|expr| matches!(expr.kind, Kind::Const(_)));
+        self.mapped(input, move |mut row: Row| {
+            // Such as the columns that an INSERT leaves out.
+            if only_adds && row.len() == kept {
+                row.reserve_exact(added.len());
+                for expr in added {
+                    row.push(expr.eval(&[], &env)?);
+                }
+                let bytes = size::buffer(&row);
+                return Ok(Some((row, bytes)));
+            }
             let made = eval_all(exprs, &row, &env)?;
             // Values that are only passed through still have two owners, and are not counted.
             let bytes = size::owned_row(&made);

@@ -9,7 +9,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The byte order mark of UTF-8.
-pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 const CONVERT: &str =
     "If the file is in UTF-16, convert it first: iconv -f UTF-16 -t UTF-8. Text cannot contain zero bytes.";
@@ -76,10 +76,8 @@ impl Decoder {
 }
 
 /// Refuses bytes that are not UTF-8, or contain a zero.
-pub(super) fn validate(bytes: &[u8]) -> SqlResult<()> {
-    charset::utf8(bytes)
-        .map(drop)
-        .map_err(|error| with_advice(error, bytes))
+pub(super) fn validate(bytes: &[u8]) -> SqlResult<&str> {
+    charset::utf8(bytes).map_err(|error| with_advice(error, bytes))
 }
 
 fn with_advice(error: SqlError, bytes: &[u8]) -> SqlError {

@@ -11,13 +11,13 @@ use super::format::{Format, FormatKind, malformed};
 pub(super) type Field<'l> = Option<Cow<'l, str>>;
 
 /// The fields of a line, of which there should be `expected`.
-pub(super) fn split<'l>(line: &'l [u8], format: &Format, expected: usize) -> SqlResult<Vec<Field<'l>>> {
+pub(super) fn split<'l>(line: &'l str, format: &Format, expected: usize) -> SqlResult<Vec<Field<'l>>> {
     let special = match format.kind {
         FormatKind::Csv => format.quote,
         _ => b'\\',
     };
     let mut fields = Vec::with_capacity(expected);
-    let mut rest = line;
+    let mut rest = line.as_bytes();
     loop {
         let end = rest
             .iter()
@@ -30,7 +30,12 @@ pub(super) fn split<'l>(line: &'l [u8], format: &Format, expected: usize) -> Sql
         };
         // The text for NULL has no quotes, and is compared before escapes are replaced.
         let is_null = rest.get(..length) == Some(format.null.as_bytes());
-        fields.push(if is_null { None } else { Some(utf8(value)?) });
+        let start = line.len() - rest.len();
+        fields.push(match line.get(start..start + length) {
+            _ if is_null => None,
+            Some(text) if length == plain.len() => Some(Cow::Borrowed(text)),
+            _ => Some(utf8(value)?),
+        });
         match rest.get(length + 1..) {
             Some(next) => rest = next,
             None => return Ok(fields),

@@ -15,7 +15,7 @@ use meridian_sql_types::progress::Shown;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
-use super::encoding::{self, BYTE_ORDER_MARK, Decoder};
+use super::encoding::{self, Decoder};
 use super::fields;
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
@@ -184,15 +184,15 @@ impl CopyIn {
             };
             start += next;
             let line = rest.get(..length).unwrap_or_default();
-            encoding::validate(line)?;
+            let text = encoding::validate(line)?;
             if self.line == 0 && self.format.header != Header::Absent {
                 self.warn(self.decoder.truncation_warning());
-                self.check_header(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))?;
+                self.check_header(text.strip_prefix('\u{feff}').unwrap_or(text))?;
             } else if length > 0 || !self.has_ended {
                 if self.line == 0 {
                     self.warn(encoding::mark_warning(line));
                 }
-                self.rows.push(self.row(line)?);
+                self.rows.push(self.row(text)?);
             }
             self.line += 1;
         }
@@ -214,7 +214,7 @@ impl CopyIn {
         error.detail(detail)
     }
 
-    fn check_header(&self, line: &[u8]) -> SqlResult<()> {
+    fn check_header(&self, line: &str) -> SqlResult<()> {
         if self.format.header != Header::Match {
             // An unclosed quote would make all rows a part of the header.
             if self.format.kind == FormatKind::Csv {
@@ -241,7 +241,7 @@ impl CopyIn {
         Ok(())
     }
 
-    fn row(&self, line: &[u8]) -> SqlResult<Row> {
+    fn row(&self, line: &str) -> SqlResult<Row> {
         if self.types.is_empty() && line.is_empty() {
             return Ok(Row::new());
         }
@@ -252,13 +252,18 @@ impl CopyIn {
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
-        let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line));
+        let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line.as_bytes()));
         fields::force(&mut fields, &self.format);
         let explain = |error: SqlError| match cause.flatten() {
             Some(cause) => error.hint(cause),
             None => error,
         };
-        let mut row = Row::with_capacity(fields.len());
+        // With room for one column that the data lacks, such as a hidden key.
+        let width = self
+            .plan
+            .main_modify()
+            .map_or(0, |modify| modify.table.columns.len());
+        let mut row = Row::with_capacity(fields.len() + usize::from(width == fields.len() + 1));
         for (field, ty) in fields.into_iter().zip(&self.types) {
             row.push(match field {
                 None => Datum::Null,

@@ -19,9 +19,10 @@ use crate::Acting;
 use crate::eval::passes;
 use crate::items::index_entries;
 use crate::large::LARGE_BYTES;
+use crate::packer::RowPacker;
 
 /// An entry of an index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Entry {
     /// The position of the index in the table's list.
     pub index: usize,
@@ -52,17 +53,29 @@ pub(crate) fn primary_values(rules: &TableRules, row: &[Datum], env: &Env) -> Sq
 
 /// The key under which a row is stored.
 pub(crate) fn key_of_row(table: &Table, rules: &TableRules, row: &[Datum], env: &Env) -> SqlResult<Bytes> {
+    packed_key(table, rules, row, env, &mut RowPacker::default())
+}
+
+#[inline]
+fn packed_key(
+    table: &Table,
+    rules: &TableRules,
+    row: &[Datum],
+    env: &Env,
+    packer: &mut RowPacker,
+) -> SqlResult<Bytes> {
     let (Some(index), Some((exprs, _))) = (table.indexes.first(), rules.indexes.first()) else {
         return Ok(row_key(table, &[]));
     };
-    let mut key = keys::index(table.storage, index.id);
+    let mut key = packer.keys.buffer(keys::USUAL_BYTES);
+    keys::append_index(table.storage, index.id, &mut key);
     for (expr, column) in exprs.iter().zip(&index.columns) {
         match expr.at_hand(row, env) {
             Some(value) => column.append(value, &mut key),
             None => column.append(&expr.eval(row, env)?, &mut key),
         }
     }
-    Ok(key.into())
+    Ok(packer.keys.pack(key))
 }
 
 /// The key of the row whose primary key has these values.
@@ -117,36 +130,59 @@ pub(crate) fn missing_row(table: &Table) -> SqlError {
 
 /// All entries for a row. The first one still has its large values.
 pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Acting) -> SqlResult<Vec<Entry>> {
-    let mut entries = ordered_entries(table, rules, values, env)?;
-    for (position, index) in table.indexes.iter().enumerate() {
-        if let Some(row) = entries.first().filter(|_| index.is_inverted()) {
-            let rest = rest_of_key(&row.key);
-            entries.extend(index_entries(table, rules, position, &rest, values, env)?);
-        }
-    }
+    let mut entries = Vec::with_capacity(table.indexes.len());
+    append_entries(table, rules, values, env, &mut RowPacker::default(), &mut entries)?;
     Ok(entries)
 }
 
-/// The same without those of inverted indexes.
-pub(crate) fn ordered_entries(
+/// Appends all entries for a row. After an error, some may have been appended.
+pub fn append_entries(
     table: &Table,
     rules: &TableRules,
     values: &Row,
     env: &Acting,
-) -> SqlResult<Vec<Entry>> {
-    let mut entries: Vec<Entry> = Vec::with_capacity(table.indexes.len());
-    let key = key_of_row(table, rules, values, env)?;
-    let rest = rest_of_key(&key);
+    packer: &mut RowPacker,
+    entries: &mut Vec<Entry>,
+) -> SqlResult<()> {
+    let first = entries.len();
+    append_ordered(table, rules, values, env, packer, entries)?;
+    for (position, index) in table.indexes.iter().enumerate() {
+        if let Some(row) = entries.get(first).filter(|_| index.is_inverted()) {
+            let rest = rest_of_key(&row.key);
+            entries.extend(index_entries(table, rules, position, &rest, values, env)?);
+        }
+    }
+    Ok(())
+}
+
+/// The same without those of inverted indexes.
+pub(crate) fn append_ordered(
+    table: &Table,
+    rules: &TableRules,
+    values: &Row,
+    env: &Acting,
+    packer: &mut RowPacker,
+    entries: &mut Vec<Entry>,
+) -> SqlResult<()> {
+    let key = packed_key(table, rules, values, env, packer)?;
+    let rest = (table.indexes.len() > 1).then(|| rest_of_key(&key));
     entries.push(Entry {
         index: 0,
         key,
-        value: encode(table, values),
+        value: packed_row(table, values, packer),
         is_unique: !has_hidden_key(table),
     });
-    for position in 1..table.indexes.len() {
-        entries.extend(entry(table, rules, position, &rest, values, env)?);
+    if let Some(rest) = rest {
+        for position in 1..table.indexes.len() {
+            entries.extend(entry(table, rules, position, &rest, values, env)?);
+        }
     }
-    Ok(entries)
+    Ok(())
+}
+
+/// Whether two entries that were appended one after the other belong to one row.
+pub(crate) fn is_same_row(_: &Entry, next: &Entry) -> bool {
+    next.index > 0
 }
 
 /// Whether a table has no primary key of its own. A hidden one is new each time.
@@ -210,6 +246,11 @@ fn entry_value(table: &Table, index: &Index, rest: &Bytes, values: &[Datum]) -> 
 
 /// The stored form of a row.
 pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
+    packed_row(table, values, &mut RowPacker::default())
+}
+
+#[inline]
+fn packed_row(table: &Table, values: &[Datum], packer: &mut RowPacker) -> Bytes {
     let next = Datum::Int8(table.next_column.into());
     // NULLs are not stored. So a row says which columns it knows, if there are some that older rows
     // lack.
@@ -229,13 +270,13 @@ pub(crate) fn encode(table: &Table, values: &[Datum]) -> Bytes {
         Datum::Uuid(_) => 17,
         _ => 9,
     });
-    let mut out = Vec::with_capacity(match lengths.sum::<usize>() {
+    let mut out = packer.values.buffer(match lengths.sum::<usize>() {
         // Growing by doubling would take twice the memory of a large value.
         bytes @ LARGE_BYTES.. => bytes + 32 * (values.len() + 1),
         bytes => bytes + 4,
     });
     row::encode_columns(known.into_iter().chain(columns), &mut out);
-    out.into()
+    packer.values.pack(out)
 }
 
 /// A stored row, with the columns that the table has today.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
-    Acting, BATCH, BATCH_BYTES, Entry, ExecutionContext, KeySet, Writer, check_entry, deferrable_prefix,
-    entries, index_entries, not_unique, pace, rest_of_key, row_key,
+    Acting, BATCH, BATCH_BYTES, Entry, ExecutionContext, KeySet, RowPacker, Writer, append_entries,
+    check_entry, deferrable_prefix, index_entries, not_unique, pace, rest_of_key, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row, eval_all};
@@ -50,25 +50,26 @@ impl IndexLoader<'_> {
         TableScan::using(Arc::new(self.table.clone()), &used)
     }
 
-    fn entries(&self, row: &Row) -> SqlResult<Vec<Entry>> {
+    fn append(&self, row: &Row, packer: &mut RowPacker, new: &mut Vec<Entry>) -> SqlResult<()> {
         let (table, rules, env) = (self.table, &self.rules, &self.env);
         let Some((primary, _)) = rules.indexes.first().filter(|_| self.first > 0) else {
-            return entries(table, rules, row, env);
+            return append_entries(table, rules, row, env, packer, new);
         };
         let rest = rest_of_key(&row_key(table, &eval_all(primary, row, env)?));
-        let mut new = Vec::new();
         for index in self.first..table.indexes.len() {
             new.extend(index_entries(table, rules, index, &rest, row, env)?);
         }
-        Ok(new)
+        Ok(())
     }
 
     /// Writes the entries of rows.
     async fn add(&mut self, run: &ExecutionContext, rows: &[Row]) -> SqlResult<()> {
         let (mut asked, mut bytes) = (Vec::new(), 0);
+        let (mut packer, mut entries) = (RowPacker::new(rows.len()), Vec::new());
         for row in rows {
             pace(1).await;
-            for mut entry in self.entries(row)? {
+            self.append(row, &mut packer, &mut entries)?;
+            for mut entry in entries.drain(..) {
                 if entry.index == 0 {
                     entry.value = run.store_row(self.table, entry.value, &self.env).await?;
                 }
@@ -90,16 +91,16 @@ impl IndexLoader<'_> {
                 run.txn.put(entry.key, entry.value).await?;
             }
             if asked.len() >= BATCH || bytes >= BATCH_BYTES {
-                self.add_unique(run, std::mem::take(&mut asked)).await?;
+                self.add_unique(run, &mut asked).await?;
                 bytes = 0;
             }
         }
-        self.add_unique(run, asked).await
+        self.add_unique(run, &mut asked).await
     }
 
     /// Writes unique entries of a rewrite. Its bulk load knows of nearly all keys that they are
     /// free, and of ascending ones by one comparison.
-    async fn add_unique(&self, run: &ExecutionContext, entries: Vec<(Entry, &Row)>) -> SqlResult<()> {
+    async fn add_unique(&self, run: &ExecutionContext, entries: &mut Vec<(Entry, &Row)>) -> SqlResult<()> {
         if entries.is_empty() {
             return Ok(());
         }
@@ -110,7 +111,7 @@ impl IndexLoader<'_> {
         if let Some((entry, row)) = first.and_then(|at| entries.get(at)) {
             return Err(not_unique(self.table, &self.rules, entry.index, row, &self.env));
         }
-        for (entry, _) in entries {
+        for (entry, _) in entries.drain(..) {
             run.txn.put(entry.key, entry.value).await?;
         }
         Ok(())
@@ -119,6 +120,9 @@ impl IndexLoader<'_> {
 
 /// The position of the first key that equals an earlier one.
 fn first_repeated(keys: &[Bytes]) -> Option<usize> {
+    if keys.is_sorted_by(|a, b| a < b) {
+        return None;
+    }
     let mut sorted: Vec<(&Bytes, usize)> = keys.iter().zip(0..).collect();
     sorted.sort_unstable();
     let pairs = sorted.iter().zip(sorted.iter().skip(1));
@@ -206,7 +210,9 @@ impl Ddl<'_> {
         while let Some(batch) = rows.try_next().await? {
             read += batch.len();
             for row in batch {
-                for entry in loader.entries(&row)? {
+                let mut entries = Vec::new();
+                loader.append(&row, &mut RowPacker::default(), &mut entries)?;
+                for entry in entries {
                     count += 1;
                     bytes += entry.key.len() + entry.value.len();
                 }

@@ -18,7 +18,8 @@ use super::{Results, Writer};
 use crate::batches::Fetch;
 use crate::chunks::CHUNK_BYTES;
 use crate::large::{LARGE_BYTES, LargeReader, has_checksum};
-use crate::rows::{Entry, missing_row, ordered_entries, row_key, row_key_of};
+use crate::packer::RowPacker;
+use crate::rows::{Entry, append_ordered, is_same_row, missing_row, row_key, row_key_of};
 use crate::spill::{KeySet, Probe};
 use crate::{BATCH, Checks, PendingCheck, check_entry, pace};
 
@@ -75,7 +76,10 @@ impl Writer<'_> {
             self.run.transaction.locks.note_read(self.table.storage);
         }
         let _handling = conflict.and_then(|_| self.run.handle_duplicates());
-        let (mut prepared, mut keys) = (Vec::with_capacity(rows.len()), Vec::<Bytes>::new());
+        let mut prepared: Vec<Entry> = Vec::with_capacity(rows.len() * self.table.indexes.len());
+        let (mut remaining, mut keys) = (0_usize, Vec::<Bytes>::new());
+        // Rows that ON CONFLICT skips would stay in memory with the others.
+        let mut packer = RowPacker::new(if conflict.is_some() { 0 } else { rows.len() });
         let (mut held, mut invalid) = (self.run.memory.hold().transient(), Ok(()));
         for row in &mut rows {
             pace(1).await;
@@ -94,7 +98,16 @@ impl Writer<'_> {
                 break;
             }
             held.add(size::stored_row(row))?;
-            let entries = ordered_entries(&self.table, &self.rules, row, &self.env)?;
+            let first = prepared.len();
+            append_ordered(
+                &self.table,
+                &self.rules,
+                row,
+                &self.env,
+                &mut packer,
+                &mut prepared,
+            )?;
+            let entries = &prepared[first..];
             // The row itself has not lost its large values yet.
             let mut checked = entries
                 .iter()
@@ -106,7 +119,7 @@ impl Writer<'_> {
                     .filter(|entry| entry.is_unique)
                     .map(|entry| entry.key.clone()),
             );
-            prepared.push(entries);
+            remaining += 1;
         }
         // Rows whose unique keys ascend cannot be duplicates of each other.
         let may_collide = conflict.is_some() || !keys.is_sorted_by(|a, b| a < b);
@@ -115,7 +128,7 @@ impl Writer<'_> {
         }
         let mut holders = Holders::new();
         let early = match conflict {
-            None => self.early_checks(rows.get(..prepared.len()).unwrap_or_default()),
+            None => self.early_checks(rows.get(..remaining).unwrap_or_default()),
             Some(_) => Vec::new(),
         };
         if conflict.is_some() && keys.len() > BATCH {
@@ -129,7 +142,7 @@ impl Writer<'_> {
         if let (Some(update), Some(table)) = (update, &table) {
             Box::pin(self.read_conflicting(&rows, &prepared, conflict, &mut holders, &mut held)).await?;
             let mut ahead = Box::new(LargeReader::new(&*self.run.txn, table));
-            for (row, entries) in rows.iter().zip(&prepared) {
+            for (row, entries) in rows.iter().zip(prepared.chunk_by(is_same_row)) {
                 if let Ok(Some(key)) = self.conflicting_row(row, entries, conflict, &holders)
                     && let Some(Some(stored)) = holders.get(&key)
                 {
@@ -140,11 +153,10 @@ impl Writer<'_> {
             reader = Some(ahead);
         }
         let (mut inserted, mut is_stale) = (0, false);
-        let mut remaining = prepared.len();
         if may_collide {
             holders.reserve(remaining.saturating_sub(1));
         }
-        for (row, entries) in rows.into_iter().zip(prepared) {
+        for (row, entries) in rows.into_iter().zip(prepared.chunk_by_mut(is_same_row)) {
             remaining -= 1;
             if is_stale {
                 holders.clear();
@@ -158,10 +170,10 @@ impl Writer<'_> {
                 continue;
             }
             if let Some(conflict) = conflict {
-                self.count_probes(&entries, conflict, &holders);
+                self.count_probes(entries, conflict, &holders);
             }
             // PostgreSQL stores a row before it finds that it is a duplicate.
-            let found = (self.conflicting_row(&row, &entries, conflict, &holders))
+            let found = (self.conflicting_row(&row, entries, conflict, &holders))
                 .inspect_err(|_| self.count_rows(inserted + 1, Event::Insert))?;
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
@@ -232,11 +244,12 @@ impl Writer<'_> {
     /// Writes the entries of a new row. `holders`: those of later rows that may collide with it.
     async fn add_row(
         &mut self,
-        entries: Vec<Entry>,
+        entries: &mut [Entry],
         is_upsert: bool,
         mut holders: Option<&mut Holders>,
     ) -> SqlResult<()> {
-        for mut entry in entries {
+        for entry in entries {
+            let mut entry = std::mem::take(entry);
             if entry.index == 0 {
                 entry.value = self.run.store_row(&self.table, entry.value, &self.env).await?;
                 if is_upsert {
@@ -262,13 +275,13 @@ impl Writer<'_> {
     async fn read_conflicting(
         &self,
         rows: &[Row],
-        prepared: &[Vec<Entry>],
+        prepared: &[Entry],
         conflict: Option<&OnConflict>,
         holders: &mut Holders,
         held: &mut Held,
     ) -> SqlResult<()> {
         // An error is raised when its row has its turn.
-        let found = rows.iter().zip(prepared);
+        let found = rows.iter().zip(prepared.chunk_by(is_same_row));
         let found =
             found.filter_map(|(row, entries)| self.conflicting_row(row, entries, conflict, holders).ok()?);
         let keys: Vec<Bytes> = found.filter(|key| !holders.contains_key(key)).collect();

@@ -14,8 +14,9 @@ use meridian_types::limits::MAX_KEY_BYTES;
 
 use super::{Results, Writer};
 use crate::batches::Fetch;
+use crate::packer::RowPacker;
 use crate::referential_actions::is_identical;
-use crate::rows::ordered_entries;
+use crate::rows::append_ordered;
 use crate::triggers::Triggers;
 
 /// `verb`: what the statement was about to do with the row.
@@ -155,10 +156,20 @@ impl Writer<'_> {
     /// Those unique keys of some rows that no row has. Triggers rarely change them, so this spares
     /// most rows a round trip.
     async fn free_keys(&self, rows: &[Row]) -> SqlResult<HashSet<Bytes>> {
-        // An error is raised when its row has its turn, if the triggers leave it so.
-        let all = rows
-            .iter()
-            .filter_map(|row| ordered_entries(&self.table, &self.rules, row, &self.env).ok());
+        let all = rows.iter().filter_map(|row| {
+            let (mut packer, mut entries) = (RowPacker::default(), Vec::new());
+            // An error is raised when its row has its turn, if the triggers leave it so.
+            append_ordered(
+                &self.table,
+                &self.rules,
+                row,
+                &self.env,
+                &mut packer,
+                &mut entries,
+            )
+            .ok()?;
+            Some(entries)
+        });
         let unique = all
             .flatten()
             .filter(|entry| entry.is_unique && entry.key.len() <= MAX_KEY_BYTES);

@@ -90,7 +90,7 @@ pub struct AdvisoryLock {
 pub const PREFIX: &[u8] = &[0xff, b'S'];
 
 fn key(kind: u8, numbers: &[u32]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(48);
+    let mut key = Vec::with_capacity(USUAL_BYTES);
     key.extend_from_slice(&[PREFIX[0], PREFIX[1], kind]);
     for number in numbers {
         key.extend_from_slice(&number.to_be_bytes());
@@ -538,9 +538,21 @@ pub fn is_fence(key: &[u8]) -> bool {
 /// The length of the prefix that [`index`] returns.
 pub const INDEX_BYTES: usize = PREFIX.len() + 9;
 
+/// A capacity that is enough for most keys.
+pub const USUAL_BYTES: usize = 48;
+
 /// The prefix of all entries of an index.
 pub fn index(storage: u32, index: u32) -> Vec<u8> {
-    key(b't', &[storage, index])
+    let mut key = Vec::with_capacity(USUAL_BYTES);
+    append_index(storage, index, &mut key);
+    key
+}
+
+/// Appends the same to a buffer.
+#[inline]
+pub fn append_index(storage: u32, index: u32, out: &mut Vec<u8>) {
+    let ([a, b, c, d], [e, f, g, h]) = (storage.to_be_bytes(), index.to_be_bytes());
+    out.extend_from_slice(&[PREFIX[0], PREFIX[1], b't', a, b, c, d, e, f, g, h]);
 }
 
 /// What follows after [`index`] in the key of an entry, which may be an [`outer`] one.

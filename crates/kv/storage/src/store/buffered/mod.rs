@@ -17,6 +17,7 @@
 mod overlay;
 mod packed;
 mod table;
+mod values;
 
 use std::fmt::{self, Display};
 use std::ops::Bound;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use meridian_rpc::disk_stall::blocking;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::{Condvar, Mutex};
+use smallvec::SmallVec;
 
 use super::stream::Stream;
 use super::superseded::Superseded;
@@ -38,7 +40,8 @@ use super::{Direction, Reclaim};
 use crate::config::Config;
 use overlay::overlay;
 use packed::Records;
-use table::{Batch, Table, TableKey};
+use table::{Batch, NewValue, Table, TableKey};
+use values::MAX_SMALL_BYTES;
 
 /// A table waits for this many intervals, if bulk writes will have filled it by then. Small files
 /// would cause more compaction.
@@ -348,11 +351,31 @@ impl<T: Tree> Tree for Buffered<T> {
         Batch {
             bulk: Records::default(),
             changes: Vec::with_capacity(changes),
+            copied: SmallVec::new(),
         }
     }
 
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
-        batch.changes.push((TableKey::from_slice(key), Some(value)));
+        batch
+            .changes
+            .push((TableKey::from_slice(key), NewValue::Owned(value)));
+    }
+
+    fn insert_copy(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
+        if value.len() > MAX_SMALL_BYTES {
+            return self.insert(batch, key, value.into());
+        }
+        let part = batch.copied.len()..batch.copied.len() + value.len();
+        if part.end > batch.copied.capacity() {
+            // The remaining values probably have a similar size.
+            batch
+                .copied
+                .reserve(value.len() * (batch.changes.capacity() - batch.changes.len()));
+        }
+        batch.copied.extend_from_slice(value);
+        batch
+            .changes
+            .push((TableKey::from_slice(key), NewValue::Copied(part)));
     }
 
     fn bulk_ascent(&self) -> usize {
@@ -365,7 +388,7 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
-        batch.changes.push((TableKey::from_slice(key), None));
+        batch.changes.push((TableKey::from_slice(key), NewValue::Removed));
     }
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {

@@ -125,6 +125,11 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Adds an insertion to the batch.
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
+    /// Like [`Self::insert`], for a borrowed value.
+    fn insert_copy(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
+        self.insert(batch, key, value.into());
+    }
+
     /// So many consecutive ascending keys are worth [`Self::insert_bulk`].
     fn bulk_ascent(&self) -> usize {
         super::BULK_ASCENT
@@ -343,12 +348,15 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         let singles = if is_bulk { 0 } else { applied.versions.len() };
         let mut batch = self.tree.batch_for(singles + applied.progress.len());
         let (mut key, mut value) = (Vec::new(), Vec::new());
+        if let Some(first) = applied.versions.first() {
+            value.reserve(1 + first.value.as_ref().map_or(0, Bytes::len));
+        }
         for write in &applied.versions {
             encoding::set_version(write.key.as_ref(), write.timestamp, &mut key);
             encoding::set_value(write.value.as_ref(), &mut value);
             match is_bulk {
                 true => self.tree.insert_bulk(&mut batch, &key, &value),
-                false => self.tree.insert(&mut batch, &key, value.as_slice().into()),
+                false => self.tree.insert_copy(&mut batch, &key, &value),
             }
         }
         for deletion in &applied.deletions {

@@ -9,9 +9,11 @@
 //! [`crate::adjudication::Adjudication::close`] creates them.
 
 mod gate;
+mod in_flight;
 mod owner;
 
 pub use gate::{ClosedMap, FeedGate};
+pub use in_flight::KeysInFlight;
 pub use owner::{Dependencies, OwnCommits};
 
 use meridian_types::{Epoch, Lsn, RangeId, StreamId, Timestamp};

@@ -263,14 +263,13 @@ impl RecentWrites {
             return None;
         }
         let newer = self.by_time.iter().rev().take_while(|((at, _), _)| *at > since);
-        let mut keys: Vec<Key> = newer
-            .take(limit.saturating_add(1))
-            .map(|(_, key)| key.clone())
-            .collect();
+        let singles = newer.clone().take(limit.saturating_add(1)).count();
         let in_runs = self.keys_in_runs(since);
-        if keys.len() + in_runs > limit {
+        if singles + in_runs > limit {
             return None;
         }
+        let mut keys: Vec<Key> = Vec::with_capacity(singles + in_runs);
+        keys.extend(newer.map(|(_, key)| key.clone()));
         if in_runs > 0 {
             keys.extend(self.runs.after(since).flat_map(|run| run.keys().map(Key::from)));
             keys.sort_unstable();

@@ -6,10 +6,10 @@
 
 mod finality;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_protocol::closing::{self, ClosedMap, FeedGate};
+use meridian_protocol::closing::{self, ClosedMap, FeedGate, KeysInFlight};
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::events;
 use meridian_rpc::internal::entry::Kind;
@@ -59,7 +59,7 @@ pub(crate) struct OwnerAnswer {
 pub(crate) struct InFlight {
     /// The last entry that was applied then.
     pub applied: Lsn,
-    pub keys: Arc<BTreeSet<Key>>,
+    pub keys: Arc<KeysInFlight>,
 }
 
 /// A range that is closed except for keys that entries in flight may write. Reads of other keys
@@ -68,7 +68,7 @@ pub(crate) struct InFlight {
 pub(crate) struct ClosedExcept {
     pub range: RangeId,
     pub through: Timestamp,
-    pub keys: Arc<BTreeSet<Key>>,
+    pub keys: Arc<KeysInFlight>,
 }
 
 /// A batch to apply, and the closed timestamps that count afterwards.
@@ -348,7 +348,7 @@ impl Intake {
         self.gathered.closed_timestamps.push((range, x));
     }
 
-    fn accept_closed_ts_except(&mut self, closed_ts: &closing::Closure, in_flight: Arc<BTreeSet<Key>>) {
+    fn accept_closed_ts_except(&mut self, closed_ts: &closing::Closure, in_flight: Arc<KeysInFlight>) {
         let (range, x) = (closed_ts.range, closed_ts.x);
         if self.closed.close_except(range, x, in_flight.clone()) {
             log_nearly_complete(closed_ts, &in_flight);
@@ -394,7 +394,7 @@ pub(crate) fn log_complete(closed_ts: &closing::Closure) {
 }
 
 /// Logs the event `nearly_complete`.
-pub(crate) fn log_nearly_complete(closed_ts: &closing::Closure, in_flight: &BTreeSet<Key>) {
+pub(crate) fn log_nearly_complete(closed_ts: &closing::Closure, in_flight: &KeysInFlight) {
     let (range, x) = (closed_ts.range, closed_ts.x);
     tracing::trace!(
         target: events::TARGET, event = "nearly_complete", range = range.0, epoch = closed_ts.epoch.0, x = x.0,

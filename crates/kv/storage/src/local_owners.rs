@@ -3,10 +3,11 @@
 //! The closed timestamp counts at once or not at all: nothing holds it until its entries are
 //! applied (R14). The read then waits, and `closure_requests` asks the owner as for any other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use meridian_protocol::closing::KeysInFlight;
 use meridian_rpc::closure_streams::CloseNow;
 use meridian_rpc::internal::CloseThroughRequest;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
@@ -76,7 +77,7 @@ pub(crate) fn close_now(shared: &Shared, range: RangeId, at: Timestamp) -> Optio
             shared.local_owners.0.lock().remove(&range);
             return None;
         };
-        let keys: BTreeSet<Key> = in_flight.keys.into_iter().map(Key).collect();
+        let keys: KeysInFlight = in_flight.keys.into_iter().map(Key).collect();
         log_nearly_complete(&closed_ts, &keys);
         shared
             .closed

@@ -1,13 +1,13 @@
 //! The subscriber's side: a closed timestamp counts only after the entries that it depends on
 //! (R14).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Lsn, RangeId, StreamId, Timestamp};
+use meridian_types::{KeyRange, Lsn, RangeId, StreamId, Timestamp};
 
-use super::Closure;
+use super::{Closure, KeysInFlight};
 
 /// The limit on closed timestamps held back per range. Beyond that, a new one replaces the newest.
 /// The older ones stay, because a steady flow of them, each a little ahead of what was sent, could
@@ -193,7 +193,7 @@ pub struct ClosedMap {
 #[derive(Clone, Debug)]
 struct PartiallyClosed {
     x: Timestamp,
-    in_flight: Arc<BTreeSet<Key>>,
+    in_flight: Arc<KeysInFlight>,
 }
 
 impl ClosedMap {
@@ -217,7 +217,7 @@ impl ClosedMap {
 
     /// Notes that the range is complete through `x`, except for these keys. Returns whether that is
     /// further than before.
-    pub fn close_except(&mut self, range: RangeId, x: Timestamp, in_flight: Arc<BTreeSet<Key>>) -> bool {
+    pub fn close_except(&mut self, range: RangeId, x: Timestamp, in_flight: Arc<KeysInFlight>) -> bool {
         if x <= self.reach(range) {
             return false;
         }
@@ -249,13 +249,11 @@ impl ClosedMap {
 
     /// R5: whether a read of these keys of the range at `s` may be answered.
     pub fn covers_keys(&self, range: RangeId, s: Timestamp, keys: &KeyRange) -> bool {
-        self.covers(range, s, |in_flight| {
-            in_flight.range::<[u8], _>(keys.bounds()).next().is_some()
-        })
+        self.covers(range, s, |in_flight| in_flight.overlaps(keys))
     }
 
     /// `is_affected` tells whether a read may miss a write of one of these keys.
-    fn covers(&self, range: RangeId, s: Timestamp, is_affected: impl Fn(&BTreeSet<Key>) -> bool) -> bool {
+    fn covers(&self, range: RangeId, s: Timestamp, is_affected: impl Fn(&KeysInFlight) -> bool) -> bool {
         let partial = || self.partial.get(&range).filter(|partial| partial.x >= s);
         self.closed(range) >= s || partial().is_some_and(|partial| !is_affected(&partial.in_flight))
     }

@@ -103,10 +103,18 @@ impl RangeMap {
 
     /// The range that holds the key.
     pub fn lookup(&self, key: &Key) -> Option<&RangeMapEntry> {
-        let after = self.entries.partition_point(|entry| entry.keys.start <= *key);
+        self.lookup_bytes(&key.0)
+    }
+
+    /// Like [`Self::lookup`], for a borrowed key.
+    pub fn lookup_bytes(&self, key: &[u8]) -> Option<&RangeMapEntry> {
+        // As in the order of keys, the empty one stays away from `memcmp`.
+        let after = self
+            .entries
+            .partition_point(|entry| entry.keys.start.0.is_empty() || entry.keys.start.0[..] <= *key);
         self.entries[..after]
             .last()
-            .filter(|entry| entry.keys.contains(key.as_ref()))
+            .filter(|entry| entry.keys.contains(key))
     }
 
     /// The ranges that share a key with `keys`, in order.

@@ -13,8 +13,8 @@ use meridian_rpc::direct::Shortcut;
 use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{GetKeys, StorageRead, StorageReadReply};
+use meridian_types::Timestamp;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
-use meridian_types::{Key, Timestamp};
 use tokio::time::Instant;
 
 use super::dispatch;
@@ -59,8 +59,8 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
     let furthest = shared.closed.borrow().furthest();
     // Under writes this is so for the first read of nearly every transaction.
     if at > furthest {
-        let first = Key::from(dispatch::first_key(asked)?);
-        let range = shared.owners.map().lookup(&first)?.id;
+        let first = dispatch::first_key(asked)?;
+        let range = shared.owners.map().lookup_bytes(first)?.id;
         close_now(&shared, range, at)?;
     }
     let reply = if let Some(Read::Get(get)) = &asked.read
@@ -85,7 +85,7 @@ fn answer_now(node: &Node, asked: &StorageRead) -> Option<StorageReadReply> {
 fn look_up(shared: &Shared, get: &GetKeys, at: Timestamp) -> Option<Answer> {
     check_keys(get).ok()?;
     let map = shared.owners.map();
-    let range = map.lookup(&Key(get.keys.last()?.clone()))?;
+    let range = map.lookup_bytes(get.keys.last()?)?;
     let is_held = |key: &Bytes| range.keys.contains(key) && shared.config.keys.contains(key);
     // R5
     let is_closed = {

@@ -73,8 +73,13 @@ impl WaitingReads {
 
     /// The ranges that reads wait for.
     pub fn ranges(&self) -> Vec<RangeId> {
-        let mut ranges: Vec<_> = self.on_range.iter().map(|(range, _, _)| *range).collect();
-        ranges.dedup();
+        let last_reads = std::iter::successors(self.on_range.last(), |read| {
+            self.on_range
+                .range(..(read.0, Timestamp::ZERO, 0_u64))
+                .next_back()
+        });
+        let mut ranges: Vec<RangeId> = last_reads.map(|read| read.0).collect();
+        ranges.reverse();
         ranges
     }
 

@@ -210,15 +210,14 @@ impl Spans {
     /// Updates the spans after the engine has applied these writes.
     pub fn applied(&mut self, writes: &[VersionWrite]) {
         self.changes += u64::from(!writes.is_empty());
-        // Keys without a span. The sorted writes of a load are nearly all in a few such gaps.
+        // Keys without a span. Loads, and writes where nobody scans, are in a few such gaps.
         let mut gap: Option<KeyRange> = None;
         for write in writes {
             if gap.as_ref().is_some_and(|gap| gap.contains(write.key.as_ref())) {
                 continue;
             }
             let Some(slot) = self.slot_of(&write.key) else {
-                let (start, end) = (write.key.clone(), self.next_start(&write.key).cloned());
-                gap = Some(KeyRange { start, end });
+                gap = Some(self.gap_around(&write.key));
                 continue;
             };
             let added = row_bytes(&write.key, write.value.as_ref());
@@ -279,6 +278,16 @@ impl Spans {
             .range_mut::<Key, _>((Unbounded, Included(key)))
             .next_back()?;
         slot.span.keys.contains(key.as_ref()).then_some(slot)
+    }
+
+    /// The keys between the spans before and after a key that is in none.
+    fn gap_around(&self, key: &Key) -> KeyRange {
+        let before = self.slots.range::<Key, _>(..key).next_back();
+        let start = before.and_then(|(_, slot)| slot.span.keys.end.clone());
+        KeyRange {
+            start: start.unwrap_or_default(),
+            end: self.next_start(key).cloned(),
+        }
     }
 
     fn next_start(&self, key: &Key) -> Option<&Key> {

@@ -169,7 +169,11 @@ impl Subscriber {
         };
         match &mut self.filter {
             Some(filter) => filter.take(stream, entries, events),
-            None => events.extend(entries.into_iter().map(|entry| entry_event(stream, entry))),
+            None => {
+                // A closed timestamp often follows.
+                events.reserve(entries.len() + 1);
+                events.extend(entries.into_iter().map(|entry| entry_event(stream, entry)));
+            }
         }
         if self
             .committed

@@ -1,8 +1,9 @@
 //! Sending the owner's records to the journal nodes.
 //!
-//! Appends are pipelined: every node gets each batch immediately. Waiting for earlier appends adds
-//! latency and no throughput. If the node beyond the majority got fewer appends, commits would wait
-//! whenever another stalls.
+//! Appends are pipelined: every node gets each batch immediately. Only under congestion does a
+//! small batch wait for the next commit, because an append costs every node far more than a record.
+//! A fixed limit on appends in flight adds latency and no throughput. If the node beyond the
+//! majority got fewer appends, commits would wait whenever another stalls.
 
 use std::collections::VecDeque;
 
@@ -20,6 +21,19 @@ use crate::stream::replica_link::{ReplicaLink, SentAppend};
 const MAX_BATCH_ENTRIES: usize = 1_024;
 
 impl OwnerLog {
+    /// Whether all sending may wait for the next commit or periodic announcement. That commit needs
+    /// no further append: its records are on their way to every replica.
+    pub(in crate::stream) fn may_defer(&self, links: &[ReplicaLink]) -> bool {
+        let Some(sent) = self.in_flight.defers_after(self.committed(), self.last().lsn) else {
+            return false;
+        };
+        let is_served = |replica: usize| {
+            let has_no_news = |link: &ReplicaLink| !link.is_announcement_due && link.closed_ts.is_none();
+            self.replication.has_sent(replica, sent) && links.get(replica).is_some_and(has_no_news)
+        };
+        self.watched <= self.committed() && self.replication.replicas().all(is_served)
+    }
+
     /// Notes that everything appended so far is sent now. Returns the last lsn if that is a new
     /// batch.
     pub(in crate::stream) fn begin_batch(&mut self, now: Instant) -> Option<Lsn> {

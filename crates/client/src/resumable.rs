@@ -211,7 +211,7 @@ impl Resumable {
 
     /// As [`Txn::set_commit_options`].
     pub fn set_commit_options(&self, options: CommitOptions) {
-        self.shared.lock().commit_options = Some(Box::new(options));
+        self.shared.lock().commit_options = Some(options);
     }
 
     /// As [`Transaction::commit`](crate::Transaction::commit). It ends in any case.
@@ -246,14 +246,18 @@ impl Resumable {
             begun = self.shared.end_deferred(start).await?;
             &begun
         } else {
-            let attached = self.attach().await;
+            let attached = match self.try_attach() {
+                Some(txn) => Ok(txn),
+                // Boxed because few commits need it.
+                None => Box::pin(self.attach()).await,
+            };
             let main = self.shared.end();
             attached?;
             source = main.ok_or_else(suspended)?;
             &source.txn
         };
         if let Some(options) = options {
-            txn.set_commit_options(*options);
+            txn.set_commit_options(options);
         }
         let carried = txn.carry_or_send((writes, checks)).await?;
         on_commit();

@@ -1,7 +1,6 @@
 //! Suspends the idle resumable transactions of a client, and pins the oldest of their snapshots
 //! (R27). One task does both, and runs only while there is work.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -43,8 +42,10 @@ pub(crate) struct Keeper {
 
 #[derive(Default)]
 struct Open {
-    transactions: BTreeMap<u64, Weak<Shared>>,
-    next_id: u64,
+    /// By their numbers.
+    transactions: Vec<Option<Weak<Shared>>>,
+    /// The numbers of the empty places.
+    free: Vec<usize>,
     is_running: bool,
 }
 
@@ -67,11 +68,13 @@ impl Keeper {
     }
 
     /// Returns the number with which the transaction is removed.
-    pub(super) fn add(&self, client: &Arc<Inner>, transaction: Weak<Shared>) -> u64 {
+    pub(super) fn add(&self, client: &Arc<Inner>, transaction: Weak<Shared>) -> usize {
         let mut open = self.open.lock();
-        open.next_id += 1;
-        let id = open.next_id;
-        open.transactions.insert(id, transaction);
+        let id = open.free.pop().unwrap_or(open.transactions.len());
+        match open.transactions.get_mut(id) {
+            Some(place) => *place = Some(transaction),
+            None => open.transactions.push(Some(transaction)),
+        }
         if !std::mem::replace(&mut open.is_running, true) {
             let client = client.clone();
             tokio::spawn(async move { client.keeper.run(&client).await });
@@ -79,8 +82,11 @@ impl Keeper {
         id
     }
 
-    pub(super) fn remove(&self, id: u64) {
-        self.open.lock().transactions.remove(&id);
+    pub(super) fn remove(&self, id: usize) {
+        let mut open = self.open.lock();
+        if open.transactions.get_mut(id).and_then(Option::take).is_some() {
+            open.free.push(id);
+        }
     }
 
     /// Learns the cluster's age for pins. `is_due`: a new snapshot has that age already.
@@ -101,7 +107,7 @@ impl Keeper {
             let _ = timeout(pause, self.wake.notified()).await;
             let is_pinned = self.tend(client).await;
             let mut open = self.open.lock();
-            open.is_running = is_pinned || !open.transactions.is_empty();
+            open.is_running = is_pinned || open.free.len() < open.transactions.len();
             if !open.is_running {
                 return;
             }
@@ -137,7 +143,7 @@ impl Keeper {
 
     /// Suspends what is due. Returns the oldest snapshot that needs a pin, and keys that it reads.
     fn visit_all(&self, horizon: Timestamp) -> Option<(Timestamp, Option<KeyRange>)> {
-        let all: Vec<Weak<Shared>> = self.open.lock().transactions.values().cloned().collect();
+        let all: Vec<Weak<Shared>> = self.open.lock().transactions.iter().flatten().cloned().collect();
         let pin_after = self.pin_after();
         let to_pin = all.iter().filter_map(Weak::upgrade).filter_map(|shared| {
             let mut state = shared.lock();

@@ -60,8 +60,8 @@ struct Deferred {
 
 impl Deferred {
     /// A query processor that drains does not wait for it, so it must commit in another one.
-    fn is_usable(&self) -> bool {
-        !self.session.is_lost() && !self.session.is_closing() && Instant::now() < self.until
+    fn is_usable(&self, now: Instant) -> bool {
+        !self.session.is_lost() && !self.session.is_closing() && now < self.until
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Shared {
     pub client: Arc<Inner>,
     pub options: TxnOptions,
     /// Its number at the keeper.
-    pub id: u64,
+    pub id: usize,
     /// Keys that it has read, which show that the user may pin.
     pub readable: OnceLock<KeyRange>,
     state: Mutex<State>,
@@ -104,7 +104,7 @@ pub(super) struct State {
     has_ended: bool,
     last_used: Instant,
     cluster_version: u32,
-    pub commit_options: Option<Box<CommitOptions>>,
+    pub commit_options: Option<CommitOptions>,
     pub next_scan: u64,
 }
 
@@ -124,7 +124,7 @@ impl State {
     pub fn is_suspended(&mut self) -> bool {
         // A commit may follow.
         self.last_used = Instant::now();
-        self.drop_unusable();
+        self.drop_unusable(self.last_used);
         let has_snapshot = self.snapshots.is_some() || self.view.at.get().is_some();
         let is_open = self.deferred.is_some() || (self.main.is_some() && self.has_main_read);
         has_snapshot && !self.is_attached && !is_open
@@ -157,7 +157,9 @@ impl State {
             return Some((reads, *at));
         }
         // A new snapshot must be able to commit.
-        self.deferred.as_ref().filter(|deferred| deferred.is_usable())?;
+        self.deferred
+            .as_ref()
+            .filter(|deferred| deferred.is_usable(self.last_used))?;
         let present = reads.present(self.snapshots.is_none());
         let at = present.filter(|_| present >= self.view.min_start)?;
         self.view.at.set(at).ok()?;
@@ -177,20 +179,24 @@ impl State {
     /// For the commit of a deferred transaction: the session and the snapshot at which it begins.
     pub fn take_deferred(&mut self) -> Option<(Arc<Session>, Timestamp)> {
         let start = *self.view.at.get()?;
-        let deferred = self.deferred.take_if(|deferred| deferred.is_usable())?;
+        let deferred = self
+            .deferred
+            .take_if(|deferred| deferred.is_usable(Instant::now()))?;
         Some((deferred.session, start))
     }
 
     /// Reads that are under way keep their transaction until they end.
-    fn drop_unusable(&mut self) {
-        self.deferred.take_if(|deferred| !deferred.is_usable());
+    fn drop_unusable(&mut self, now: Instant) {
+        self.deferred.take_if(|deferred| !deferred.is_usable(now));
         self.main.take_if(|main| !self.is_attached && !main.is_usable());
-        self.past.retain(|_, source| source.is_usable());
+        if !self.past.is_empty() {
+            self.past.retain(|_, source| source.is_usable());
+        }
     }
 
     /// Ends the transactions that are idle, old or lost.
     pub fn suspend_if_due(&mut self) {
-        self.drop_unusable();
+        self.drop_unusable(Instant::now());
         if self.last_used.elapsed() >= IDLE {
             self.deferred = None;
             let is_busy = |source: &Arc<Source>| Arc::strong_count(source) > 1;
@@ -215,7 +221,7 @@ impl State {
             return Err(KvError::invalid("the transaction has ended").into());
         }
         self.last_used = Instant::now();
-        self.drop_unusable();
+        self.drop_unusable(self.last_used);
         let may_use_main = Arc::ptr_eq(view, &self.view) && (sees_writes || !self.is_attached);
         if may_use_main
             && self.deferred.is_some()

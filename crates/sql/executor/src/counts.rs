@@ -3,8 +3,6 @@
 //! A statement may run several times before its client gets a result. Its reads are counted in the
 //! first run, and its writes in the last one.
 
-use std::collections::BTreeMap;
-
 use meridian_sql_ir::catalog::{Event, Table};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::TableScan;
@@ -86,9 +84,29 @@ impl<'a> Reads<'a> {
 #[derive(Default)]
 pub struct RowChanges(Mutex<ChangesMark>);
 
-/// The same at one moment, by table and storage.
+/// The same at one moment, sorted by table and storage.
 #[derive(Clone, Default)]
-pub struct ChangesMark(BTreeMap<(Oid, u32), TableChanges>);
+pub struct ChangesMark(Vec<((Oid, u32), TableChanges)>);
+
+impl ChangesMark {
+    fn position(&self, table: (Oid, u32)) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&table, |(known, _)| *known)
+    }
+
+    fn net(&self, table: (Oid, u32)) -> Changes {
+        self.position(table)
+            .map(|at| self.0[at].1.net)
+            .unwrap_or_default()
+    }
+
+    fn entry(&mut self, table: (Oid, u32)) -> &mut TableChanges {
+        let at = self.position(table).unwrap_or_else(|at| {
+            self.0.insert(at, (table, TableChanges::default()));
+            at
+        });
+        &mut self.0[at].1
+    }
+}
 
 #[derive(Clone, Copy, Default)]
 struct TableChanges {
@@ -106,7 +124,7 @@ impl RowChanges {
             return;
         }
         let mut all = self.0.lock();
-        let TableChanges { net, attempted } = all.0.entry((table.oid, table.storage)).or_default();
+        let TableChanges { net, attempted } = all.entry((table.oid, table.storage));
         let (added, count) = match event {
             Event::Insert => (changed, &mut attempted.inserted),
             Event::Update => (0, &mut attempted.updated),
@@ -120,9 +138,7 @@ impl RowChanges {
 
     /// What the commit will change in a table.
     pub fn of(&self, table: &Table) -> Changes {
-        let all = self.0.lock();
-        let found = all.0.get(&(table.oid, table.storage));
-        found.map_or_else(Changes::default, |found| found.net)
+        self.0.lock().net((table.oid, table.storage))
     }
 
     /// Whether no row was written.
@@ -147,7 +163,7 @@ impl RowChanges {
     /// After a rollback to a mark. As in PostgreSQL, the undone rows still count as written.
     pub fn roll_back_to(&self, mark: &ChangesMark) {
         for (key, changes) in &mut self.0.lock().0 {
-            changes.net = mark.0.get(key).map_or_else(Changes::default, |then| then.net);
+            changes.net = mark.net(*key);
         }
     }
 
@@ -160,10 +176,9 @@ impl RowChanges {
     pub fn adopt_load(&self, earlier: &Self, table: Oid, storage: u32) {
         let found = (earlier.0.lock().0.iter())
             .find_map(|((_, number), changes)| (*number == storage).then_some(*changes));
-        self.0
-            .lock()
-            .0
-            .extend(found.map(|found| ((table, storage), found)));
+        if let Some(found) = found {
+            *self.0.lock().entry((table, storage)) = found;
+        }
     }
 
     /// Counts the written rows, when the transaction ends in any way.

@@ -473,10 +473,13 @@ impl Buffer {
             return None;
         }
         let visibility = state.epochs.visibility(None);
-        let all = memtable.iter().flat_map(|memtable| memtable.iter());
-        Some(
-            all.filter_map(|(key, versions)| Some((key.clone(), visibility.resolve(versions)?)))
-                .collect(),
-        )
+        let mut writes = Vec::new();
+        if let Some(memtable) = &memtable {
+            writes.reserve_exact(memtable.len());
+            for (key, versions) in memtable.iter() {
+                writes.extend(visibility.resolve(versions).map(|version| (key.clone(), version)));
+            }
+        }
+        Some(writes)
     }
 }

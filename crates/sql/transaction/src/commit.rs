@@ -81,6 +81,7 @@ pub struct CommitSettings {
 
 struct Commit {
     workspace: Arc<Workspace>,
+    /// Without the catalog, which `horizon` has.
     settings: CommitSettings,
     options: CommitOptions,
     partitioned: PartitionedWrites,
@@ -230,10 +231,11 @@ impl Commit {
             checks.extend(hulls.unwrap_or_default());
         }
         let mut horizon = Horizon::new(state.snapshot.timestamp, state.floors.clone());
-        horizon.catalog.clone_from(&state.settings.catalog);
+        let mut settings = state.settings.clone();
+        horizon.catalog = settings.catalog.take();
         Ok(Some(Box::new(Self {
             workspace: workspace.clone(),
-            settings: state.settings.clone(),
+            settings,
             options: std::mem::take(&mut state.options),
             footprint: Footprint::of(&partitioned, &checks),
             touched: match state.settings.touches_fences {
@@ -267,7 +269,7 @@ impl Commit {
             committed = Box::pin(self.pass_layers()).await;
         }
         if committed.is_ok()
-            && let Some(known) = &self.settings.catalog
+            && let Some(known) = &self.horizon.catalog
             && !self.checks.is_empty()
             && !self.snapshot.has_catalog(known)
         {
@@ -464,7 +466,7 @@ impl Commit {
     }
 
     async fn send(&mut self) -> SqlResult<()> {
-        if self.settings.catalog.is_some() || !self.snapshot.layers.is_empty() {
+        if self.horizon.catalog.is_some() || !self.snapshot.layers.is_empty() {
             self.workspace.shared.client_commits.fetch_add(1, Relaxed);
         }
         let txn = self.snapshot.txn.clone();

@@ -4,6 +4,7 @@
 //! prefetched in one request, and nothing is read twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::state;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use crate::gaps::Gaps;
 use crate::layer::{Layer, List};
@@ -35,6 +37,8 @@ pub(crate) struct Snapshot {
     /// Whether the cluster version had the catalog's guard key at the first read. A resumed
     /// transaction reports a later version for the same snapshot.
     pub(crate) has_catalog_guard: bool,
+    pub(crate) has_weak_locks: bool,
+    pub(crate) has_packed_locks: bool,
     pub(crate) layers: Vec<Layer>,
     /// Staged layers, which concern only commits.
     pub(crate) announced: Vec<Layer>,
@@ -51,30 +55,50 @@ pub(crate) struct Snapshot {
 /// Values of the store, without the layers.
 #[derive(Default)]
 struct Cache {
-    entries: Vec<(Bytes, Option<Bytes>)>,
-    bytes: usize,
+    /// Copies of all keys and values. A slice would keep the whole message of the store in memory.
+    bytes: Vec<u8>,
+    entries: SmallVec<[Cached; 3]>,
     has_overflowed: bool,
 }
 
+/// Positions in [`Cache::bytes`]. The value follows its key.
+struct Cached {
+    key: Range<usize>,
+    value_end: Option<usize>,
+}
+
 impl Cache {
-    fn get(&self, key: &Bytes) -> Option<&Option<Bytes>> {
-        // Keys begin alike, so their ends tell most of them apart.
-        self.entries
-            .iter()
-            .find(|(known, _)| known.last() == key.last() && known == key)
-            .map(|(_, value)| value)
+    fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        let found = self.entries.iter().find(|entry| {
+            let known = &self.bytes[entry.key.clone()];
+            // Keys begin alike, so their ends tell most of them apart.
+            known.last() == key.last() && known == key
+        })?;
+        Some(found.value_end.map(|end| &self.bytes[found.key.end..end]))
     }
 
-    fn note(&mut self, keys: Vec<Bytes>, values: &[Option<Bytes>]) {
-        for (key, value) in keys.into_iter().zip(values) {
-            let bytes = self.bytes + key.len() + value.as_ref().map_or(0, Bytes::len);
-            if self.entries.len() >= MAX_KEYS || bytes > MAX_BYTES {
+    fn copy(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        Some(self.get(key)?.map(Bytes::copy_from_slice))
+    }
+
+    fn note<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes> + Clone, values: &[Option<Bytes>]) {
+        let total: usize = keys.clone().map(Bytes::len).sum();
+        let total = total + values.iter().flatten().map(Bytes::len).sum::<usize>();
+        if self.bytes.is_empty() && total <= MAX_BYTES {
+            self.bytes.reserve(total);
+        }
+        for (key, value) in keys.zip(values) {
+            let start = self.bytes.len();
+            let end = start + key.len() + value.as_ref().map_or(0, Bytes::len);
+            if self.entries.len() >= MAX_KEYS || end > MAX_BYTES {
                 self.has_overflowed = true;
-            } else if self.get(&key).is_none() {
-                // A slice would keep the whole message of the store in memory.
-                self.entries
-                    .push((key, value.as_deref().map(Bytes::copy_from_slice)));
-                self.bytes = bytes;
+            } else if self.get(key).is_none() {
+                self.bytes.extend_from_slice(key);
+                self.bytes.extend_from_slice(value.as_deref().unwrap_or_default());
+                self.entries.push(Cached {
+                    key: start..start + key.len(),
+                    value_end: value.is_some().then_some(end),
+                });
             }
         }
     }
@@ -88,20 +112,25 @@ impl Snapshot {
             expected.clear();
         }
         expected.retain(|key| !own.contains(key));
-        expected.splice(..0, own.clone());
-        let found = match txn.get(expected.clone(), false).await {
+        let asked = [&own[..], &expected[..]].concat();
+        let found = match txn.get(asked, false).await {
             // The statements may not need these keys, or not all at once.
-            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => txn.get(own.into(), false).await?,
+            Err(error) if error.code == state::PROGRAM_LIMIT_EXCEEDED => txn.get(own.to_vec(), false).await?,
             found => found?,
         };
         let list = List::decode(found.get(1).and_then(Option::as_ref))?;
         let mut cache = Cache::default();
-        cache.note(expected, &found);
+        cache.note(own.iter().chain(&expected), &found);
         let validation = txn.validation();
         let timestamp = validation.and_then(Validation::snapshot);
+        let version = validation.map(Validation::cluster_version);
+        let has = |feature: Feature| version.is_none_or(|version| version >= feature.version());
+        let has_layers = timestamp.is_some() && has(Feature::LargeTransactions);
         Ok(Arc::new(Self {
-            has_layers: timestamp.is_some() && Feature::LargeTransactions.is_enabled(&*txn),
-            has_catalog_guard: Feature::CatalogGuard.is_enabled(&*txn),
+            has_layers,
+            has_catalog_guard: has(Feature::CatalogGuard),
+            has_weak_locks: has(Feature::WeakLocks),
+            has_packed_locks: has_layers && has(Feature::LargeData),
             txn,
             timestamp,
             layers: list.published,
@@ -120,17 +149,16 @@ impl Snapshot {
 
     pub(crate) fn has_catalog(&self, catalog: &Catalog) -> bool {
         let cache = self.cache.lock();
-        is_current(
-            catalog,
-            cache.get(&keys::catalog_version()).and_then(Option::as_ref),
-        )
+        is_current(catalog, cache.get(&keys::catalog_version()).flatten())
     }
 
     /// The keys that were read, if they are few.
     pub(crate) fn read_keys(&self) -> Vec<Bytes> {
         let cache = self.cache.lock();
         let entries = cache.entries.iter().filter(|_| !cache.has_overflowed);
-        entries.map(|(key, _)| key.clone()).collect()
+        entries
+            .map(|entry| Bytes::copy_from_slice(&cache.bytes[entry.key.clone()]))
+            .collect()
     }
 
     /// The layer of the table to which a key belongs.
@@ -177,7 +205,7 @@ impl Snapshot {
         }
         let known = {
             let cache = self.cache.lock();
-            keys.iter().map(|key| cache.get(key).cloned()).collect()
+            keys.iter().map(|key| cache.copy(key)).collect()
         };
         if let Some(known) = known {
             return Ok(known);
@@ -193,7 +221,7 @@ impl Snapshot {
         }
         let found = self.txn.get(keys.clone(), false).await?;
         self.gaps.note(&keys, &found);
-        self.cache.lock().note(keys, &found);
+        self.cache.lock().note(keys.iter(), &found);
         Ok(found)
     }
 
@@ -201,7 +229,7 @@ impl Snapshot {
     async fn get_with_gaps(&self, keys: &[Bytes]) -> SqlResult<Option<Vec<Option<Bytes>>>> {
         let mut known = Vec::with_capacity(keys.len());
         for key in keys {
-            let cached = self.cache.lock().get(key).cloned();
+            let cached = self.cache.lock().copy(key);
             if cached.is_none() && !self.gaps.cover(&*self.txn, key).await? {
                 return Ok(None);
             }

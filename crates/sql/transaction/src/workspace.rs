@@ -14,7 +14,6 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::{Catalog, keys};
-use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{Begin, CommitOptions, TokenId, Transaction};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::memory::Budget;
@@ -22,6 +21,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Addition;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 
 use self::reads::{Sight, View};
 pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
@@ -77,7 +77,7 @@ pub(crate) struct State {
     /// Keys that are checked only from these timestamps on.
     pub(crate) floors: BTreeMap<Bytes, u64>,
     /// The keys that were read, once for each read, unless there were too many or a range.
-    reads: Vec<Bytes>,
+    reads: SmallVec<[Bytes; 2]>,
     has_other_reads: bool,
     pub(crate) sizes: Sizes,
     pub(crate) loads: BTreeMap<u32, Load>,
@@ -164,8 +164,8 @@ impl Workspace {
             ..begin
         };
         let snapshot = Snapshot::read(shared.store().begin(of_store).await?.into(), expected).await?;
-        let has_weak_locks = begin.at.is_none() && Feature::WeakLocks.is_enabled(&*snapshot.txn);
-        let has_packed_locks = snapshot.has_layers && Feature::LargeData.is_enabled(&*snapshot.txn);
+        let has_weak_locks = begin.at.is_none() && snapshot.has_weak_locks;
+        let has_packed_locks = snapshot.has_packed_locks;
         let mut state = State {
             first_snapshot: snapshot.timestamp.unwrap_or_default(),
             snapshot,
@@ -181,7 +181,7 @@ impl Workspace {
             row_markers: BTreeMap::new(),
             marked_rows: None,
             floors: BTreeMap::new(),
-            reads: Vec::new(),
+            reads: SmallVec::new(),
             has_other_reads: false,
             sizes: Sizes::default(),
             loads: BTreeMap::new(),
@@ -229,7 +229,7 @@ impl Workspace {
 
     /// Whether the present snapshot has the version of this committed catalog.
     pub fn has_catalog(&self, catalog: &Catalog) -> bool {
-        catalog.version > 0 && self.current().has_catalog(catalog)
+        catalog.version > 0 && self.state().snapshot.has_catalog(catalog)
     }
 
     /// Whether every change of a permanent object since the snapshot has deleted the catalog's

@@ -519,20 +519,25 @@ pub fn all_jobs() -> (Bytes, Bytes) {
 
 /// The version of a table's descriptor.
 pub fn table_version(storage: u32) -> Bytes {
-    key(b't', &[storage]).into()
+    let [version @ .., _, _] = fence_bytes(storage);
+    Bytes::copy_from_slice(&version)
 }
 
 /// The fence of a table. It does not follow the version directly: the store would merge the checks
 /// of both into a range, which no lock blocks.
 pub fn fence(storage: u32) -> Bytes {
-    let mut key = key(b't', &[storage]);
-    key.put_u16(0);
-    key.into()
+    Bytes::copy_from_slice(&fence_bytes(storage))
+}
+
+/// Every writer needs it, and a vector with spare capacity takes a second allocation as [`Bytes`].
+fn fence_bytes(storage: u32) -> [u8; 9] {
+    let [a, b, c, d] = storage.to_be_bytes();
+    [PREFIX[0], PREFIX[1], b't', a, b, c, d, 0, 0]
 }
 
 /// Whether it is such a key.
 pub fn is_fence(key: &[u8]) -> bool {
-    storage(key).is_some_and(|storage| *key == fence(storage))
+    storage(key).is_some_and(|storage| *key == fence_bytes(storage))
 }
 
 /// The length of the prefix that [`index`] returns.
@@ -732,9 +737,10 @@ pub fn exclusive_marker(row: &[u8]) -> Bytes {
 
 /// The range of a row's markers: for FOR SHARE, and perhaps for FOR KEY SHARE.
 pub fn share_markers(row: &[u8], with_key_share: bool) -> (Bytes, Bytes) {
-    let start = beside_row(row, b's');
-    let end = [&start[..], &[1 + u8::from(with_key_share)]].concat();
-    (start.into(), end.into())
+    let mut end = beside_row(row, b's');
+    end.push(1 + u8::from(with_key_share));
+    let end = Bytes::from(end);
+    (end.slice(..end.len() - 1), end)
 }
 
 /// The range of these keys for all rows of a table.

@@ -18,8 +18,8 @@ const FORMAT: u32 = 1;
 pub type Loaded = Arc<Catalog>;
 
 /// Whether `known` is the catalog with this record of its version.
-pub fn is_current(known: &Catalog, record: Option<&Bytes>) -> bool {
-    record.is_some_and(|record| catalog_version(record) == Ok(known.version))
+pub fn is_current(known: &Catalog, record: Option<impl AsRef<[u8]>>) -> bool {
+    record.is_some_and(|record| catalog_version(record.as_ref()) == Ok(known.version))
 }
 
 /// The catalog in the transaction's snapshot. Reads only its version if `known` is still the

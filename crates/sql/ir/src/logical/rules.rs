@@ -42,8 +42,14 @@ impl TableRules {
         let mut is_changed =
             |node: &Expr| matches!(node.kind, Kind::Column(at) if self.changes(assigned, at));
         // Every entry has the primary key.
-        let mut exprs = self.index_exprs(0).chain(self.index_exprs(index));
-        exprs.any(|expr| expr.any(&mut is_changed))
+        let mut changes_key = |index: usize| {
+            self.index_exprs(index).any(|expr| match expr.kind {
+                Kind::Column(_) => is_changed(expr),
+                _ => expr.any(&mut is_changed),
+            })
+        };
+        changes_key(0)
+            || index > 0 && changes_key(index)
             || stored_positions(table, index).any(|at| self.changes(assigned, at))
     }
 

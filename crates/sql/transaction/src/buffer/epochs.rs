@@ -15,6 +15,8 @@ pub(super) struct Epochs {
     last_written: u64,
     /// Savepoints and readers. Each sees the epochs up to itself.
     marks: BTreeSet<u64>,
+    /// The newest one is kept apart, because most transactions have only that of their commit.
+    last_mark: Option<u64>,
     /// Ascending and disjoint. Shared with readers.
     aborted: Option<Arc<Vec<RangeInclusive<u64>>>>,
 }
@@ -32,6 +34,7 @@ impl Default for Epochs {
             current: 1,
             last_written: 0,
             marks: BTreeSet::new(),
+            last_mark: None,
             aborted: None,
         }
     }
@@ -79,12 +82,14 @@ impl Epochs {
 
     pub(super) fn mark(&mut self) -> u64 {
         let mark = self.advance();
-        self.marks.insert(mark);
+        self.marks.extend(self.last_mark.replace(mark));
         mark
     }
 
     pub(super) fn unmark(&mut self, mark: u64) {
-        self.marks.remove(&mark);
+        if self.last_mark.take_if(|last| *last == mark).is_none() {
+            self.marks.remove(&mark);
+        }
     }
 
     /// Aborts the epochs after a mark.
@@ -119,7 +124,10 @@ impl Epochs {
             }
             if kept > 0 {
                 let Version { epoch, since, .. } = versions[kept - 1];
-                if self.marks.range(epoch..versions[position].epoch).next().is_none() {
+                let between = epoch..versions[position].epoch;
+                if self.last_mark.is_none_or(|last| !between.contains(&last))
+                    && self.marks.range(between).next().is_none()
+                {
                     versions[position].since = versions[position].since.min(since);
                     kept -= 1;
                 }

@@ -12,6 +12,7 @@ use meridian_sql_types::error::Refusal;
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::announcement::Announcement;
 use super::partition::PartitionedWrites;
@@ -31,7 +32,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The tables that a commit writes or checks.
 pub(super) struct Footprint {
     /// Their storage, ascending. `None`: it may be any.
-    tables: Option<Vec<u32>>,
+    tables: Option<SmallVec<[u32; 4]>>,
 }
 
 /// The storage of the one table in which all of these keys lie.
@@ -43,7 +44,7 @@ fn table_of((start, end): &Checked) -> Option<u32> {
 
 impl Footprint {
     pub(super) fn of(partitioned: &PartitionedWrites, checks: &[(Checked, u64)]) -> Self {
-        let mut tables = Vec::new();
+        let mut tables = SmallVec::<[u32; 4]>::new();
         let mut add = |storage: u32| {
             if tables.last() != Some(&storage) {
                 tables.push(storage);

@@ -124,7 +124,7 @@ impl Workspace {
         }
         state.has_other_reads |= state.reads.len() + keys.len() > MAX_READS;
         if !state.has_other_reads {
-            state.reads.extend_from_slice(keys);
+            state.reads.extend(keys.iter().cloned());
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ impl Commit {
         let Some((parsed, index)) = TableKey::parse(key).zip(keys::index_of(key)) else {
             return false;
         };
-        let catalog = self.settings.catalog.as_ref();
+        let catalog = self.horizon.catalog.as_ref();
         layer.covers(parsed.storage)
             && !parsed.is_control()
             && !catalog.is_some_and(|catalog| catalog.is_derived_index(parsed.storage, index))

@@ -132,6 +132,9 @@ impl Drain {
     /// The next chunk, and whether it is the last.
     async fn next(&mut self, max_keys: usize) -> SqlResult<(Vec<Write>, bool)> {
         let mut versions = Vec::new();
+        if self.has_begun && self.chunk.writes.is_empty() {
+            self.chunk.writes.reserve_exact(max_keys);
+        }
         loop {
             let [tail, buffered, sorted] = &mut self.heads;
             if tail.is_none() {
@@ -304,7 +307,12 @@ impl Sorter {
         match &mut self.due {
             Due::Nothing | Due::Settling => Ok(None),
             Due::Tail(index) => {
-                let chunk = self.tails.entry(*index).or_default().take();
+                let is_alone = self.tails.len() == 1;
+                let tail = self.tails.entry(*index).or_default();
+                let chunk = tail.take();
+                if is_alone {
+                    tail.chunk.writes.reserve_exact(chunk.writes.len());
+                }
                 self.tail_bytes -= chunk.bytes;
                 self.due = Due::Nothing;
                 Ok(Some(chunk.writes))

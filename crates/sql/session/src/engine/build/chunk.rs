@@ -173,15 +173,16 @@ impl Engine {
             limit: chunk.len() as u64 + 1,
             ..Scan::default()
         };
-        let stored = read_all(txn, scan).await?;
+        let mut stored = read_all(txn, scan).await?;
         let is_dense = stored.len() > chunk.len();
-        let stored: HashMap<Bytes, Bytes> = match is_dense && origin.index.is_unique {
-            true => holders(txn, keys_of(chunk)).await?,
-            false => stored.into_iter().collect(),
-        };
+        if is_dense && origin.index.is_unique {
+            stored = Vec::from_iter(holders(txn, keys_of(chunk)).await?);
+            stored.sort_unstable();
+        }
         let suspects = origin.suspects(txn, chunk, is_dense).await?;
         let again = self.recompute(&open, origin, chunk, &suspects).await?;
         let (mut missing, mut left) = (Vec::<KeyValue>::with_capacity(chunk.len()), again.invalid_rows);
+        let mut stored = stored.iter().peekable();
         for (at, entry) in chunk.iter().enumerate() {
             let value = match suspects[at] {
                 true => again.values.get(&at),
@@ -189,7 +190,9 @@ impl Engine {
             };
             let Some(value) = value else { continue };
             let adjacent = missing.last().filter(|last| last.0 == entry.0);
-            match adjacent.map(|last| &last.1).or_else(|| stored.get(&entry.0)) {
+            while stored.next_if(|known| known.0 < entry.0).is_some() {}
+            let known = stored.peek().copied().filter(|known| known.0 == entry.0);
+            match adjacent.or(known).map(|(_, holder)| holder) {
                 None => missing.push((entry.0.clone(), value.clone())),
                 Some(holder) if holder == value => {}
                 Some(_) => left.push(origin.row_of(entry)),

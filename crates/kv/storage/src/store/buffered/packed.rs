@@ -98,12 +98,13 @@ impl Packed {
             return (0, 1);
         }
         let key = self.key(place);
-        let (leaf, index) = match self.is_gap_for(hint, key) {
+        let is_gap = self.is_gap_for(hint, key);
+        let (leaf, index) = match is_gap {
             true => hint,
             false => self.seek(|other| other < key),
         };
         let found = self.leaves[leaf].get(index);
-        let replaces = found.is_some_and(|found| self.key(*found) == key);
+        let replaces = !is_gap && found.is_some_and(|found| self.key(*found) == key);
         let places = &mut self.leaves[leaf];
         match replaces {
             true => places[index] = place,

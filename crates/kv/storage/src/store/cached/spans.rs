@@ -69,7 +69,8 @@ impl Span {
         }
     }
 
-    fn write(&mut self, write: &VersionWrite) {
+    /// `left` counts this write and those that follow it at once.
+    fn write(&mut self, write: &VersionWrite, left: usize) {
         let version = Version {
             timestamp: write.timestamp,
             value: write.value.as_deref().map(Bytes::copy_from_slice),
@@ -80,7 +81,7 @@ impl Span {
             Ok(index) => self.rows[index].1 = version,
             Err(_) if is_broken(Rule::CacheSpans) => {}
             Err(index) => {
-                self.rows.reserve_exact(1);
+                self.rows.reserve_exact(left);
                 self.rows.insert(index, (write.key.as_ref().into(), version));
             }
         }
@@ -212,7 +213,9 @@ impl Spans {
         self.changes += u64::from(!writes.is_empty());
         // Keys without a span. Loads, and writes where nobody scans, are in a few such gaps.
         let mut gap: Option<KeyRange> = None;
-        for write in writes {
+        let mut rest = writes;
+        while let Some((write, later)) = rest.split_first() {
+            let from_here = std::mem::replace(&mut rest, later);
             if gap.as_ref().is_some_and(|gap| gap.contains(write.key.as_ref())) {
                 continue;
             }
@@ -220,14 +223,23 @@ impl Spans {
                 gap = Some(self.gap_around(&write.key));
                 continue;
             };
-            let added = row_bytes(&write.key, write.value.as_ref());
+            // All at once, so that a load copies nothing into a span that it then overfills.
+            let is_within = |next: &&VersionWrite| slot.span.keys.contains(next.key.as_ref());
+            let (within, beyond) = from_here.split_at(1 + later.iter().take_while(is_within).count());
+            rest = beyond;
+            let sizes = within
+                .iter()
+                .map(|write| row_bytes(&write.key, write.value.as_ref()));
+            let added: usize = sizes.sum();
             if slot.span.bytes + added > 2 * SPAN_BYTES {
                 let start = slot.span.keys.start.clone();
                 self.remove(&start);
                 continue;
             }
             let span = Arc::make_mut(&mut slot.span);
-            span.write(write);
+            for (index, write) in within.iter().enumerate() {
+                span.write(write, within.len() - index);
+            }
             span.bytes += added;
             self.bytes += added;
         }

@@ -1,7 +1,7 @@
 //! The transactions of this node: all open ones, and recently ended ones.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,13 +25,18 @@ pub(crate) struct Registry {
     known: Mutex<RegistryState>,
 }
 
-/// Invariants: no id is in both maps. `by_age` lists each of `finished` once, the oldest first.
-/// If an entry's generation differs from that in a map, its id was used again since.
+/// Invariants: no id is in both maps. Each of `finished` names an entry of `by_age`. If a map has
+/// no entry or another number for an id, that id was used again since.
 #[derive(Default)]
 struct RegistryState {
-    unfinished: BTreeMap<TxnId, (u64, Arc<Txn>)>,
-    finished: BTreeMap<TxnId, (u64, Finished)>,
-    by_age: VecDeque<(TxnId, u64)>,
+    /// With their generations.
+    unfinished: HashMap<TxnId, (u64, Arc<Txn>)>,
+    /// How many had finished before each. The entries are small, because they are used at random.
+    finished: HashMap<TxnId, u64>,
+    /// The oldest first.
+    by_age: VecDeque<(TxnId, Finished)>,
+    /// How many have left `by_age`.
+    forgotten: u64,
     next_generation: u64,
 }
 
@@ -45,27 +50,47 @@ enum Finished {
 }
 
 impl RegistryState {
+    fn finished(&self, id: TxnId) -> Option<&Finished> {
+        let index = usize::try_from(self.finished.get(&id)? - self.forgotten).ok()?;
+        Some(&self.by_age.get(index)?.1)
+    }
+
+    /// Returns the oldest if there are more than `limit` now.
+    fn remember(&mut self, id: TxnId, finished: Finished, limit: usize) -> Option<Finished> {
+        self.finished
+            .insert(id, self.forgotten + self.by_age.len() as u64);
+        self.by_age.push_back((id, finished));
+        if self.by_age.len() <= limit {
+            return None;
+        }
+        let (id, oldest) = self.by_age.pop_front()?;
+        remove_if(&mut self.finished, id, |number| *number == self.forgotten);
+        self.forgotten += 1;
+        Some(oldest)
+    }
+
     fn txn(&self, id: TxnId) -> Option<&Arc<Txn>> {
         match self.unfinished.get(&id) {
             Some((_, txn)) => Some(txn),
-            None => match self.finished.get(&id)? {
-                (_, Finished::Begun(txn)) => Some(txn),
-                (_, Finished::Executed(_)) => None,
+            None => match self.finished(id)? {
+                Finished::Begun(txn) => Some(txn),
+                Finished::Executed(_) => None,
             },
         }
     }
 
     /// Refuses the id of a transaction that is open, has committed or may still commit (I9).
-    fn check_unused(&self, id: TxnId, purpose: IdPurpose) -> KvResult<()> {
-        let other = match (self.unfinished.get(&id), self.finished.get(&id)) {
-            (Some((_, other)), _) | (_, Some((_, Finished::Begun(other)))) => other,
-            (_, Some((_, Finished::Executed(token)))) => {
+    /// Returns whether an aborted one has it.
+    fn check_unused(&self, id: TxnId, purpose: IdPurpose) -> KvResult<bool> {
+        let other = match (self.unfinished.get(&id), self.finished(id)) {
+            (Some((_, other)), _) | (_, Some(Finished::Begun(other))) => other,
+            (_, Some(Finished::Executed(token))) => {
                 return Err(KvError::OutcomeUnknown { token: *token });
             }
-            (None, None) => return Ok(()),
+            (None, None) => return Ok(false),
         };
         if other.is_aborted() {
-            Ok(())
+            Ok(true)
         } else if matches!(purpose, IdPurpose::Begin | IdPurpose::Deferred) && other.is_open() {
             Err(KvError::invalid(format!("transaction id {id} is in use")))
         } else {
@@ -75,9 +100,9 @@ impl RegistryState {
 }
 
 /// Removes an entry, unless its id was used again.
-fn remove<T>(map: &mut BTreeMap<TxnId, (u64, T)>, id: TxnId, generation: u64) -> Option<T> {
+fn remove_if<T>(map: &mut HashMap<TxnId, T>, id: TxnId, is_same: impl Fn(&T) -> bool) -> Option<T> {
     match map.entry(id) {
-        Entry::Occupied(entry) if entry.get().0 == generation => Some(entry.remove().1),
+        Entry::Occupied(entry) if is_same(entry.get()) => Some(entry.remove()),
         _ => None,
     }
 }
@@ -137,17 +162,22 @@ impl Registry {
         make: impl FnOnce(OpenSlot) -> Txn,
     ) -> KvResult<Arc<Txn>> {
         let mut known = self.known.lock();
+        let is_reused = known.check_unused(id, purpose)?;
         let slot = self.take_slot(&mut known, id, purpose, client)?;
         let generation = slot.generation;
         let txn = Arc::new(make(slot));
-        known.finished.remove(&id);
+        if is_reused {
+            known.finished.remove(&id);
+        }
         known.unfinished.insert(id, (generation, txn.clone()));
         Ok(txn)
     }
 
     /// Counts a stateless read like an open transaction, for the limits and for draining.
     pub(crate) fn admit_read(self: &Arc<Self>, id: TxnId, client: Arc<ClientUsage>) -> KvResult<OpenSlot> {
-        self.take_slot(&mut self.known.lock(), id, IdPurpose::Read, client)
+        let mut known = self.known.lock();
+        known.check_unused(id, IdPurpose::Read)?;
+        self.take_slot(&mut known, id, IdPurpose::Read, client)
     }
 
     fn take_slot(
@@ -157,7 +187,6 @@ impl Registry {
         purpose: IdPurpose,
         client: Arc<ClientUsage>,
     ) -> KvResult<OpenSlot> {
-        known.check_unused(id, purpose)?;
         let free = self.max_open.saturating_sub(self.open.load(Ordering::Relaxed));
         if free == 0 {
             return Err(KvError::overloaded(
@@ -193,7 +222,7 @@ impl Registry {
 
     fn on_end(&self, id: TxnId, generation: u64, purpose: IdPurpose) {
         let mut known = self.known.lock();
-        let Some(txn) = remove(&mut known.unfinished, id, generation) else {
+        let Some((_, txn)) = remove_if(&mut known.unfinished, id, |entry| entry.0 == generation) else {
             return;
         };
         let finished = match purpose {
@@ -201,11 +230,7 @@ impl Registry {
             IdPurpose::Execute | IdPurpose::Deferred if !txn.is_aborted() => Finished::Executed(txn.token()),
             IdPurpose::Execute | IdPurpose::Deferred | IdPurpose::Read => return,
         };
-        known.finished.insert(id, (generation, finished));
-        known.by_age.push_back((id, generation));
-        let is_full = known.by_age.len() > self.max_finished;
-        let oldest = is_full.then(|| known.by_age.pop_front()).flatten();
-        let freed = oldest.and_then(|(id, generation)| remove(&mut known.finished, id, generation));
+        let freed = known.remember(id, finished, self.max_finished);
         drop(known);
         drop(freed);
     }
@@ -215,9 +240,38 @@ impl Registry {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// All transactions that have not ended.
+    /// All transactions that have not ended, in the order of their ids.
     pub(crate) fn unfinished(&self) -> Vec<Arc<Txn>> {
         let known = self.known.lock();
-        known.unfinished.values().map(|(_, txn)| txn.clone()).collect()
+        let mut all: Vec<_> = known.unfinished.values().map(|(_, txn)| txn.clone()).collect();
+        drop(known);
+        all.sort_unstable_by_key(|txn| txn.id);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn an_id_that_was_used_again_outlives_its_first_entry() {
+        let id = |number| TxnId(uuid::Uuid::from_u128(number));
+        let mut state = RegistryState::default();
+        for (txn, start) in [(id(1), 10), (id(2), 20), (id(1), 30), (id(3), 40)] {
+            let token = CommitToken {
+                txn,
+                start: Timestamp(start),
+                home: None,
+            };
+            state.remember(txn, Finished::Executed(token), 2);
+        }
+        let start = |number| match state.finished(id(number)) {
+            Some(Finished::Executed(token)) => Some(token.start.0),
+            _ => None,
+        };
+        assert_eq!([1, 2, 3].map(start), [Some(30), None, Some(40)]);
     }
 }

@@ -227,12 +227,13 @@ impl KeyRange {
 
     /// Whether the ranges share a key.
     pub fn overlaps(&self, other: &Self) -> bool {
-        self.intersection(other).is_some()
+        let start = (&self.start).max(&other.start);
+        self.end.iter().chain(&other.end).all(|end| end > start)
     }
 
     /// The keys in both ranges; `None` if there are none.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
-        let start = self.start.clone().max(other.start.clone());
+        let start = (&self.start).max(&other.start).clone();
         let end = match (&self.end, &other.end) {
             (Some(a), Some(b)) => Some(a.min(b).clone()),
             (one, None) => one.clone(),

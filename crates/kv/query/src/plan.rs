@@ -20,14 +20,14 @@ pub(crate) struct RangePart {
     pub(crate) keys: KeyRange,
     /// The positions of the keys it writes there, among all of its written keys.
     pub(crate) written: Range<usize>,
-    /// The reads to be checked there.
-    pub(crate) reads: Vec<ReadRange>,
+    /// The positions of the reads that overlap the range, among all of its reads.
+    reads: Vec<usize>,
+    /// Those of the reads that it checks as a mirror, in place of a range that does not take part.
+    mirrored_reads: Vec<usize>,
     /// The parts of the deleted ranges there, and those that it mirrors.
     pub(crate) deleted: Vec<DeletedRange>,
     /// The written keys of other ranges that it mirrors.
     pub(crate) mirrored: Vec<Key>,
-    /// Whether it checks what it mirrors, in place of a range that does not take part.
-    stands_in: bool,
 }
 
 impl RangePart {
@@ -35,11 +35,27 @@ impl RangePart {
         !self.written.is_empty() || self.deleted.iter().any(|part| part.start >= self.keys.start.0)
     }
 
+    fn stands_in(&self) -> bool {
+        !self.mirrored_reads.is_empty()
+    }
+
+    /// The reads to be checked there. `all`: those from which the plan was made.
+    pub(crate) fn reads(&self, all: &[KeyRange]) -> Vec<ReadRange> {
+        let own = self
+            .reads
+            .iter()
+            .filter_map(|at| self.keys.intersection(&all[*at]));
+        let mirrored = self.mirrored_reads.iter().map(|at| all[*at].clone());
+        let mut reads = Vec::with_capacity(self.reads.len() + self.mirrored_reads.len());
+        reads.extend(own.chain(mirrored).map(ReadRange::from));
+        reads
+    }
+
     /// The keys that it checks.
     pub(crate) fn checked_keys(&self) -> KnownKeys<'_> {
         KnownKeys {
             own: &self.keys,
-            mirror: self.stands_in.then(|| Mirror::of(&self.keys)).flatten(),
+            mirror: self.stands_in().then(|| Mirror::of(&self.keys)).flatten(),
         }
     }
 }
@@ -89,28 +105,25 @@ impl Plan {
             plan.add_mirrored_writes(map, written, deleted);
         }
         // Control keys come last, when it is known which ranges take part.
-        let may_move = |read: &&KeyRange| uses_mirrors && map.mirrors_of(&read.start).next().is_some();
-        for read in reads.iter().filter(|read| !may_move(read)) {
-            plan.add_read(map, read);
+        let may_move = |read: &KeyRange| uses_mirrors && map.mirrors_of(&read.start).next().is_some();
+        for (at, read) in reads.iter().enumerate().filter(|(_, read)| !may_move(read)) {
+            plan.add_read(map, read, at);
         }
-        for read in reads.iter().filter(may_move) {
+        for (at, read) in reads.iter().enumerate().filter(|(_, read)| may_move(read)) {
             match plan.stand_in(map, read) {
                 Some(part) => {
                     tracing::trace!(target: PATHS, path = "mirror-check");
-                    part.reads.push(read.clone().into());
-                    part.stands_in = true;
+                    part.mirrored_reads.push(at);
                 }
-                None => plan.add_read(map, read),
+                None => plan.add_read(map, read, at),
             }
         }
         Ok(plan)
     }
 
-    fn add_read(&mut self, map: &RangeMap, range: &KeyRange) {
+    fn add_read(&mut self, map: &RangeMap, range: &KeyRange, at: usize) {
         for entry in map.overlapping(range) {
-            if let Some(read) = entry.keys.intersection(range) {
-                self.part_mut(entry).reads.push(read.into());
-            }
+            self.part_mut(entry).reads.push(at);
         }
     }
 
@@ -248,11 +261,14 @@ mod tests {
         let part = |stream| plan.part(StreamId(stream)).unwrap();
         let read = |start, end| ReadRange::from(range(start, end));
         assert_eq!(part(1).written, 0..2);
-        assert_eq!(part(1).reads, [read("b", Some("c")), read("f", Some("g"))]);
+        assert_eq!(
+            part(1).reads(&reads),
+            [read("b", Some("c")), read("f", Some("g"))]
+        );
         assert_eq!(part(2).written, 2..4);
-        assert_eq!(part(2).reads, [read("g", Some("p"))]);
+        assert_eq!(part(2).reads(&reads), [read("g", Some("p"))]);
         assert!(part(3).written.is_empty());
-        assert_eq!(part(3).reads, [read("x", None)]);
+        assert_eq!(part(3).reads(&reads), [read("x", None)]);
         let others: Vec<u64> = plan.others(StreamId(2)).map(|(stream, _)| stream.0).collect();
         assert_eq!(others, [1, 3]);
     }
@@ -316,7 +332,7 @@ mod tests {
         let row = [in_table(b"\0\0\0\x01h")];
         let plan = Plan::new(&split_table(), &row, &[], &reads, true).unwrap();
         assert_eq!(streams(&plan), [2]);
-        assert_eq!(plan.part(StreamId(2)).unwrap().reads.len(), 3);
+        assert_eq!(plan.part(StreamId(2)).unwrap().reads(&reads).len(), 3);
         assert!(plan.checks_at_mirror(&version));
 
         let mut unaware = split_table();
@@ -332,7 +348,7 @@ mod tests {
     fn a_mirror_that_is_only_read_leaves_the_check_to_a_written_one() {
         let reads = [in_table(b""), in_table(b"\0\0\0\x01h")].map(KeyRange::point);
         let plan = Plan::new(&split_table(), &[in_table(b"\0\0\0\x01q")], &[], &reads, true).unwrap();
-        let stands_in = |stream| plan.part(StreamId(stream)).unwrap().stands_in;
+        let stands_in = |stream| plan.part(StreamId(stream)).unwrap().stands_in();
         assert_eq!([2, 3].map(stands_in), [false, true]);
     }
 

@@ -178,7 +178,7 @@ fn prepare_request(
             .chain(&prepared.written[part.written.clone()])
             .map(|key| key.0.clone())
             .collect(),
-        reads: part.reads.clone(),
+        reads: part.reads(&prepared.reads),
         home_node: home_node.0.clone(),
         timeout_ms: 0,
         trace: prepared.span.is_on(),

@@ -317,7 +317,7 @@ fn decide_request(
         blind: prepared.is_blind,
         waits_for_turn: options.waits_for_turn,
         write_set: prepared.write_set.clone(),
-        reads: part.map(|part| part.reads.clone()).unwrap_or_default(),
+        reads: part.map(|part| part.reads(&prepared.reads)).unwrap_or_default(),
         timeout_ms: remaining_ms(deadline),
         participants: participants.collect(),
         trace: prepared.span.is_on(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meridian_rpc::error::{KvResult, check_limit};
 use meridian_rpc::internal::EarlierCheck;
 use meridian_rpc::{convert, v1};
-use meridian_types::{Key, KeyRange, KnownKeys, Timestamp, limits};
+use meridian_types::{Key, KeyRange, KnownKeys, Timestamp, Write, limits};
 
 use crate::buffer::{ENTRY_OVERHEAD, check_bound, check_key, compact};
 use crate::read_set::ReadSet;
@@ -41,6 +41,27 @@ pub(crate) fn compacted(mut request: v1::CheckRequest) -> v1::CheckRequest {
     request
 }
 
+/// Adds the checks of a request to `reads`, which is enough if they are not from before the
+/// commit's start. `writes` must be all of the commit, in key order.
+pub(crate) fn add_as_reads(request: v1::CheckRequest, writes: &[Write], reads: &mut ReadSet) -> KvResult<()> {
+    for key in request.keys {
+        check_key(&key)?;
+        if writes.binary_search_by(|write| write.key.0.cmp(&key)).is_err() {
+            reads.add(KeyRange::point(Key(key)))?;
+        }
+    }
+    request
+        .spans
+        .into_iter()
+        .try_for_each(|span| reads.add(checked_range(span)?))
+}
+
+fn checked_range(v1::KeySpan { start, end }: v1::KeySpan) -> KvResult<KeyRange> {
+    check_bound(&start)?;
+    check_bound(&end)?;
+    Ok(convert::range_from_bytes(start, end))
+}
+
 impl EarlierChecks {
     /// Adds the checks of a request. After an error the transaction must not commit.
     pub(crate) fn add(&mut self, request: v1::CheckRequest) -> KvResult<()> {
@@ -52,11 +73,9 @@ impl EarlierChecks {
                 self.count(bytes)?;
             }
         }
-        for v1::KeySpan { start, end } in request.spans {
-            check_bound(&start)?;
-            check_bound(&end)?;
-            let bytes = start.len() + end.len();
-            let range = convert::range_from_bytes(start, end);
+        for span in request.spans {
+            let bytes = span.start.len() + span.end.len();
+            let range = checked_range(span)?;
             if !range.is_empty() && keep_earliest(&mut self.ranges, range, since) {
                 self.count(bytes)?;
             }
@@ -140,6 +159,20 @@ mod tests {
             keys: keys.iter().map(|key| (*key).into()).collect(),
             spans: spans.iter().map(span).collect(),
         }
+    }
+
+    #[test]
+    fn checks_become_reads_unless_their_keys_are_written() {
+        let writes = ["a", "x"].map(|key| Write {
+            key: key.into(),
+            value: None,
+        });
+        let mut reads = ReadSet::default();
+        add_as_reads(request(20, &["x", "c", "a"], &[("k", "q")]), &writes, &mut reads).unwrap();
+        assert_eq!(
+            reads.into_ranges(),
+            [KeyRange::point("c".into()), KeyRange::new("k".into(), "q".into())]
+        );
     }
 
     #[test]

@@ -252,7 +252,9 @@ impl Session {
             Op::Savepoint(savepoint) => return pipelined(&txn, txn.savepoint(savepoint.name)),
             Op::RollbackTo(savepoint) => return pipelined(&txn, txn.rollback_to(&savepoint.name)),
             Op::Refresh(refresh) => return pipelined(&txn, txn.refresh(&self.processor, refresh)),
-            Op::Check(check) => return pipelined(&txn, txn.check_since(&self.processor, compacted(check))),
+            Op::Check(check) => {
+                return pipelined(&txn, txn.check_since(&self.processor, [compacted(check)], &[]));
+            }
             Op::ClearRange(range) => {
                 let cleared = clear_range(&txn, range);
                 return self.answer(id, cleared.map(Reply::Cleared));
@@ -375,8 +377,8 @@ impl Session {
         let options = CommitOptions::new(request, turn_wait.is_some()).of(&self.client);
         let op = self.started(id, place, Operation::Commit, None);
         Box::pin(async move {
-            for check in checks {
-                pipelined(&txn, txn.check_since(op.processor(), check));
+            if !checks.is_empty() {
+                pipelined(&txn, txn.check_since(op.processor(), checks, &writes));
             }
             let committed = commit(&op, &txn, writes, options, token_may_wait, deadline).await;
             drop(turn_wait);

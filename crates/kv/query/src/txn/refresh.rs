@@ -5,11 +5,12 @@ use std::sync::Arc;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::{CheckRequest, RefreshRequest};
-use meridian_types::{ClusterVersion, Timestamp};
+use meridian_types::{ClusterVersion, Timestamp, Write};
 use tokio::sync::OnceCell;
 
 use super::Txn;
 use crate::begin::{Snapshot, check_min_start};
+use crate::earlier::add_as_reads;
 use crate::processor::Processor;
 
 /// Names the snapshot of a read from the moment when the read is issued. The first read that runs
@@ -84,11 +85,26 @@ impl Txn {
         Ok(())
     }
 
-    /// Lets the commit check keys from an earlier snapshot.
-    pub(crate) fn check_since(&self, processor: &Processor, request: CheckRequest) -> KvResult<()> {
+    /// Lets the commit check keys from earlier snapshots. `carried`: the writes of the commit, if
+    /// that follows at once.
+    pub(crate) fn check_since(
+        &self,
+        processor: &Processor,
+        requests: impl IntoIterator<Item = CheckRequest>,
+        carried: &[Write],
+    ) -> KvResult<()> {
         self.check_is_engine(processor, "check", ClusterVersion::LOCKS)?;
         self.change(|state| {
-            state.earlier.get_or_insert_default().add(request)?;
+            let knows_writes =
+                !carried.is_empty() && state.buffer.is_empty() && carried.is_sorted_by(|a, b| a.key < b.key);
+            let start = state.snapshots.current.later.as_deref().unwrap_or(&self.start);
+            let start = start.get().copied().filter(|_| knows_writes);
+            for request in requests {
+                match start.is_some_and(|start| request.since >= start.0) {
+                    true => add_as_reads(request, carried, &mut state.reads)?,
+                    false => state.earlier.get_or_insert_default().add(request)?,
+                }
+            }
             state.account(0)
         })
     }

@@ -87,6 +87,9 @@ impl Reservation {
     }
 
     fn give_back(&self, bytes: usize) {
+        if bytes == 0 {
+            return;
+        }
         self.budget.used.fetch_sub(bytes, Ordering::Relaxed);
         self.client.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }

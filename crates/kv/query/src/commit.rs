@@ -40,6 +40,7 @@ mod send;
 mod verdict;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -183,6 +184,9 @@ struct CommitGuard {
 
 impl Drop for CommitGuard {
     fn drop(&mut self) {
+        if self.txn.has_ended() {
+            return;
+        }
         if self.sent {
             // Reached only after a panic or when the runtime stops: the commit may be under way.
             self.txn.end(Err(KvError::OutcomeUnknown {
@@ -202,14 +206,14 @@ impl Processor {
         &self,
         txn: &Arc<Txn>,
         carried: Vec<Write>,
-        options: CommitOptions,
+        mut options: CommitOptions,
         deadline: Instant,
     ) -> KvResult<CommitStep> {
         if options.is_traced {
             txn.start_trace();
         }
         let span = txn.span(Kind::Commit);
-        let CommitStart::Begins(work) = txn.begin_commit(carried)? else {
+        let CommitStart::Begins(mut work) = txn.begin_commit(carried)? else {
             return Ok(CommitStep::Decided);
         };
         let guard = CommitGuard {
@@ -226,9 +230,13 @@ impl Processor {
             }));
             return Ok(CommitStep::Decided);
         }
-        match self.plan_commit(txn, work, options, deadline, span).await {
-            Ok(prepare) => Ok(CommitStep::Ready(Box::new(prepare(guard)))),
+        match self
+            .plan_commit(txn, &mut work, &mut options, deadline, &span)
+            .await
+        {
+            Ok(prepare) => Ok(CommitStep::Ready(Box::new(prepare(guard, options, span)))),
             Err(error) => {
+                drop(span);
                 txn.end(Err::<Committed, KvError>(error));
                 Ok(CommitStep::Decided)
             }
@@ -240,33 +248,33 @@ impl Processor {
     async fn plan_commit(
         &self,
         txn: &Txn,
-        mut work: CommitWork,
-        mut options: CommitOptions,
+        work: &mut CommitWork,
+        options: &mut CommitOptions,
         deadline: Instant,
-        span: Span,
-    ) -> KvResult<impl FnOnce(CommitGuard) -> Prepared + use<>> {
+        span: &Span,
+    ) -> KvResult<impl FnOnce(CommitGuard, CommitOptions, Span) -> Prepared + use<>> {
         let is_blind = !txn.has_started() && work.earlier.is_none();
         let start = txn
-            .start(&work.snapshot, self, KeyRange::all, deadline, &span)
+            .start(&work.snapshot, self, KeyRange::all, deadline, span)
             .await
             .map_err(abort_on_timeout)?;
-        let first_start = txn.token().start.min(start);
-        let began = Instant::now();
-        let (deleted, writes) = (work.deleted, work.writes);
+        let first_start = txn.first_start().min(start);
+        let began = span.now();
+        let (deleted, writes) = (take(&mut work.deleted), take(&mut work.writes));
         let demand = self.disks.demand(&writes, options.take_space_hint(txn));
         let (write_set, written) = encode(writes, &deleted, &CommitBasis::new(start, is_blind));
         if let Some(earlier) = &work.earlier {
             earlier.join(&mut work.reads, &written)?;
         }
-        let mut reads = work.reads.into_ranges();
+        let mut reads = take(&mut work.reads).into_ranges();
         let first_of_tables = written.partition_point(|key| key.as_ref() < TABLES_PREFIX);
         let writes_tables = written
             .get(first_of_tables)
             .is_some_and(|key| is_table_key(key.as_ref()));
         if (writes_tables || deletes_tables(&deleted)) && !txn.options.changes_tables {
-            reads.extend(Box::pin(self.check_tables(start, deadline, &span)).await?);
+            reads.extend(Box::pin(self.check_tables(start, deadline, span)).await?);
         }
-        options.complete(txn, work.earlier, work.additions)?;
+        options.complete(txn, work.earlier.take(), take(&mut work.additions))?;
         options.fit(&write_set, &reads)?;
         options.drop_covered_checks(start);
         let map = self.owners.map();
@@ -280,7 +288,7 @@ impl Processor {
             self.measure_delays(&plan);
         }
         span.step(Kind::Plan, began);
-        Ok(move |guard| Prepared {
+        Ok(move |guard, options, span| Prepared {
             guard,
             start,
             first_start,
@@ -349,7 +357,7 @@ impl Processor {
             let ending = processor.drive(&mut prepared, began, deadline).await;
             processor.figures.count(&ending, began.elapsed());
             // Record the span before the transaction ends, so that its trace is complete.
-            drop(std::mem::take(&mut prepared.span));
+            drop(take(&mut prepared.span));
             prepared.guard.txn.end(ending);
         });
         // After the deadline the commit continues in its own task.

@@ -219,7 +219,7 @@ impl Processor {
 
     /// Begins a transaction that has already read at `request.at`, which [`Self::snapshot_now`] has
     /// chosen and counted.
-    pub(crate) fn begin_deferred(&self, mut request: BeginRequest, client: &Client) -> KvResult<Arc<Txn>> {
+    pub(crate) fn begin_deferred(&self, request: &mut BeginRequest, client: &Client) -> KvResult<Arc<Txn>> {
         // Its work is done, and the SQL engine submits that again only after an abort.
         self.check_accepts_transactions()
             .map_err(|refusal| KvError::Aborted {
@@ -227,7 +227,7 @@ impl Processor {
             })?;
         request.min_start = std::mem::take(&mut request.at);
         let start = Timestamp(request.min_start);
-        let (id, options, now) = self.check_begin(&request, IdPurpose::Deferred, client)?;
+        let (id, options, now) = self.check_begin(request, IdPurpose::Deferred, client)?;
         let held = self.budget.reserve(client.usage.clone());
         let begun = self
             .registry

@@ -100,8 +100,15 @@ impl Span {
     }
 
     /// Adds a part that started at `began` and ends now.
-    pub(crate) fn step(&self, kind: Kind, began: Instant) {
-        self.add(|| vec![hop(kind, 1, began.elapsed())]);
+    pub(crate) fn step(&self, kind: Kind, began: impl Into<Option<Instant>>) {
+        if let Some(began) = began.into() {
+            self.add(|| vec![hop(kind, 1, began.elapsed())]);
+        }
+    }
+
+    /// When a step begins. Reads the clock only if the transaction is traced.
+    pub(crate) fn now(&self) -> Option<Instant> {
+        self.is_on().then(Instant::now)
     }
 
     /// Adds parts that have ended. `parts` is called only if the transaction is traced.

@@ -204,11 +204,16 @@ impl Txn {
         self.repeated_keys.get().cloned().unwrap_or_default()
     }
 
+    /// Its first snapshot, or a lower bound of it.
+    pub(crate) fn first_start(&self) -> Timestamp {
+        self.start.get().copied().unwrap_or(self.begun_at)
+    }
+
     /// The commit token. Its start is a lower bound until the snapshot is fixed.
     pub(crate) fn token(&self) -> CommitToken {
         CommitToken {
             txn: self.id,
-            start: self.start.get().copied().unwrap_or(self.begun_at),
+            start: self.first_start(),
             home: self.state.lock().home,
         }
     }
@@ -460,12 +465,16 @@ impl Txn {
         if state.phase == Phase::Ended {
             return;
         }
-        state.phase = Phase::Ended;
+        let was_open = std::mem::replace(&mut state.phase, Phase::Ended) == Phase::Open;
         let _ = state.held.resize(0);
-        let buffer = std::mem::take(&mut state.buffer);
-        let reads = std::mem::take(&mut state.reads);
-        let repeatable = std::mem::take(&mut state.repeatable);
-        let released = (buffer, reads, repeatable, state.earlier.take(), state.slot.take());
+        // A commit has taken the contents already.
+        let contents = was_open.then(|| {
+            let buffer = std::mem::take(&mut state.buffer);
+            let reads = std::mem::take(&mut state.reads);
+            let repeatable = std::mem::take(&mut state.repeatable);
+            (buffer, reads, repeatable, state.earlier.take())
+        });
+        let released = (contents, state.slot.take());
         drop(state);
         tracing::debug!(txn = %self.id, ending = ?ending, "transaction ended");
         log_ended(self.id, self.last_start(), &ending);
@@ -473,6 +482,10 @@ impl Txn {
         self.ended.notify_waiters();
         // Free the memory outside the lock. Dropping the slot informs the registry.
         drop(released);
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.ending.get().is_some()
     }
 
     /// How it ended, if it has.
@@ -487,10 +500,12 @@ impl Txn {
 
     /// Waits for its end; `None` if the deadline passes first.
     pub(crate) async fn wait_for_end(&self, deadline: Instant) -> Option<Ending> {
-        // Register before the check, so that no wake-up is missed.
-        let ended = self.ended.notified();
-        if self.ending.get().is_none() {
-            tokio::time::timeout_at(deadline, ended).await.ok()?;
+        if !self.has_ended() {
+            // Register before the next check, so that no wake-up is missed.
+            let ended = Box::pin(tokio::time::timeout_at(deadline, self.ended.notified()));
+            if !self.has_ended() {
+                ended.await.ok()?;
+            }
         }
         self.ending()
     }

@@ -100,7 +100,7 @@ impl Processor {
         let mut backoff = self.retry.backoff();
         let mut lock_wait = None;
         loop {
-            let asked = Instant::now();
+            let asked = prepared.span.now();
             let owner = self
                 .find_owner(prepared.home, &mut backoff, deadlines.last_attempt)
                 .await?;
@@ -120,7 +120,9 @@ impl Processor {
                 prepared.guard.txn.set_home(prepared.home);
                 continue;
             }
-            if let Some(commit) = self.retired_commit(prepared, &map, deadlines).await? {
+            if !map.reshaping.retired.is_empty()
+                && let Some(commit) = self.retired_commit(prepared, &map, deadlines).await?
+            {
                 return Ok(commit);
             }
             let voters = self.find_voters(prepared, deadlines).await?;
@@ -255,9 +257,6 @@ impl Processor {
         map: &RangeMap,
         deadlines: Deadlines,
     ) -> KvResult<Option<Timestamp>> {
-        if map.reshaping.retired.is_empty() {
-            return Ok(None);
-        }
         let token = prepared.token();
         let search = self.search_retired(
             map,

@@ -43,7 +43,8 @@ struct Call<'a> {
     attempt: Attempt,
     node: &'a NodeName,
     deadlines: Deadlines,
-    sent: Instant,
+    /// Only if the transaction is traced.
+    sent: Option<Instant>,
 }
 
 type Answer = Result<Option<decision::Result>, CallError>;
@@ -64,7 +65,7 @@ impl Processor {
             attempt,
             node,
             deadlines,
-            sent: Instant::now(),
+            sent: prepared.span.now(),
         };
         let (early, receiver) = oneshot::channel();
         let request = Box::new(decide_request(prepared, attempt, &voters, deadlines.client));
@@ -265,7 +266,7 @@ impl Call<'_> {
             let call = HomeCall {
                 node: &self.node.0,
                 stream: self.attempt.home.0,
-                took: until.saturating_duration_since(self.sent),
+                took: until.saturating_duration_since(self.sent.unwrap_or(until)),
                 learned,
                 trace,
             };
@@ -284,10 +285,10 @@ fn home_trace(answer: &Answer) -> Option<HomeTrace> {
 
 /// Waits for the decision that the home sends before its answer. Never returns if there is none.
 async fn early_decision(receiver: oneshot::Receiver<Option<decision::Result>>) -> Decided {
-    match receiver.await {
-        Ok(Some(decision::Result::Decided(decided))) => decided,
-        _ => std::future::pending().await,
+    if let Ok(Some(decision::Result::Decided(decided))) = receiver.await {
+        return decided;
     }
+    std::future::pending().await
 }
 
 fn decide_request(

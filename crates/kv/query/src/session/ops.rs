@@ -9,8 +9,8 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, ExpireResponse,
-    LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
+    AtomicResponse, BeginRequest, BeginResponse, CommitRequest, DeleteRangeResponse, ExecuteRequest,
+    ExpireResponse, LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
 };
 use meridian_types::{Write, limits};
 use tokio::sync::OwnedSemaphorePermit;
@@ -51,10 +51,7 @@ impl Session {
         } = received.op;
         match received.op.op {
             None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
-            Some(Op::Begin(begin)) => {
-                self.end_if_stale(&begin.txn_id, is_further_run(&begin));
-                self.begin(id, txn, begin);
-            }
+            Some(Op::Begin(begin)) => self.begin(id, txn, begin),
             Some(Op::Execute(execute)) => {
                 self.end_if_stale(&execute.txn_id, false);
                 let executing = self.execute(id, execute, deadline_in_ms(timeout_ms));
@@ -179,7 +176,7 @@ impl Session {
         }))
     }
 
-    fn begin(&mut self, id: u64, number: u64, request: BeginRequest) {
+    fn begin(&mut self, id: u64, number: u64, mut request: BeginRequest) {
         let limit = self.processor.config.session_transactions;
         if self.table.len() >= limit {
             self.table.forget_ended();
@@ -197,17 +194,27 @@ impl Session {
             None
         };
         if let Some(error) = refused {
+            self.end_if_stale(&request.txn_id, is_further_run(&request));
             return self.answer(id, Err(error));
         }
         // Only a SQL engine of this process can have taken its snapshot without a transaction.
         let has_snapshot = request.at != 0 && request.changes_tables && !request.read_only;
-        let begun = match has_snapshot && self.output.is_local() {
-            true => self.processor.begin_deferred(request, &self.client),
+        let is_deferred = has_snapshot && self.output.is_local();
+        let begun = match is_deferred {
+            true => self.processor.begin_deferred(&mut request, &self.client),
             false => self.processor.begin(&request, &self.client),
         };
-        let reply = begun
-            .as_ref()
-            .map(|txn| Reply::Began(self.processor.begin_response(txn)));
+        if begun.is_err() {
+            self.end_if_stale(&request.txn_id, is_further_run(&request));
+        }
+        let reply = begun.as_ref().map(|txn| match is_deferred {
+            // The engine uses no handle.
+            true => Reply::Began(BeginResponse {
+                token: Some(txn.token().into()),
+                ..self.processor.terms()
+            }),
+            false => Reply::Began(self.processor.begin_response(txn)),
+        });
         let reply = reply.map_err(Clone::clone);
         // Keep a failed `Begin` too, so that operations already sent for it get the same error.
         self.table.insert(number, begun);

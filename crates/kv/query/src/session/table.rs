@@ -169,7 +169,7 @@ impl Table {
     /// Frees the numbers of ended transactions that have no operations left.
     pub(super) fn forget_ended(&mut self) {
         self.slots.retain(|_, slot| {
-            let ended = slot.txn.as_ref().map_or(true, |txn| txn.ending().is_some());
+            let ended = slot.txn.as_ref().map_or(true, |txn| txn.has_ended());
             !ended || slot.running > 0 || !slot.waiting.is_empty()
         });
     }
@@ -177,7 +177,7 @@ impl Table {
     /// Frees the number of an ended transaction unless operations are queued.
     pub(super) fn forget_if_ended(&mut self, number: u64) {
         let forget = self.slots.get(&number).is_some_and(|slot| {
-            let ended = slot.txn.as_ref().map_or(true, |txn| txn.ending().is_some());
+            let ended = slot.txn.as_ref().map_or(true, |txn| txn.has_ended());
             ended && slot.waiting.is_empty()
         });
         if forget {
@@ -189,7 +189,7 @@ impl Table {
     pub(super) fn has_open(&self) -> bool {
         self.slots
             .values()
-            .any(|slot| slot.txn.as_ref().is_ok_and(|txn| txn.ending().is_none()))
+            .any(|slot| slot.txn.as_ref().is_ok_and(|txn| !txn.has_ended()))
     }
 
     /// Rolls back open transactions. Commits that were sent continue.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::table::READ_BY_BINDER;
 use super::{Text, shared};
@@ -69,22 +69,36 @@ impl Hash for Generation {
     }
 }
 
+/// The default of each slot. All sessions read these, so they stay in the processor's cache.
+static DEFAULTS: LazyLock<Arc<[(Text, i64)]>> =
+    LazyLock::new(|| NAMES.iter().copied().map(default_text).map(parsed).collect());
+
+const _: () = assert!(NAMES.len() <= 64, "each slot needs a bit");
+
 /// Follows the values of a session.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
     /// Each as it is stored, and as an integer.
-    values: Arc<Vec<(Text, i64)>>,
+    values: Arc<[(Text, i64)]>,
+    /// A bit for each slot that differs from its default.
+    changed: u64,
     pub(super) generation: Generation,
 }
 
 impl Default for Slots {
     fn default() -> Self {
-        let default = |name: &&str| shared(&BTreeMap::new(), name);
         Self {
-            values: Arc::new(NAMES.iter().map(default).map(parsed).collect()),
-            generation: Generation(Arc::new(READ_BY_BINDER.iter().map(default).collect())),
+            values: DEFAULTS.clone(),
+            changed: 0,
+            generation: Generation(Arc::new(
+                READ_BY_BINDER.iter().copied().map(default_text).collect(),
+            )),
         }
     }
+}
+
+fn default_text(name: &str) -> Text {
+    shared(&BTreeMap::new(), name)
 }
 
 fn parsed(value: Text) -> (Text, i64) {
@@ -95,12 +109,18 @@ fn parsed(value: Text) -> (Text, i64) {
 impl Slots {
     #[inline]
     pub(super) fn get(&self, name: &str) -> Option<&(Text, i64)> {
-        self.values.get(slot(name)?)
+        let slot = slot(name)?;
+        match self.changed & (1 << slot) {
+            0 => DEFAULTS.get(slot),
+            _ => self.values.get(slot),
+        }
     }
 
     pub(super) fn set(&mut self, name: &str, value: &Text) {
         if let Some(slot) = slot(name) {
             Arc::make_mut(&mut self.values)[slot] = parsed(value.clone());
+            self.changed &= !(1 << slot);
+            self.changed |= u64::from(*value != DEFAULTS[slot].0) << slot;
         }
         if let Some(position) = READ_BY_BINDER.iter().position(|known| *known == name)
             && self.generation.0[position] != *value

@@ -3,7 +3,8 @@
 use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -41,6 +42,10 @@ pub(crate) struct Job {
     pub(super) id: u64,
     pub(super) user: String,
     failure: Mutex<Option<SqlError>>,
+    /// Whether there is a failure. It changes under that lock, and saves taking it.
+    has_failure: AtomicBool,
+    /// Whether `state` may have time or memory of a statement. It changes under that lock.
+    has_usage: AtomicBool,
     task: AtomicWaker,
     /// The thread that waits for a turn.
     parked: Mutex<Option<Thread>>,
@@ -120,6 +125,8 @@ impl Job {
             id,
             user: user.to_owned(),
             failure: Mutex::default(),
+            has_failure: AtomicBool::new(false),
+            has_usage: AtomicBool::new(false),
             task: AtomicWaker::new(),
             parked: Mutex::default(),
             state: Mutex::new(State {
@@ -175,17 +182,25 @@ impl Job {
         let mut failure = self.failure.lock();
         if failure.is_none() {
             *failure = Some(error);
+            self.has_failure.store(true, SeqCst);
             self.task.wake();
             self.parked.lock().iter().for_each(Thread::unpark);
         }
     }
 
     pub(crate) fn failure(&self) -> SqlResult<()> {
+        if !self.has_failure.load(SeqCst) {
+            return Ok(());
+        }
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
     pub(crate) fn forget_failure(&self) {
-        *self.failure.lock() = None;
+        if self.has_failure.load(SeqCst) {
+            let mut failure = self.failure.lock();
+            *failure = None;
+            self.has_failure.store(false, SeqCst);
+        }
     }
 
     /// Leaves the worker if it may take long to free the memory of a failed statement.
@@ -202,7 +217,11 @@ impl Job {
 
     /// Forgets the time and the memory of a statement.
     pub(crate) fn end_statement(&self) {
+        if !self.has_usage.load(Relaxed) {
+            return;
+        }
         let state = &mut *self.state.lock();
+        self.has_usage.store(false, Relaxed);
         state.computed = Duration::ZERO;
         state.sample = None;
         if std::mem::take(&mut state.is_long) {
@@ -252,6 +271,7 @@ impl Job {
         }
         let length = now - std::mem::replace(&mut state.began, now);
         state.computed += length;
+        self.has_usage.store(true, Relaxed);
         length
     }
 
@@ -386,6 +406,7 @@ impl Job {
 
     /// Counts the statement as long, and charges it for the growth since its last sample.
     fn measure(self: &Arc<Self>, state: &mut State, now: Instant) {
+        self.has_usage.store(true, Relaxed);
         if !std::mem::replace(&mut state.is_long, true) {
             self.scheduler.long_statements.fetch_add(1, Relaxed);
         }

@@ -253,7 +253,11 @@ impl<'a> Fields<'a> {
         }
         Ok(match self.string()? {
             [] => String::new(),
-            string => String::from_utf8_lossy(string).into_owned(),
+            // Strict validation is the faster one.
+            string => match std::str::from_utf8(string) {
+                Ok(text) => text.to_owned(),
+                Err(_) => String::from_utf8_lossy(string).into_owned(),
+            },
         })
     }
 

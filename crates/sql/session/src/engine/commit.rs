@@ -218,9 +218,10 @@ impl EngineSession {
     async fn finish_commit(&mut self, attempt: Attempt) {
         self.engine.queue.release(attempt.lane);
         let announcement = self.open.as_ref().and_then(|open| self.announcement(open));
-        if let Some(open) = self.take_ended() {
-            self.contention.committed(&open, &self.context, attempt.began);
-            self.commit_listening(&open);
+        // By reference, so that the future holds the state only once.
+        if let Some(open) = &mut self.take_ended() {
+            self.contention.committed(open, &self.context, attempt.began);
+            self.commit_listening(open);
             if open.changes_subscriptions {
                 let supervisor = self.engine.monitor.jobs.of_node(Kind::Subscriptions);
                 supervisor.run_within(Duration::ZERO);
@@ -329,7 +330,7 @@ impl Engine {
     }
 
     /// Lets the whole process use the catalog that a transaction has committed.
-    async fn adopt_catalog(&self, mut open: TransactionState) {
+    async fn adopt_catalog(&self, open: &mut TransactionState) {
         Arc::make_mut(&mut open.catalog).commit_labels();
         self.learn(&open.catalog);
         let pending = &open.scope.pending_sequences;

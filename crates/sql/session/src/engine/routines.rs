@@ -253,7 +253,10 @@ impl TransactionState {
     /// Tells its routines which catalogs it has now.
     pub(super) fn show_catalogs(&self) {
         let mut pending = self.host.pending.lock();
-        if !pending.has_changed {
+        // All threads share the reference count of a catalog.
+        let is_shown =
+            Arc::ptr_eq(&pending.catalog, &self.catalog) && Arc::ptr_eq(&pending.committed, &self.before);
+        if !pending.has_changed && !is_shown {
             pending.catalog.clone_from(&self.catalog);
             pending.committed.clone_from(&self.before);
         }

@@ -17,6 +17,7 @@ use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::{Frame, parameter_values};
 use super::group::is_plain;
+use super::in_place::boxed;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};
@@ -116,7 +117,7 @@ impl EngineSession {
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
-            _ => Box::pin(Issuer::Client(self).run_utility(&prepared, tree, params)).await,
+            _ => boxed(|| Issuer::Client(self).run_utility(&prepared, tree, params)).await,
         }
     }
 
@@ -199,7 +200,7 @@ impl EngineSession {
             return Ok(execution);
         }
         // Boxed, so that the future of a point query stays small.
-        let (_, execution) = Box::pin(self.run_planned(prepared, Plannable::Dml(dml), params)).await?;
+        let (_, execution) = boxed(|| self.run_planned(prepared, Plannable::Dml(dml), params)).await?;
         self.leave_group().await;
         Ok(execution)
     }
@@ -217,7 +218,7 @@ impl EngineSession {
         if self.open.is_none() {
             let inserted = body.inserted_table().filter(|_| prefetches_epochs);
             let expected = self.expected(prepared, &params, inserted);
-            Box::pin(self.begin_transaction(expected)).await?;
+            self.begin_transaction(expected).await?;
         }
         let (mut earlier, mut attempt, mut contender) = (self.block.group.values(), 0, Contender::default());
         let is_autocommit = self.block.is_autocommit();
@@ -260,7 +261,7 @@ impl EngineSession {
                 let execution = self.finish_plan(&frame, &plan, outcome, false)?;
                 return Ok((plan, execution));
             }
-            let attempted = Box::pin(self.attempt(&frame, &plan, body, &mut contender)).await?;
+            let attempted = self.attempt(&frame, &plan, body, &mut contender).await?;
             let is_load = matches!(attempted, Attempted::RestartAsLoad);
             match attempted {
                 Attempted::Done(execution) => {
@@ -275,7 +276,7 @@ impl EngineSession {
                     let run = matches!(outcome, Outcome::Rows(..)).then(|| frame.run.clone());
                     // Its memory is still in the cache, and serves others while the commit waits.
                     drop(frame);
-                    let committed = Box::pin(self.commit_statement(&mut contender)).await?;
+                    let committed = self.commit_statement(&mut contender).await?;
                     if committed == Committed::Yes {
                         return Ok((plan, self.finish_committed(outcome, run)));
                     }

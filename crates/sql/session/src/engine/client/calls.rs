@@ -20,6 +20,7 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 use super::EngineSession;
 use crate::engine::block::Arrival;
 use crate::engine::cursor::Caller;
+use crate::engine::in_place::boxed;
 use crate::engine::notifications::Listener;
 use crate::engine::replay::NoReplay;
 
@@ -112,7 +113,7 @@ impl Session for EngineSession {
         prepared: Arc<Prepared>,
         mut parameters: Vec<Datum>,
     ) -> BoxFuture<'_, SqlResult<Execution>> {
-        async move {
+        boxed(move || async move {
             let presumed_at = self.plans.begin_execution(&prepared, &mut parameters);
             let now = presumed_at.unwrap_or_else(&*self.engine.clock);
             self.begin_call(&prepared, now);
@@ -146,8 +147,7 @@ impl Session for EngineSession {
                 self.note_execution(execution);
             }
             self.finish(result).await
-        }
-        .boxed()
+        })
     }
 
     fn expect_sync(&mut self) {

@@ -213,7 +213,9 @@ fn own_plan(
 
 /// Notes the plan with which a statement runs.
 pub(in crate::engine) fn note_plan(prepared: &Prepared, plan: &Arc<StatementPlan>) {
-    if let Some(mut cached) = syntax::plans(&prepared.statement) {
+    if let Some(mut cached) = syntax::plans(&prepared.statement)
+        && !cached.last.as_ref().is_some_and(|last| Arc::ptr_eq(last, plan))
+    {
         cached.last = Some(plan.clone());
     }
 }

@@ -142,6 +142,6 @@ pub use triggers::TriggerCall;
 pub use write::{IndexGaps, NetPass, RecordedTables, Records, Refit, RefitPass, Writer};
 
 pub use meridian_sql_ir::store::{pace, pause};
-pub use run::{Definitions, Effects, ExecutionContext, SessionScope, TransactionScope};
+pub use run::{Definitions, Effects, EngineScope, ExecutionContext, SessionScope, TransactionScope};
 pub use stream::{BATCH, Output, Rows, produce};
 pub use waiting::{EngineFunctions, WaitingFunction, declare, void, waiting_functions};

@@ -40,31 +40,45 @@ pub trait Definitions: Send + Sync {
     fn default(&self, table: &Table, column: &Column, env: &Env) -> SqlResult<Expr>;
 }
 
-/// What outlives a transaction.
-#[derive(Clone)]
-pub struct SessionScope {
+/// What all sessions of a database share.
+pub struct EngineScope {
     /// The store, for what happens outside of the transaction.
     pub store: Arc<dyn Store>,
     /// The sequence values that this process has reserved.
     pub sequences: Arc<Sequences>,
     /// The keys that this process has found missing in outdated unique indexes.
-    pub index_gaps: Arc<crate::IndexGaps>,
-    /// What `currval` and `lastval` return.
-    pub sequence_state: Arc<Mutex<SequenceState>>,
-    /// The advisory locks of the session.
-    pub locks: Arc<SessionLocks>,
+    pub index_gaps: crate::IndexGaps,
     /// The time: microseconds since 2000-01-01 UTC.
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     /// Where operators spill to. `None`: their rows must fit into memory.
     pub temp_space: Option<Arc<TempSpace>>,
-    /// Binds stored definitions.
-    pub definitions: &'static dyn Definitions,
-    /// Runs the bodies of routines.
-    pub routines: Arc<dyn Routines>,
     /// The waiting functions of the engine, as the registry has them.
     pub functions: crate::EngineFunctions,
     /// The engine's means by which those, and system relations, reach all SQL nodes.
     pub monitor: Arc<dyn std::any::Any + Send + Sync>,
+}
+
+/// What outlives a transaction.
+#[derive(Clone)]
+pub struct SessionScope {
+    /// Behind one reference count, because all threads contend for each such count.
+    pub engine: Arc<EngineScope>,
+    /// What `currval` and `lastval` return.
+    pub sequence_state: Arc<Mutex<SequenceState>>,
+    /// The advisory locks of the session.
+    pub locks: Arc<SessionLocks>,
+    /// Binds stored definitions.
+    pub definitions: &'static dyn Definitions,
+    /// Runs the bodies of routines.
+    pub routines: Arc<dyn Routines>,
+}
+
+impl std::ops::Deref for SessionScope {
+    type Target = EngineScope;
+
+    fn deref(&self) -> &EngineScope {
+        &self.engine
+    }
 }
 
 /// What the statements of a transaction share.

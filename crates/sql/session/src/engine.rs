@@ -120,7 +120,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{LeftLock, Sequences, SessionLocks, TempSpace, release_left};
+use meridian_sql_executor::{EngineScope, LeftLock, Sequences, SessionLocks, TempSpace, release_left};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
@@ -212,7 +212,7 @@ pub struct Engine {
     templates: plans::SharedTemplates,
     numbers: Arc<meridian_sql_ddl::Numbers>,
     sequences: Arc<Sequences>,
-    index_gaps: Arc<meridian_sql_executor::IndexGaps>,
+    scope: Arc<EngineScope>,
     hot_rows: meridian_sql_transaction::hot_rows::HotRows,
     /// The schemas of temporary tables whose sessions have ended.
     ended: Mutex<Vec<Oid>>,
@@ -284,6 +284,15 @@ impl Engine {
         ));
         let monitored = Arc::downgrade(&statistics);
         monitor.databases.add(Database::oid_of(database), monitored);
+        let scope = Arc::new(EngineScope {
+            store: store.clone(),
+            sequences: Arc::default(),
+            index_gaps: Default::default(),
+            clock: clock.clone(),
+            temp_space: options.temp_space.clone(),
+            functions: meridian_sql_monitor::WAITING_FUNCTIONS,
+            monitor: monitor.clone(),
+        });
         Arc::new(Self {
             statistics,
             transactions: Transactions::new(Resources {
@@ -311,8 +320,8 @@ impl Engine {
             catalog,
             templates: plans::SharedTemplates::default(),
             numbers: Arc::default(),
-            sequences: Arc::new(Sequences::default()),
-            index_gaps: Arc::default(),
+            sequences: scope.sequences.clone(),
+            scope,
             hot_rows: Default::default(),
             ended: Mutex::default(),
             sessions: AtomicUsize::new(0),

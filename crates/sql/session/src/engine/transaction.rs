@@ -255,17 +255,11 @@ impl Engine {
     fn session_scope(&self, open: &TransactionState, state: &Arc<Mutex<SequenceState>>) -> Arc<SessionScope> {
         let new = || {
             Arc::new(SessionScope {
-                store: self.store.clone(),
-                sequences: self.sequences.clone(),
-                index_gaps: self.index_gaps.clone(),
+                engine: self.scope.clone(),
                 sequence_state: state.clone(),
                 locks: open.locks.clone(),
-                clock: self.clock.clone(),
-                temp_space: self.options.temp_space.clone(),
                 definitions: &StoredDefinitions,
                 routines: open.host.clone(),
-                functions: meridian_sql_monitor::WAITING_FUNCTIONS,
-                monitor: self.monitor.clone(),
             })
         };
         let first = open.session.get_or_init(new);

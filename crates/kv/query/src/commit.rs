@@ -376,10 +376,11 @@ impl Processor {
     pub(crate) async fn commit(
         self: &Arc<Self>,
         txn: &Arc<Txn>,
+        carried: Vec<Write>,
         options: CommitOptions,
         deadline: Instant,
     ) -> Ending {
-        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, Vec::new(), options, deadline).await? {
+        if let CommitStep::Ready(prepared) = self.prepare_commit(txn, carried, options, deadline).await? {
             self.launch(prepared, deadline).await;
         }
         self.commit_result(txn, deadline).await

@@ -11,11 +11,12 @@ use meridian_rpc::v1::precondition::Test;
 use meridian_rpc::v1::{
     BeginRequest, ExecuteRequest, ExecuteResponse, GetResponse, Mutation, Precondition, Trace,
 };
-use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, Timestamp};
+use meridian_types::{CommitToken, Key, KeyRange, LEASES_PREFIX, Timestamp, Write};
 use prost::{Message, length_delimiter_len};
 use tokio::time::Instant;
 
 use crate::atomic::Atomic;
+use crate::buffer::compact;
 use crate::client::Client;
 use crate::commit::CommitOptions;
 use crate::copies::Found;
@@ -36,7 +37,9 @@ pub(crate) struct RollBack(pub(crate) Arc<Txn>);
 
 impl Drop for RollBack {
     fn drop(&mut self) {
-        self.0.abort("the call that ran it ended early");
+        if !self.0.has_ended() {
+            self.0.abort("the call that ran it ended early");
+        }
     }
 }
 
@@ -65,7 +68,7 @@ impl Processor {
     /// could not learn that it committed.
     pub(crate) async fn execute(
         self: &Arc<Self>,
-        mut request: ExecuteRequest,
+        request: &mut ExecuteRequest,
         client: &Client,
         answer_bytes: u64,
         deadline: Instant,
@@ -73,9 +76,9 @@ impl Processor {
         if request.max_answer_bytes == 0 {
             request.max_answer_bytes = answer_bytes;
         }
-        let atomics = take_atomics(&mut request)?;
-        if is_plain_read(&request) {
-            return Box::pin(self.execute_read(request, client, deadline)).await;
+        let atomics = take_atomics(request)?;
+        if is_plain_read(request) {
+            return Box::pin(self.execute_read(std::mem::take(request), client, deadline)).await;
         }
         let mut begin = BeginRequest {
             txn_id: request.txn_id.clone(),
@@ -84,10 +87,10 @@ impl Processor {
             trace: request.trace,
             ..BeginRequest::default()
         };
-        let mut backoff = self.retry.backoff();
+        let mut backoff = None;
         let mut attempts = 0;
         loop {
-            let run = self.run_once(&begin, &request, &atomics, client, &mut attempts, deadline);
+            let run = self.run_once(&begin, request, &atomics, client, &mut attempts, deadline);
             let RunResult {
                 values,
                 ending,
@@ -95,7 +98,7 @@ impl Processor {
             } = run.await?;
             let (min_start, error) = match ending {
                 Ok(committed) => {
-                    if !self.are_reads_of(&committed, &request, &values, deadline).await {
+                    if !self.are_reads_of(&committed, request, &values, deadline).await {
                         let token = committed.token;
                         return Err(KvError::OutcomeUnknown { token });
                     }
@@ -117,6 +120,7 @@ impl Processor {
             };
             let wait = min_start.since(self.env.clock.now().latest);
             let is_reached = Instant::now().checked_add(wait).is_some_and(|at| at < deadline);
+            let backoff = backoff.get_or_insert_with(|| self.retry.backoff());
             if !is_reached || !backoff.pause(wait, deadline).await {
                 return Err(error);
             }
@@ -179,10 +183,19 @@ impl Processor {
             false => Box::pin(txn.read_operands(self, atomics.values(), deadline)).await?,
         }
         .into_iter();
+        // A lone write has nothing to be sorted or merged with.
+        let needs_buffer = request.mutations.len() > 1 || !request.expiries.is_empty();
+        let mut carried = Vec::new();
         for (position, Mutation { key, value }) in request.mutations.iter().enumerate() {
             match atomics.get(&position) {
                 Some(atomic) => txn.write_atomic(atomic, stored.next().flatten())?,
-                None => txn.write_shared(key.clone(), value.clone())?,
+                None if needs_buffer => txn.write_shared(key.clone(), value.clone())?,
+                None => {
+                    carried = vec![Write {
+                        key: Key(compact(key.clone())),
+                        value: value.clone(),
+                    }]
+                }
             }
         }
         if !request.expiries.is_empty() {
@@ -193,7 +206,7 @@ impl Processor {
             buffered?;
         }
         let ending = self
-            .commit(&txn, CommitOptions::default().of(client), deadline)
+            .commit(&txn, carried, CommitOptions::default().of(client), deadline)
             .await;
         *attempts = txn.attempts();
         Ok(RunResult {

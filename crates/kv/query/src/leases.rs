@@ -96,7 +96,9 @@ impl<'a> Update<'a> {
     async fn commit(&self, writes: Writes) -> KvResult<()> {
         self.txn.0.write_records(writes)?;
         let (options, deadline) = (CommitOptions::default(), self.stored.deadline);
-        self.processor.commit(&self.txn.0, options, deadline).await?;
+        self.processor
+            .commit(&self.txn.0, Vec::new(), options, deadline)
+            .await?;
         Ok(())
     }
 

@@ -292,7 +292,7 @@ impl Kv for KvService {
         // refuse commits when they are overloaded.
         let options = CommitOptions::new(request.into_inner(), false);
         let has_locker = options.locker().is_some();
-        let committed = self.0.commit(&txn, options, deadline).await?;
+        let committed = self.0.commit(&txn, Vec::new(), options, deadline).await?;
         Ok(Response::new(commit_response(
             &self.0, &txn, committed, has_locker,
         )))
@@ -313,8 +313,10 @@ impl Kv for KvService {
         self.0.check_ready()?;
         let _permit = self.0.admit()?;
         let client = Client::of(request.extensions());
-        let request = request.into_inner();
-        let executed = self.0.execute(request, &client, DEFAULT_ANSWER_BYTES, deadline);
+        let mut request = request.into_inner();
+        let executed = self
+            .0
+            .execute(&mut request, &client, DEFAULT_ANSWER_BYTES, deadline);
         Ok(Response::new(executed.await?))
     }
 

@@ -138,7 +138,7 @@ impl Session {
         }
     }
 
-    fn execute(&self, id: u64, request: ExecuteRequest, deadline: Instant) -> KvResult<Work> {
+    fn execute(&self, id: u64, mut request: ExecuteRequest, deadline: Instant) -> KvResult<Work> {
         let permit = self.processor.admit()?;
         let op = self.started(id, Place::NONE, Operation::Execute, Some(permit));
         let client = self.client.clone();
@@ -151,7 +151,10 @@ impl Session {
         Ok(Box::pin(async move {
             // Clients that use sessions must accept the largest messages.
             let limit = limits::MAX_MESSAGE_BYTES as u64;
-            let executed = op.processor().execute(request, &client, limit, deadline).await;
+            let executed = op
+                .processor()
+                .execute(&mut request, &client, limit, deadline)
+                .await;
             op.finish(executed.map(Reply::Executed)).await
         }))
     }

@@ -18,8 +18,6 @@ use crate::{Span, layer};
 
 /// The memory of an entry of a directory, besides its keys.
 const INFO_BYTES: usize = 128;
-/// So many full blocks share a write to the file.
-const WRITTEN_BLOCKS: usize = 16;
 
 pub(crate) struct Run {
     /// Ascending. All versions of a key are in one block.
@@ -226,21 +224,14 @@ impl RunWriter {
     /// Writes the full blocks to the file. `other_bytes`: of the transaction's other files.
     pub(crate) async fn flush(&mut self, other_bytes: u64) -> SqlResult<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
-        let full = std::mem::take(&mut self.full);
-        for blocks in full.chunks(WRITTEN_BLOCKS) {
-            let joined = match blocks {
-                [block] => block.clone(),
-                _ => Bytes::from(blocks.concat()),
-            };
-            let (offset, bytes) = (file.bytes, joined.len() as u64);
+        for block in self.full.drain(..) {
+            let (offset, bytes) = (file.bytes, block.len() as u64);
             let total = other_bytes + offset + bytes;
             file.space.take_for_writes(file.budget.tenant(), bytes, total)?;
             file.space.wrote(bytes);
-            for block in blocks {
-                file.offsets.push(file.bytes);
-                file.bytes += block.len() as u64;
-            }
-            file.file.write(offset, joined).await.map_err(file_error)?;
+            file.bytes += bytes;
+            file.offsets.push(offset);
+            file.file.write(offset, block).await.map_err(file_error)?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use smallvec::{SmallVec, smallvec};
 use self::epochs::Epochs;
 pub(crate) use self::epochs::Visibility;
 use crate::block::Version;
-use crate::merge::{Merge, Source};
+use crate::merge::{Merge, Source, cursor_bytes};
 use crate::run::{Run, RunWriter, hash};
 use crate::{Span, Transactions};
 
@@ -79,6 +79,7 @@ struct Tier {
     level: usize,
     first_epoch: u64,
     memory_bytes: usize,
+    cursor_bytes: usize,
 }
 
 /// Keeps the versions that the transaction had at one moment.
@@ -105,6 +106,7 @@ impl Tier {
     fn new(run: Run, level: usize, first_epoch: u64) -> Self {
         Self {
             memory_bytes: run.memory_bytes(),
+            cursor_bytes: cursor_bytes(&run),
             run: Arc::new(run),
             level,
             first_epoch,
@@ -260,7 +262,11 @@ impl Buffer {
             }
         }
         let state = &mut *self.state();
-        let bytes = state.memtable_bytes + state.run_bytes + other_bytes;
+        let mut bytes = state.memtable_bytes + state.run_bytes + other_bytes;
+        if !self.has_lookups {
+            // Reserved ahead, because the merge of these many runs must not fail for lack of it.
+            bytes += state.runs.iter().map(|tier| tier.cursor_bytes).sum::<usize>();
+        }
         match &mut state.held {
             Some(held) => held.set(bytes),
             None => self.budget.reserve(bytes).map(|held| state.held = Some(held)),

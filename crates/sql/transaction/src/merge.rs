@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_types::SqlResult;
 
-use crate::block::{Block, Version};
+use crate::block::{Block, BlockInfo, Version};
 use crate::buffer::SharedMemtable;
 use crate::run::Run;
 use crate::{Span, successor};
@@ -20,6 +20,12 @@ const MAX_BATCH: usize = 512;
 pub(crate) enum Source {
     Memtable(SharedMemtable),
     Run(Arc<Run>),
+}
+
+/// About the most memory that a merge needs for a run: a decoded block, and a batch of its entries.
+pub(crate) fn cursor_bytes(run: &Run) -> usize {
+    let bytes = |info: &BlockInfo| info.raw_bytes + info.keys * size_of::<(Bytes, Version)>();
+    run.directory.iter().map(bytes).max().unwrap_or(0)
 }
 
 struct Cursor {

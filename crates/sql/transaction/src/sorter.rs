@@ -63,6 +63,9 @@ struct Tail {
     chunk: Chunk,
     /// The greatest key that has left it.
     passed: Bytes,
+    /// Writes went to the arena since its chunk began. Their neighbours are copied, because a slice
+    /// would keep their shared block in memory.
+    has_gaps: bool,
 }
 
 #[derive(Default)]
@@ -109,6 +112,7 @@ impl Tail {
             // A slice could keep a whole block in memory.
             self.passed = Bytes::copy_from_slice(&last.key.0);
         }
+        self.has_gaps = false;
         std::mem::take(&mut self.chunk)
     }
 }
@@ -209,11 +213,16 @@ impl Sorter {
             !self.is_due(),
             "a sorter gets a write before its chunks were taken"
         );
-        let (index, write) = (index_of(&key), write(key, value));
+        let (index, mut write) = (index_of(&key), write(key, value));
         let tail = self.tails.entry(index).or_default();
         if !tail.is_below(&write.key.0) {
+            tail.has_gaps = true;
             self.add_to_arena(&write.key.0, write.value.as_deref());
             return;
+        }
+        if tail.has_gaps && bytes_of(&write) <= MAX_SORTED_WRITE_BYTES {
+            write.key.0 = Bytes::copy_from_slice(&write.key.0);
+            write.value = write.value.as_deref().map(Bytes::copy_from_slice);
         }
         self.tail_bytes += bytes_of(&write);
         tail.chunk.push(write);

@@ -48,6 +48,17 @@ async fn only_keys_that_come_out_of_order_wait_in_files() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_among_unordered_ones_keeps_no_shared_block() {
+    let txn = begin(&cluster().1).await;
+    let (mut sorter, block) = (Sorter::new(&txn), Bytes::from(vec![0_u8; 64]));
+    for id in [5, 6, 1, 7] {
+        sorter.add(row(7, id), Some(block.slice(..1)));
+        take_due(&mut sorter, &mut Vec::new()).await;
+    }
+    assert!(block.is_unique());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_load_keeps_the_last_write_of_each_key_with_any_temporary_space() {
     for quota_bytes in [0, 1_000, u64::MAX] {
         let transactions = process(&TestStore::default(), &TempSpace::in_memory(quota_bytes));

@@ -12,8 +12,8 @@ use meridian_rpc::direct::ValuesAt;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::ScanKeys;
 use meridian_rpc::v1::{BeginRequest, GetResponse, ScanPage, ScanRequest};
-use meridian_types::{CommitToken, Timestamp, TxnId, limits};
-use tokio::time::{Instant, timeout_at};
+use meridian_types::{CommitToken, Timestamp, TxnId};
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::processor::Processor;
@@ -70,8 +70,8 @@ impl Processor {
         Some((found, start))
     }
 
-    /// Like [`Self::read_now`], but waits briefly. A SQL session has one such read at a time, and
-    /// the streams to storage limit their number.
+    /// Waits briefly where [`Self::read_now`] failed. A SQL session has one such read at a time,
+    /// and the streams to storage limit their number.
     pub(crate) async fn read_soon(
         &self,
         keys: &[Bytes],
@@ -79,10 +79,12 @@ impl Processor {
         rights: &Rights,
     ) -> Option<Vec<Option<Bytes>>> {
         check_keys(keys, rights).ok()?;
-        let (now, span) = (Instant::now(), Span::default());
-        let (storage, deadline) = (self.storage(), now + limits::DEFAULT_DEADLINE);
-        let read = timeout_at(now + BRIEF_WAIT, storage.get(at, keys.to_vec(), deadline, &span));
-        let values = read.await.ok()?.ok()?;
+        let (deadline, span) = (Instant::now() + BRIEF_WAIT, Span::default());
+        let values = self
+            .storage()
+            .get_as(at, keys.to_vec(), deadline, &span, true)
+            .await
+            .ok()?;
         check_values(&values).ok()?;
         let mut found = Vec::with_capacity(values.len());
         found.extend(values.into_iter().map(|got| got.value));

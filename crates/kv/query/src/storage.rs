@@ -116,18 +116,31 @@ impl StorageNodes {
     }
 
     /// Reads keys at a snapshot. The values are in the order of the keys.
-    pub(crate) async fn get(
+    pub(crate) fn get(
         &self,
         at: Timestamp,
         keys: Vec<Bytes>,
         deadline: Instant,
         span: &Span,
+    ) -> impl Future<Output = KvResult<Vec<GetResponse>>> {
+        self.get_as(at, keys, deadline, span, false)
+    }
+
+    /// `is_brief`: [`Self::get_now`] has just failed, and after the deadline the caller reads again.
+    pub(crate) async fn get_as(
+        &self,
+        at: Timestamp,
+        keys: Vec<Bytes>,
+        deadline: Instant,
+        span: &Span,
+        is_brief: bool,
     ) -> KvResult<Vec<GetResponse>> {
         let context = Context {
             at,
             deadline,
             span,
             beside: false,
+            is_brief,
         };
         let read = Read::Get(GetKeys { keys });
         let Read::Get(GetKeys { keys }) = &read else {
@@ -211,6 +224,7 @@ impl StorageNodes {
             deadline,
             span,
             beside: false,
+            is_brief: false,
         };
         let wanted =
             convert::range_from_bytes(std::mem::take(&mut scan.start), std::mem::take(&mut scan.end));
@@ -254,6 +268,7 @@ impl StorageNodes {
             deadline,
             span: &Span::default(),
             beside: true,
+            is_brief: false,
         };
         let query = |part: KeyRange| {
             let (start, end) = convert::range_to_bytes(part);

@@ -47,6 +47,8 @@ pub(super) struct Context<'a> {
     pub span: &'a Span,
     /// Whether other reads of that operation run concurrently.
     pub beside: bool,
+    /// See [`StorageNodes::get_as`].
+    pub is_brief: bool,
 }
 
 /// A read of keys that lie in one part.
@@ -236,6 +238,10 @@ impl StorageNodes {
 
     /// Asks the first node by a function call. `None` if it is in another process, or has to wait.
     fn ask_now(&self, order: Order<'_>, read: &Read, context: &Context<'_>) -> Option<KvResult<Answer>> {
+        // `get_now` has asked, unless the keys lie in several parts.
+        if context.is_brief && !context.beside {
+            return None;
+        }
         let node = order.nth(0);
         let shortcut = node.reads.shortcut()?;
         let asked = Instant::now();
@@ -493,7 +499,11 @@ fn kind_of(read: &Read) -> Option<Kind> {
 
 async fn ask(node: &Node, Request { read, context, until }: Request<'_>) -> KvResult<Answer> {
     let unanswered = Unanswered::new(node, read, context.at, Instant::now());
-    let request = message(read, context.at, until, context.span.is_on());
+    let mut request = message(read, context.at, until, context.span.is_on());
+    if context.is_brief && until == context.deadline {
+        // The node's default, so that it counts no timeout where no client sees one.
+        request.timeout_ms = 0;
+    }
     let reply = node.reads.call(request, until).await;
     unanswered.settle(context, reply)
 }

@@ -31,6 +31,7 @@ impl StorageNodes {
                 deadline,
                 span,
                 beside,
+                is_brief: false,
             };
             if let Some(answers) = self.read_parts(&routes, &parts, &context).await? {
                 break (answers, border);

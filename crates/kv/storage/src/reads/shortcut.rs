@@ -92,7 +92,11 @@ fn look_up(shared: &Shared, get: &GetKeys, at: Timestamp) -> Option<Answer> {
         let closed = shared.closed.borrow();
         get.keys.iter().all(|key| closed.covers_key(range.id, at, key))
     };
-    if !is_closed || !get.keys.iter().all(is_held) || shared.common.pace.is_slow() {
+    if !is_closed || !get.keys.iter().all(is_held) {
+        return None;
+    }
+    // Only prefetches end a slow pace, and cached keys cause none.
+    if shared.common.pace.is_slow() && !get.keys.iter().all(|key| shared.store.is_cached(key, at)) {
         return None;
     }
     shared.admit(at).ok()?;

@@ -1,6 +1,6 @@
 //! Evaluates one read in chunks.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use meridian_protocol::closing::ClosedMap;
@@ -14,6 +14,7 @@ use meridian_rpc::internal::{GetKeys, GotKeys};
 use meridian_rpc::v1::GetResponse;
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{Key, KeyRange, RangeId, RangeMap, Timestamp, limits};
+use smallvec::SmallVec;
 
 use super::changes::Changes;
 use super::prefetch::Lookup;
@@ -27,6 +28,15 @@ use crate::store::VersionStore;
 const MAX_GOT_BYTES: usize = 12 << 20;
 /// The approximate size of a row without its key and value, in bytes.
 pub(super) const ROW_OVERHEAD_BYTES: usize = 24;
+
+/// Ascending and distinct.
+pub(super) type RangeIds = SmallVec<[RangeId; 2]>;
+
+fn add_range(ranges: &mut RangeIds, range: RangeId) {
+    if let Err(index) = ranges.binary_search(&range) {
+        ranges.insert(index, range);
+    }
+}
 
 /// A validated read and its progress.
 pub(super) enum Job {
@@ -47,7 +57,7 @@ pub(super) enum Step {
 
 impl Job {
     /// Validates a read, and returns the ranges that it touches.
-    pub fn new(read: Read, map: &RangeMap, config: &Config) -> KvResult<(Self, BTreeSet<RangeId>)> {
+    pub fn new(read: Read, map: &RangeMap, config: &Config) -> KvResult<(Self, RangeIds)> {
         let job = match read {
             Read::Get(get) => {
                 check_keys(&get)?;
@@ -70,17 +80,18 @@ impl Job {
     }
 
     /// The ranges that remain to be read.
-    pub fn ranges(&self, map: &RangeMap) -> KvResult<BTreeSet<RangeId>> {
+    pub fn ranges(&self, map: &RangeMap) -> KvResult<RangeIds> {
         match self {
             Self::Get(get) => {
-                let mut ranges = BTreeSet::new();
+                let mut ranges = RangeIds::new();
                 let mut last: Option<&KeyRange> = None;
                 for key in &get.keys {
                     // Most keys are in the range of the one before them.
                     if last.is_none_or(|last| !last.contains(key)) {
-                        let key = Key(key.clone());
-                        let range = map.lookup(&key).ok_or_else(|| uncovered(&key))?;
-                        ranges.insert(range.id);
+                        let range = map
+                            .lookup_bytes(key)
+                            .ok_or_else(|| uncovered(&Key(key.clone())))?;
+                        add_range(&mut ranges, range.id);
                         last = Some(&range.keys);
                     }
                 }
@@ -166,17 +177,17 @@ fn visible_through(at: Timestamp) -> Timestamp {
 
 /// The ranges that the keys touch. Fails if they do not cover all keys, because no owner closes a
 /// gap.
-pub(super) fn ranges_of(map: &RangeMap, keys: &KeyRange) -> KvResult<BTreeSet<RangeId>> {
+pub(super) fn ranges_of(map: &RangeMap, keys: &KeyRange) -> KvResult<RangeIds> {
     if keys.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(RangeIds::new());
     }
-    let mut ranges = BTreeSet::new();
+    let mut ranges = RangeIds::new();
     let mut covered = Some(keys.start.clone());
     for entry in map.overlapping(keys) {
         if covered.as_ref().is_none_or(|key| entry.keys.start > *key) {
             break;
         }
-        ranges.insert(entry.id);
+        add_range(&mut ranges, entry.id);
         covered = entry.keys.end.clone();
         if covered.is_none() {
             return Ok(ranges);

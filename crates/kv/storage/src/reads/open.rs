@@ -7,7 +7,7 @@
 //!              └─> waits  (R5) ──┘                                      └─> waits  (R4) ──> replies
 //! ```
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,11 @@ use meridian_rpc::internal::storage_read::Read;
 use meridian_rpc::internal::storage_read_reply::Result as Answer;
 use meridian_rpc::internal::{ClosedAnswer, ReadTrace, StorageRead, StorageReadReply};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{RangeId, Timestamp, limits};
+use meridian_types::{Timestamp, limits};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::job::{Job, Step, ranges_of};
+use super::job::{Job, RangeIds, Step, ranges_of};
 use super::offload::LONG;
 use super::prefetch::{Lookup, SLOW_CHUNK, SLOW_KEY};
 use super::waiting::{DelayedAnswer, Wait, WaitingReads};
@@ -48,7 +48,7 @@ pub(super) struct Reading {
     id: u64,
     came: Instant,
     pub deadline: Instant,
-    ranges: BTreeSet<RangeId>,
+    ranges: RangeIds,
     job: Job,
     /// Whether the data of the next step was prefetched.
     is_prefetched: bool,
@@ -305,8 +305,7 @@ impl OpenReads {
             return true;
         };
         self.shared.wanted.add(range, reading.at, reading.deadline);
-        self.waiting
-            .add(reading.deadline, Wait::ForClosedTs(range, reading));
+        self.waiting.add(Wait::ForClosedTs(range, reading));
         false
     }
 
@@ -481,7 +480,6 @@ impl OpenReads {
             log_shown(reading.at, consulted);
             return self.send(reply);
         }
-        let deadline = reading.deadline;
         let held = DelayedAnswer {
             bytes: reply.encoded_len(),
             reply,
@@ -489,7 +487,7 @@ impl OpenReads {
             consulted,
         };
         self.waiting
-            .add(deadline, Wait::ForTime(consulted.answer_not_before(), held));
+            .add(Wait::ForTime(consulted.answer_not_before(), held));
     }
 
     fn reply(&mut self, id: u64, answer: Answer) {

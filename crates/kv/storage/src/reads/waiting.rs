@@ -1,31 +1,27 @@
 //! Reads that wait until their range is closed (R5) or for the clock (the uncertainty wait, R4).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use meridian_protocol::visibility::Consulted;
 use meridian_rpc::internal::StorageReadReply;
 use meridian_types::{RangeId, Timestamp};
 use tokio::time::Instant;
 
+use super::job::RangeIds;
 use super::open::Reading;
 
 /// The waiting reads of one connection, ordered by when they can continue.
 ///
-/// Invariant: `on_range`, `on_time` and `deadlines` together list exactly the entries of `reads`.
+/// Invariant: `deadlines` lists exactly the entries of `on_range` and `on_time`.
 #[derive(Default)]
 pub(super) struct WaitingReads {
     next: u64,
     /// Boxed, because each removal moves the neighbours in a node of the tree.
-    reads: BTreeMap<u64, Box<Entry>>,
-    on_range: BTreeSet<(RangeId, Timestamp, u64)>,
-    on_time: BTreeSet<(Timestamp, u64)>,
-    deadlines: BTreeSet<(Instant, u64)>,
+    on_range: BTreeMap<(RangeId, Timestamp, u64), Box<Reading>>,
+    on_time: BTreeMap<(Timestamp, u64), Box<DelayedAnswer>>,
+    /// The rest of each read's key: in `on_range` if it has a range, or else in `on_time`.
+    deadlines: BTreeMap<(Instant, u64), (Option<RangeId>, Timestamp)>,
     held_bytes: usize,
-}
-
-struct Entry {
-    deadline: Instant,
-    wait: Wait,
 }
 
 /// A waiting read and its condition.
@@ -46,7 +42,7 @@ pub(super) struct DelayedAnswer {
 
 impl WaitingReads {
     pub fn is_empty(&self) -> bool {
-        self.reads.is_empty()
+        self.deadlines.is_empty()
     }
 
     /// The size of the waiting answers in bytes.
@@ -55,30 +51,33 @@ impl WaitingReads {
     }
 
     /// Adds a read that waits for its condition or its deadline.
-    pub fn add(&mut self, deadline: Instant, wait: Wait) {
+    pub fn add(&mut self, wait: Wait) {
         let number = self.next;
         self.next += 1;
-        match &wait {
+        match wait {
             Wait::ForClosedTs(range, reading) => {
-                self.on_range.insert((*range, reading.at, number));
+                self.deadlines
+                    .insert((reading.deadline, number), (Some(range), reading.at));
+                self.on_range
+                    .insert((range, reading.at, number), Box::new(reading));
             }
             Wait::ForTime(timestamp, held) => {
-                self.on_time.insert((*timestamp, number));
+                self.deadlines
+                    .insert((held.reading.deadline, number), (None, timestamp));
                 self.held_bytes += held.bytes;
+                self.on_time.insert((timestamp, number), Box::new(held));
             }
         }
-        self.deadlines.insert((deadline, number));
-        self.reads.insert(number, Box::new(Entry { deadline, wait }));
     }
 
     /// The ranges that reads wait for.
-    pub fn ranges(&self) -> Vec<RangeId> {
-        let last_reads = std::iter::successors(self.on_range.last(), |read| {
-            self.on_range
-                .range(..(read.0, Timestamp::ZERO, 0_u64))
-                .next_back()
-        });
-        let mut ranges: Vec<RangeId> = last_reads.map(|read| read.0).collect();
+    pub fn ranges(&self) -> RangeIds {
+        let mut ranges = RangeIds::new();
+        let mut last = self.on_range.last_key_value();
+        while let Some((&(range, _, _), _)) = last {
+            ranges.push(range);
+            last = self.on_range.range(..(range, Timestamp::ZERO, 0_u64)).next_back();
+        }
         ranges.reverse();
         ranges
     }
@@ -94,71 +93,65 @@ impl WaitingReads {
         let due = self
             .on_range
             .range((range, Timestamp::ZERO, 0)..=(range, closed, u64::MAX));
-        let is_complete = |number: &u64| match self.reads.get(number).map(|entry| &entry.wait) {
-            Some(Wait::ForClosedTs(_, reading)) => is_complete(reading),
-            _ => false,
-        };
-        let numbers: Vec<u64> = due.map(|(_, _, number)| *number).filter(is_complete).collect();
-        let readings = numbers
-            .into_iter()
-            .filter_map(|number| match self.remove(number) {
-                Some(Wait::ForClosedTs(_, reading)) => Some(reading),
-                _ => None,
-            });
-        readings.collect()
+        let keys: Vec<_> = due
+            .filter(|(_, reading)| is_complete(reading))
+            .map(|(key, _)| *key)
+            .collect();
+        let mut readings = Vec::with_capacity(keys.len());
+        readings.extend(keys.into_iter().filter_map(|key| self.remove_reading(key)));
+        readings
     }
 
     /// Takes one answer that may be sent when `now.earliest` is `earliest`.
     pub fn take_timely(&mut self, earliest: Timestamp) -> Option<DelayedAnswer> {
-        let (timestamp, number) = self.on_time.first().copied()?;
+        let (timestamp, number) = *self.on_time.keys().next()?;
         if timestamp > earliest {
             return None;
         }
-        match self.remove(number)? {
-            Wait::ForTime(_, held) => Some(held),
-            Wait::ForClosedTs(..) => None,
-        }
+        self.remove_answer((timestamp, number))
     }
 
     /// Takes one read whose deadline has passed.
     pub fn take_expired(&mut self, now: Instant) -> Option<Wait> {
-        let (deadline, number) = self.deadlines.first().copied()?;
+        let (&(deadline, number), &(range, at)) = self.deadlines.first_key_value()?;
         if deadline > now {
             return None;
         }
-        self.remove(number)
+        Some(match range {
+            Some(range) => Wait::ForClosedTs(range, self.remove_reading((range, at, number))?),
+            None => Wait::ForTime(at, self.remove_answer((at, number))?),
+        })
     }
 
     /// All reads, whatever they wait for.
     pub fn into_readings(self) -> impl Iterator<Item = Reading> {
-        self.reads.into_values().map(|entry| match entry.wait {
-            Wait::ForClosedTs(_, reading) => reading,
-            Wait::ForTime(_, held) => held.reading,
-        })
+        let answered = self.on_time.into_values().map(|held| held.reading);
+        self.on_range
+            .into_values()
+            .map(|reading| *reading)
+            .chain(answered)
     }
 
     /// The next deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.keys().next().map(|(deadline, _)| *deadline)
     }
 
     /// The timestamp at which the next answer may be sent.
     pub fn next_time(&self) -> Option<Timestamp> {
-        self.on_time.first().map(|(timestamp, _)| *timestamp)
+        self.on_time.keys().next().map(|(timestamp, _)| *timestamp)
     }
 
-    fn remove(&mut self, number: u64) -> Option<Wait> {
-        let entry = self.reads.remove(&number)?;
-        self.deadlines.remove(&(entry.deadline, number));
-        match &entry.wait {
-            Wait::ForClosedTs(range, reading) => {
-                self.on_range.remove(&(*range, reading.at, number));
-            }
-            Wait::ForTime(timestamp, held) => {
-                self.on_time.remove(&(*timestamp, number));
-                self.held_bytes = self.held_bytes.saturating_sub(held.bytes);
-            }
-        }
-        Some(entry.wait)
+    fn remove_reading(&mut self, key: (RangeId, Timestamp, u64)) -> Option<Reading> {
+        let reading = self.on_range.remove(&key)?;
+        self.deadlines.remove(&(reading.deadline, key.2));
+        Some(*reading)
+    }
+
+    fn remove_answer(&mut self, key: (Timestamp, u64)) -> Option<DelayedAnswer> {
+        let held = self.on_time.remove(&key)?;
+        self.deadlines.remove(&(held.reading.deadline, key.1));
+        self.held_bytes = self.held_bytes.saturating_sub(held.bytes);
+        Some(*held)
     }
 }

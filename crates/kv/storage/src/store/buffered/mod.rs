@@ -17,7 +17,6 @@
 mod overlay;
 mod packed;
 mod table;
-mod values;
 
 use std::fmt::{self, Display};
 use std::ops::Bound;
@@ -31,7 +30,6 @@ use std::time::Duration;
 use meridian_rpc::disk_stall::blocking;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::{Condvar, Mutex};
-use smallvec::SmallVec;
 
 use super::stream::Stream;
 use super::superseded::Superseded;
@@ -40,8 +38,12 @@ use super::{Direction, Reclaim};
 use crate::config::Config;
 use overlay::overlay;
 use packed::Records;
-use table::{Batch, NewValue, Table, TableKey};
-use values::MAX_SMALL_BYTES;
+use table::{Batch, Table, TableKey};
+
+/// From so many changes on, a table's values are too far apart for the processor's caches.
+const MIN_SCATTERED: usize = 2048;
+/// Longer values are not worth a copy.
+const MAX_GATHERED_BYTES: usize = 512;
 
 /// A table waits for this many intervals, if bulk writes will have filled it by then. Small files
 /// would cause more compaction.
@@ -271,7 +273,20 @@ impl<T: Tree> Shared<T> {
             return table.with_all(|changes| self.engine.ingest(changes));
         }
         let mut batch = self.engine.batch_for(table.count());
-        table.with_all(|changes| self.engine.extend(&mut batch, changes));
+        // The engine flushes and frees values in the order of their keys. Copies lie in that order
+        // in memory too. Bulk records are copies already.
+        let is_scattered = table.count() >= MIN_SCATTERED && table.bulk_bytes() == 0;
+        let gather = |value: T::Slice| -> T::Slice {
+            let bytes: &[u8] = value.as_ref();
+            if is_scattered && bytes.len() <= MAX_GATHERED_BYTES {
+                return bytes.into();
+            }
+            value
+        };
+        table.with_all(|changes| {
+            let changes = changes.map(|(key, value)| (key, value.map(gather)));
+            self.engine.extend(&mut batch, changes);
+        });
         self.engine.commit(batch)
     }
 }
@@ -351,31 +366,11 @@ impl<T: Tree> Tree for Buffered<T> {
         Batch {
             bulk: Records::default(),
             changes: Vec::with_capacity(changes),
-            copied: SmallVec::new(),
         }
     }
 
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: T::Slice) {
-        batch
-            .changes
-            .push((TableKey::from_slice(key), NewValue::Owned(value)));
-    }
-
-    fn insert_copy(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
-        if value.len() > MAX_SMALL_BYTES {
-            return self.insert(batch, key, value.into());
-        }
-        let part = batch.copied.len()..batch.copied.len() + value.len();
-        if part.end > batch.copied.capacity() {
-            // The remaining values probably have a similar size.
-            batch
-                .copied
-                .reserve(value.len() * (batch.changes.capacity() - batch.changes.len()));
-        }
-        batch.copied.extend_from_slice(value);
-        batch
-            .changes
-            .push((TableKey::from_slice(key), NewValue::Copied(part)));
+        batch.changes.push((TableKey::from_slice(key), Some(value)));
     }
 
     fn bulk_ascent(&self) -> usize {
@@ -388,7 +383,7 @@ impl<T: Tree> Tree for Buffered<T> {
     }
 
     fn remove(&self, batch: &mut Self::Batch, key: &[u8]) {
-        batch.changes.push((TableKey::from_slice(key), NewValue::Removed));
+        batch.changes.push((TableKey::from_slice(key), None));
     }
 
     fn commit(&self, batch: Self::Batch) -> Result<(), Failure> {

@@ -9,7 +9,6 @@ use parking_lot::RwLock;
 use smallvec::SmallVec;
 
 use super::packed::{Packed, Records};
-use super::values::{MAX_SMALL_BYTES, Place, Values};
 use crate::store::Direction;
 use crate::store::tree::directed;
 
@@ -27,42 +26,32 @@ pub(super) type Change<S> = (TableKey, Option<S>);
 pub struct Batch<S> {
     /// They take effect before the other changes.
     pub(super) bulk: Records,
-    pub(super) changes: Vec<(TableKey, NewValue<S>)>,
-    /// The small values of `changes`.
-    pub(super) copied: SmallVec<[u8; MAX_SMALL_BYTES]>,
-}
-
-/// What a batch gives a key.
-pub(super) enum NewValue<S> {
-    Owned(S),
-    /// A part of [`Batch::copied`].
-    Copied(std::ops::Range<usize>),
-    Removed,
+    pub(super) changes: Vec<Change<S>>,
 }
 
 /// The last change of a key.
-enum Slot {
-    Value(Place),
+enum Slot<S> {
+    Value(S),
     Removed {
         /// The size of the table before this removal's batch: a point in time.
         at: usize,
         /// What the table had for the key until then.
-        before: Option<Place>,
+        before: Option<S>,
     },
 }
 
-impl Slot {
-    fn value(&self) -> Option<Place> {
+impl<S> Slot<S> {
+    fn value(&self) -> Option<&S> {
         match self {
-            Self::Value(place) => Some(*place),
+            Self::Value(value) => Some(value),
             Self::Removed { .. } => None,
         }
     }
 
     /// The change as a range sees it that was opened at this size of the table, if it sees one.
-    fn seen_from(&self, opened: usize) -> Option<Option<Place>> {
+    fn seen_from(&self, opened: usize) -> Option<Option<&S>> {
         match self {
-            Self::Removed { at, before } if *at >= opened => before.map(Some),
+            Self::Removed { at, before } if *at >= opened => before.as_ref().map(Some),
             _ => Some(self.value()),
         }
     }
@@ -77,8 +66,7 @@ pub(super) struct Table<S> {
 
 struct Content<S> {
     /// If both have a key, its last change is here.
-    changes: BTreeMap<TableKey, Slot>,
-    values: Values<S>,
+    changes: BTreeMap<TableKey, Slot<S>>,
     bulk: Packed,
 }
 
@@ -87,7 +75,6 @@ impl<S> Default for Table<S> {
         Self {
             content: RwLock::new(Content {
                 changes: BTreeMap::new(),
-                values: Values::default(),
                 bulk: Packed::default(),
             }),
             bytes: AtomicUsize::new(0),
@@ -122,36 +109,26 @@ impl<S> Table<S> {
 impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
     /// Adds a batch atomically.
     pub fn extend(&self, batch: Batch<S>) {
-        let size = |(key, value): &(TableKey, NewValue<S>)| {
-            let length = match value {
-                NewValue::Owned(value) => value.as_ref().len(),
-                NewValue::Copied(part) => part.len(),
-                NewValue::Removed => 0,
-            };
-            OVERHEAD_BYTES + key.len() + length
+        let size = |(key, value): &Change<S>| {
+            OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, |value| value.as_ref().len())
         };
         let bulk_bytes = batch.bulk.bytes();
         let bytes = bulk_bytes + batch.changes.iter().map(size).sum::<usize>();
         let at = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut content = self.content.write();
-        let Content {
-            changes,
-            values,
-            bulk,
-        } = &mut *content;
+        let Content { changes, bulk } = &mut *content;
         if bulk_bytes > 0 {
             self.bulk_bytes.fetch_add(bulk_bytes, Ordering::Relaxed);
-            overwrite(changes, values, &batch.bulk);
+            overwrite(changes, &batch.bulk);
             bulk.extend(batch.bulk);
         }
         for (key, value) in batch.changes {
             let slot = match value {
-                NewValue::Owned(value) => Slot::Value(values.push(value)),
-                NewValue::Copied(part) => Slot::Value(values.push_copy(&batch.copied[part])),
-                NewValue::Removed => match changes.get(&key) {
+                Some(value) => Slot::Value(value),
+                None => match changes.get(&key) {
                     Some(Slot::Removed { .. }) => continue,
                     slot => {
-                        let before = slot.and_then(Slot::value);
+                        let before = slot.and_then(Slot::value).cloned();
                         Slot::Removed { at, before }
                     }
                 },
@@ -164,7 +141,7 @@ impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
     pub fn get(&self, key: &[u8]) -> Option<Option<S>> {
         let content = self.content.read();
         match content.changes.get(key) {
-            Some(slot) => Some(slot.value().map(|place| content.values.get(place))),
+            Some(slot) => Some(slot.value().cloned()),
             None => content.bulk.get(key).map(|value| Some(S::from(value))),
         }
     }
@@ -174,24 +151,18 @@ impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
         let content = self.content.read();
         let changes = content.changes.iter().map(|(key, slot)| (key, slot.value()));
         let bulk = content.bulk.range(Bound::Unbounded, Bound::Unbounded);
-        let mut all = merged(changes, &content.values, bulk, Direction::Forward);
+        let mut all = merged(changes, bulk, Direction::Forward);
         take(&mut all)
     }
 }
 
 /// Gives the changed keys among the records their new values.
-fn overwrite<S: Clone + for<'a> From<&'a [u8]>>(
-    changes: &mut BTreeMap<TableKey, Slot>,
-    values: &mut Values<S>,
-    records: &Records,
-) {
+fn overwrite<S: for<'a> From<&'a [u8]>>(changes: &mut BTreeMap<TableKey, Slot<S>>, records: &Records) {
     let mut records = records.iter().peekable();
     while let Some((key, value)) = records.next() {
         let mut later = changes.range_mut::<[u8], _>((Bound::Included(key), Bound::Unbounded));
         match later.next() {
-            Some((changed, slot)) if changed.as_slice() == key => {
-                *slot = Slot::Value(values.push_copy(value))
-            }
+            Some((changed, slot)) if changed.as_slice() == key => *slot = Slot::Value(S::from(value)),
             next => {
                 // One search answers for all records up to the next changed key.
                 let end = next.map(|(changed, _)| changed.as_slice());
@@ -203,9 +174,8 @@ fn overwrite<S: Clone + for<'a> From<&'a [u8]>>(
 }
 
 /// The changes, and the records with other keys. Both are sorted in this direction.
-fn merged<'a, S: Clone + for<'b> From<&'b [u8]>>(
-    changes: impl Iterator<Item = (&'a TableKey, Option<Place>)>,
-    values: &'a Values<S>,
+fn merged<'a, S: Clone + From<&'a [u8]> + 'a>(
+    changes: impl Iterator<Item = (&'a TableKey, Option<&'a S>)>,
     bulk: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     direction: Direction,
 ) -> impl Iterator<Item = (&'a [u8], Option<S>)> {
@@ -220,9 +190,9 @@ fn merged<'a, S: Clone + for<'b> From<&'b [u8]>>(
         if let Some((key, value)) = record {
             return Some((key, Some(S::from(value))));
         }
-        let (changed, place) = changes.next()?;
+        let (changed, value) = changes.next()?;
         bulk.next_if(|(key, _)| *key == changed.as_slice());
-        Some((changed.as_slice(), place.map(|place| values.get(place))))
+        Some((changed.as_slice(), value.cloned()))
     })
 }
 
@@ -265,23 +235,17 @@ impl<S: Clone + for<'a> From<&'a [u8]>> Range<S> {
             return;
         };
         let content = table.content.read();
-        let Content {
-            changes,
-            values,
-            bulk,
-        } = &*content;
+        let Content { changes, bulk } = &*content;
         let rest = changes.range::<TableKey, _>((self.start.as_ref(), self.end.as_ref()));
         let rest = rest.filter_map(|(key, slot)| Some((key, slot.seen_from(self.opened)?)));
         let rest = directed(rest, self.direction);
         let chunk: Vec<Change<S>> = if bulk.is_empty() {
-            let copy = |(key, place): (&TableKey, Option<Place>)| {
-                (TableKey::from_slice(key), place.map(|place| values.get(place)))
-            };
+            let copy = |(key, value): (&TableKey, Option<&S>)| (TableKey::from_slice(key), value.cloned());
             rest.take(self.chunk_len).map(copy).collect()
         } else {
             let [start, end] = [&self.start, &self.end].map(|bound| bound.as_ref().map(TableKey::as_slice));
             let records = directed(bulk.range(start, end), self.direction);
-            let both = merged(rest, values, records, self.direction).take(self.chunk_len);
+            let both = merged(rest, records, self.direction).take(self.chunk_len);
             both.map(|(key, value)| (TableKey::from_slice(key), value))
                 .collect()
         };

@@ -125,11 +125,6 @@ pub trait Tree: Sized + Send + Sync + 'static {
     /// Adds an insertion to the batch.
     fn insert(&self, batch: &mut Self::Batch, key: &[u8], value: Self::Slice);
 
-    /// Like [`Self::insert`], for a borrowed value.
-    fn insert_copy(&self, batch: &mut Self::Batch, key: &[u8], value: &[u8]) {
-        self.insert(batch, key, value.into());
-    }
-
     /// So many consecutive ascending keys are worth [`Self::insert_bulk`].
     fn bulk_ascent(&self) -> usize {
         super::BULK_ASCENT
@@ -356,7 +351,7 @@ impl<T: Tree> VersionStore for TreeStore<T> {
             encoding::set_value(write.value.as_ref(), &mut value);
             match is_bulk {
                 true => self.tree.insert_bulk(&mut batch, &key, &value),
-                false => self.tree.insert_copy(&mut batch, &key, &value),
+                false => self.tree.insert(&mut batch, &key, value.as_slice().into()),
             }
         }
         for deletion in &applied.deletions {

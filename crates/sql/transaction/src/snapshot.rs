@@ -65,20 +65,37 @@ struct Cache {
 struct Cached {
     key: Range<usize>,
     value_end: Option<usize>,
+    was_read: bool,
+    /// The copy for all reads after the first. Sharing takes an allocation, and few values need it.
+    shared: Option<Bytes>,
 }
 
 impl Cache {
-    fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        let found = self.entries.iter().find(|entry| {
+    fn position(&self, key: &[u8]) -> Option<usize> {
+        self.entries.iter().position(|entry| {
             let known = &self.bytes[entry.key.clone()];
             // Keys begin alike, so their ends tell most of them apart.
             known.last() == key.last() && known == key
-        })?;
+        })
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        let found = &self.entries[self.position(key)?];
         Some(found.value_end.map(|end| &self.bytes[found.key.end..end]))
     }
 
-    fn copy(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        Some(self.get(key)?.map(Bytes::copy_from_slice))
+    fn copy(&mut self, key: &[u8]) -> Option<Option<Bytes>> {
+        let position = self.position(key)?;
+        let found = &mut self.entries[position];
+        let Some(end) = found.value_end else {
+            return Some(None);
+        };
+        let value = &self.bytes[found.key.end..end];
+        let copy = || Bytes::copy_from_slice(value);
+        Some(Some(match std::mem::replace(&mut found.was_read, true) {
+            true => found.shared.get_or_insert_with(copy).clone(),
+            false => copy(),
+        }))
     }
 
     fn note<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes> + Clone, values: &[Option<Bytes>]) {
@@ -98,6 +115,8 @@ impl Cache {
                 self.entries.push(Cached {
                     key: start..start + key.len(),
                     value_end: value.is_some().then_some(end),
+                    was_read: false,
+                    shared: None,
                 });
             }
         }
@@ -204,7 +223,7 @@ impl Snapshot {
             return Box::pin(self.get_many(keys)).await;
         }
         let known = {
-            let cache = self.cache.lock();
+            let mut cache = self.cache.lock();
             keys.iter().map(|key| cache.copy(key)).collect()
         };
         if let Some(known) = known {

@@ -316,7 +316,9 @@ impl Modifier<'_> {
             run.transaction.locks.note_read(scan.table.storage);
             let mut held = run.memory.hold().transient();
             let row = run.only_row(scan, &self.writer.env, false, &mut held).await?;
-            return self.update(Vec::from_iter(row), set, true).await;
+            return self
+                .update(row.map_or_else(Vec::new, |row| vec![row]), set, true)
+                .await;
         }
         // Boxed, so that a write of one row does not allocate and move the state of all operations.
         Box::pin(self.write_stream()).await
@@ -422,8 +424,15 @@ impl Modifier<'_> {
             }
             self.writer.note_addition(self.modify, set, old, new);
         }
-        let assigned: Vec<usize> = set.iter().map(|(position, _)| *position).collect();
-        self.writer.update(&changes, &assigned, !is_last).await?;
+        let several: Vec<usize>;
+        let assigned = match set {
+            [(only, _)] => std::slice::from_ref(only),
+            _ => {
+                several = set.iter().map(|(position, _)| *position).collect();
+                several.as_slice()
+            }
+        };
+        self.writer.update(&changes, assigned, !is_last).await?;
         for (_, new) in &changes {
             self.results.check_views(new, &self.writer).await?;
         }

@@ -3,7 +3,6 @@
 mod observer;
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -345,7 +344,8 @@ impl dyn Transaction + '_ {
 }
 
 /// For each snapshot, the keys and the ranges that no other transaction may have written after it.
-pub type ChecksSince = BTreeMap<u64, (Vec<Bytes>, Vec<(Bytes, Bytes)>)>;
+/// The snapshots ascend.
+pub type ChecksSince = Vec<(u64, (Vec<Bytes>, Vec<(Bytes, Bytes)>))>;
 
 /// Called before a commit is requested. Until then, dropping the commit's future commits nothing.
 pub type OnCommit<'a> = &'a (dyn Fn() + Sync);

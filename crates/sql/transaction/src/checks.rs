@@ -49,6 +49,18 @@ fn size((start, end): &Checked) -> usize {
     start.len() + end.as_ref().map_or(start.len(), Bytes::len)
 }
 
+/// Gives the start an allocation of its own, unless it has one or lies in that of the end. A slice
+/// would keep a whole page in memory.
+fn detached((start, end): Checked) -> Checked {
+    match end
+        .as_ref()
+        .is_some_and(|end| std::ptr::eq(end.as_ptr(), start.as_ptr()))
+    {
+        true => (start, end),
+        false => (Vec::<u8>::from(start).into_boxed_slice().into(), end),
+    }
+}
+
 impl Check {
     fn join(&mut self, other: Self) {
         (self.since, self.epoch) = (self.since.min(other.since), self.epoch.min(other.epoch));
@@ -79,9 +91,7 @@ impl Checks {
         }
         self.bytes += size(&checked);
         self.last_epoch = self.last_epoch.max(check.epoch);
-        // A slice would keep a whole page in memory.
-        self.all
-            .insert((Bytes::copy_from_slice(&checked.0), checked.1), check);
+        self.all.insert(detached(checked), check);
         if self.all.len() > MAX_CHECKS || self.bytes > MAX_BYTES {
             self.widen();
         }

@@ -23,7 +23,7 @@ mod references;
 mod validate;
 mod waits;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -573,9 +573,14 @@ impl Commit {
 
     /// What the owners must check, each key from its own snapshot.
     fn checks_since(&self, now: u64) -> ChecksSince {
-        let mut groups = ChecksSince::new();
+        // Most commits have one snapshot, and then need no tree.
+        let mut earlier = BTreeMap::new();
+        let mut latest = (Vec::<Bytes>::new(), Vec::<(Bytes, Bytes)>::new());
         let mut add = |(start, end): Checked, since: u64| {
-            let (keys, spans) = groups.entry(since.min(now)).or_default();
+            let (keys, spans) = match since >= now {
+                true => &mut latest,
+                false => earlier.entry(since).or_insert_with(|| (Vec::new(), Vec::new())),
+            };
             match end {
                 Some(end) => spans.push((start, end)),
                 None => keys.push(start),
@@ -600,6 +605,10 @@ impl Commit {
         }
         // Also if its snapshot has no layers yet: the cluster version may rise before it commits.
         self.footprint.fences().for_each(|fence| add((fence, None), now));
+        let has_latest = !latest.0.is_empty() || !latest.1.is_empty();
+        let mut groups = ChecksSince::with_capacity(earlier.len() + usize::from(has_latest));
+        groups.extend(earlier);
+        groups.extend(has_latest.then_some((now, latest)));
         groups
     }
 }

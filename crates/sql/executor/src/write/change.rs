@@ -98,8 +98,9 @@ impl Writer<'_> {
         for (position, (old, new)) in changes.iter().enumerate() {
             pace(1).await;
             let old_key = self.key(old)?;
-            let new_key = if moves { self.key(new)? } else { old_key.clone() };
-            let mut loses_key = old_key != new_key;
+            let moved_key = if moves { Some(self.key(new)?) } else { None };
+            let new_key = moved_key.as_ref().unwrap_or(&old_key);
+            let mut loses_key = moves && old_key != *new_key;
             let row = self.row_entry(
                 new_key.clone(),
                 self.stored(new, kept.next().unwrap_or_default()).await?,
@@ -126,12 +127,12 @@ impl Writer<'_> {
             }
             for index in &indexes {
                 if self.is_inverted(*index) {
-                    let versions = [(&old_key, old), (&new_key, new)];
+                    let versions = [(&old_key, old), (new_key, new)];
                     Box::pin(self.compare_items(*index, versions, position, &mut difference)).await?;
                     continue;
                 }
                 let before = self.entry(*index, &old_key, old)?;
-                let after = self.entry(*index, &new_key, new)?;
+                let after = self.entry(*index, new_key, new)?;
                 loses_key |= self.compare(before, after, position, &mut difference).await?;
             }
             match loses_key {

@@ -684,9 +684,9 @@ pub fn is_guard(key: &[u8]) -> bool {
 fn beside_row(row: &[u8], kind: u8) -> Vec<u8> {
     const MAX_ROW_BYTES: usize = 512;
     let mut key = index(storage(row).unwrap_or_default(), 0);
-    let rest = row.iter().skip(key.len()).take(MAX_ROW_BYTES);
+    let rest = row.get(key.len()..).unwrap_or_default();
     key.put_u8(kind);
-    key.extend(rest);
+    key.extend_from_slice(&rest[..rest.len().min(MAX_ROW_BYTES)]);
     key
 }
 

@@ -284,7 +284,7 @@ impl Validation for DatabaseTransaction {
             for write in &mut writes {
                 write.key.0 = self.outer(&write.key.0);
             }
-            for (keys, ranges) in checks.values_mut() {
+            for (_, (keys, ranges)) in &mut checks {
                 keys.iter_mut().for_each(|key| *key = self.outer(key));
                 for range in ranges {
                     *range = self.outer_range(&range.0, &range.1);

@@ -12,6 +12,7 @@ use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::expr::{Env, Expr, Row};
 use meridian_sql_ir::logical::MergeAction;
 use meridian_sql_ir::plan::{JoinKind, Modify, OnConflict, Operation, Plan, WriteMode};
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::progress::Activity;
 use meridian_sql_types::stack::with_stack;
@@ -46,7 +47,7 @@ impl ExecutionContext {
         let Some(modify) = plain_write(plan).filter(|_| self.measures.is_none()) else {
             return Self::drain(self.rows(plan, env)).await.map(drop);
         };
-        let mut work: BoxFuture<'_, SqlResult<()>> = Box::pin(self.run_modify(modify, env, None));
+        let mut work: BoxFuture<'_, SqlResult<()>> = boxed(|| self.run_modify(modify, env, None));
         std::future::poll_fn(|context| with_stack(|| work.as_mut().poll(context))).await
     }
 
@@ -70,15 +71,15 @@ impl ExecutionContext {
         modifier.writer.is_row_by_row = modify.mode == WriteMode::RowByRow;
         match modify.table.triggers.is_empty() {
             true => modifier.write_all().await?,
-            false => Box::pin(modifier.write_with_triggers()).await?,
+            false => boxed(|| modifier.write_with_triggers()).await?,
         }
         let has_rest = !modifier.writer.checks.is_empty()
             || !modifier.writer.actions.is_empty()
             || !self.after_events.is_empty();
         if has_rest && let Some(writer) = self.snapshot.defer(modifier.writer) {
-            Box::pin(writer.finish()).await?;
+            boxed(|| writer.finish()).await?;
             if !self.after_events.is_empty() {
-                Box::pin(self.fire_after(&env)).await?;
+                boxed(|| self.fire_after(&env)).await?;
             }
         }
         if modify.sets_tag {
@@ -290,7 +291,7 @@ impl Modifier<'_> {
             && self.writer.assume_epochs(&self.modify.input, &self.results);
         let result = self.write_chunks().await;
         if is_assuming && self.writer.must_start_again().await? {
-            return Box::pin(self.write_chunks()).await;
+            return boxed(|| self.write_chunks()).await;
         }
         result
     }
@@ -299,14 +300,14 @@ impl Modifier<'_> {
         let (modify, run) = (self.modify, self.writer.run);
         if let Operation::Merge(clauses) = &modify.operation {
             run.expect_hidden_large(modify);
-            return Box::pin(self.writer.merge(&modify.input, clauses, &mut self.results)).await;
+            return boxed(|| self.writer.merge(&modify.input, clauses, &mut self.results)).await;
         }
         if let Operation::Insert(conflict) = &modify.operation
             && run.measures.is_none()
             && !self.writer.is_row_by_row
             && let Some(steps) = steps_of_row(&modify.input)
         {
-            return Box::pin(self.insert_row(steps, conflict.as_ref())).await;
+            return boxed(|| self.insert_row(steps, conflict.as_ref())).await;
         }
         if let Operation::Update(set) = &modify.operation
             && !self.writer.is_row_by_row
@@ -321,7 +322,7 @@ impl Modifier<'_> {
                 .await;
         }
         // Boxed, so that a write of one row does not allocate and move the state of all operations.
-        Box::pin(self.write_stream()).await
+        boxed(|| self.write_stream()).await
     }
 
     async fn write_stream(&mut self) -> SqlResult<()> {
@@ -378,18 +379,18 @@ impl Modifier<'_> {
             if position % BATCH == 0 {
                 let next = targets.as_slice().chunks(BATCH).next().unwrap_or_default();
                 for plan in &correlated {
-                    Box::pin(run.prefetch(plan, next, &self.writer.env)).await?;
+                    boxed(|| run.prefetch(plan, next, &self.writer.env)).await?;
                 }
             }
             let Some(row) = targets.next() else { break };
             // New rows can be much larger than old ones, and a trigger sees the earlier ones.
             if held.bytes() >= 2 * CHUNK_BYTES || !changes.is_empty() && self.writer.before_rows().is_some() {
                 run.freeze()?;
-                Box::pin(self.replace(std::mem::take(&mut changes), set, false)).await?;
+                boxed(|| self.replace(std::mem::take(&mut changes), set, false)).await?;
                 held.clear();
             }
             let new = match self.modify.set_can_wait {
-                true => Box::pin(self.writer.with_values(&row, set)).await?,
+                true => boxed(|| self.writer.with_values(&row, set)).await?,
                 false => self.writer.with_ready_values(&row, set)?,
             };
             let Some(new) = self.writer.updated_row(&row, new, Some(&self.results)).await? else {

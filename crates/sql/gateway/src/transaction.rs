@@ -16,6 +16,7 @@ use meridian_client::{
 use meridian_rpc::disk::SpaceHint;
 use meridian_rpc::v1::CheckRequest;
 use meridian_sql::error::state;
+use meridian_sql::in_place::boxed;
 use meridian_sql::store::{
     self, Begin, ChecksSince, Hop, Observer, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Token,
     TokenId, Transaction, Validation,
@@ -62,13 +63,13 @@ impl ClientTransaction {
             ..TxnOptions::default()
         };
         let txn = if let Some(id) = begin.id {
-            Box::pin(client.begin_again(options, id.txn, id.version))
+            boxed(|| client.begin_again(options, id.txn, id.version))
                 .await
                 .map_err(error)?
         } else if let Some(txn) = client.begin_deferred(options) {
             txn
         } else {
-            Box::pin(client.begin_resumable(options)).await.map_err(error)?
+            boxed(|| client.begin_resumable(options)).await.map_err(error)?
         };
         let traced = begin.is_traced.then(|| txn.try_attach()).flatten();
         Ok(Self {
@@ -102,7 +103,7 @@ impl ClientTransaction {
             return Ok(found);
         }
         // Boxed, so that most reads do not pay for the state of an operation of the session.
-        Box::pin(self.read_batches(keys)).await
+        boxed(|| self.read_batches(keys)).await
     }
 
     /// Reads in large batches, and in smaller ones when an answer would be too large.
@@ -137,7 +138,7 @@ impl ClientTransaction {
         // Only until the commit can it be attached.
         let attached = match self.observer.get() {
             Some(_) => Some(
-                Box::pin(self.txn.attach())
+                boxed(|| self.txn.attach())
                     .await
                     .inspect_err(|_| self.txn.end())
                     .map_err(error)?,
@@ -186,7 +187,7 @@ impl Transaction for ClientTransaction {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
         match for_update {
             true => self.change(|txn| read_for_update(txn, keys)),
-            false => async move { self.read(&keys).await.map_err(read_error) }.boxed(),
+            false => boxed(move || async move { self.read(&keys).await.map_err(read_error) }),
         }
     }
 
@@ -311,7 +312,7 @@ impl Validation for ClientTransaction {
         checks: ChecksSince,
         on_commit: OnCommit<'a>,
     ) -> BoxFuture<'a, SqlResult<()>> {
-        async move {
+        boxed(move || async move {
             if self.has_ended.swap(true, Relaxed) {
                 return Err(SqlError::new(
                     state::NO_ACTIVE_SQL_TRANSACTION,
@@ -324,8 +325,7 @@ impl Validation for ClientTransaction {
             on_commit();
             self.txn.end();
             Ok(())
-        }
-        .boxed()
+        })
     }
 
     fn first_change(

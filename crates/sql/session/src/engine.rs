@@ -73,7 +73,6 @@ mod garbage;
 mod group;
 mod hot_rows;
 mod imported;
-mod in_place;
 mod inlining;
 mod jobs;
 mod limits;

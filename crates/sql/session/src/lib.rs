@@ -39,8 +39,8 @@ pub use meridian_sql_publisher as publisher;
 pub use meridian_sql_publisher::conninfo;
 pub use meridian_sql_transaction as transaction;
 pub use meridian_sql_types::{
-    Context, Datum, Oid, SqlError, SqlResult, Type, context, encoding, error, memory, roles, session,
-    settings, types, value,
+    Context, Datum, Oid, SqlError, SqlResult, Type, context, encoding, error, in_place, memory, roles,
+    session, settings, types, value,
 };
 
 pub use self::builtins::builtins;

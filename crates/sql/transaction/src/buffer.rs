@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::memory::{Budget, Held};
 use meridian_types::Write;
 use parking_lot::{Mutex, MutexGuard};
@@ -404,7 +405,7 @@ impl Buffer {
             return Ok(found);
         }
         // Boxed, because the reads of a small transaction would carry the state of a file's read.
-        Box::pin(Self::get_from_runs(&runs, keys, found, visibility, needs_since)).await
+        boxed(|| Self::get_from_runs(&runs, keys, found, visibility, needs_since)).await
     }
 
     /// Completes what the memtable has `found`.

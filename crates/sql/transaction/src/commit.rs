@@ -32,6 +32,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::{ChecksSince, CommitOptions, Locker, Transaction, Validation};
 use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
@@ -139,7 +140,7 @@ impl Submission {
 
     /// Makes one attempt to commit.
     pub fn send<'a>(&'a mut self, workspace: &'a Arc<Workspace>) -> BoxFuture<'a, SqlResult<()>> {
-        Box::pin(async move {
+        boxed(move || async move {
             let commit = match self.0.take() {
                 Some(refused) => Some(refused),
                 None => Commit::stage(workspace).await?,
@@ -170,7 +171,7 @@ impl Submission {
     pub async fn withdraw(self) {
         if let Some(mut commit) = self.0 {
             commit.waits.end().await;
-            Box::pin(commit.withdraw_announcement()).await;
+            boxed(|| commit.withdraw_announcement()).await;
         }
     }
 }
@@ -201,7 +202,7 @@ impl Commit {
     async fn stage(workspace: &Arc<Workspace>) -> SqlResult<Option<Box<Self>>> {
         let mut partitioned = PartitionedWrites::of(workspace).await?;
         if workspace.has_events.load(Relaxed) {
-            Box::pin(partitioned.pack_events(workspace)).await?;
+            boxed(|| partitioned.pack_events(workspace)).await?;
         }
         Self::of(workspace, partitioned)
     }
@@ -264,16 +265,16 @@ impl Commit {
         }
         let mut committed = Ok(());
         if self.refusals.total > 0 || self.must_advance() {
-            committed = Box::pin(self.advance_snapshot()).await;
+            committed = boxed(|| self.advance_snapshot()).await;
         } else if self.meets_layer() {
-            committed = Box::pin(self.pass_layers()).await;
+            committed = boxed(|| self.pass_layers()).await;
         }
         if committed.is_ok()
             && let Some(known) = &self.horizon.catalog
             && !self.checks.is_empty()
             && !self.snapshot.has_catalog(known)
         {
-            committed = Box::pin(self.compare_publications(known)).await;
+            committed = boxed(|| self.compare_publications(known)).await;
         }
         // Staging and waiting can outlast the engine's last look at the locks (R23a).
         if let Some(locker) = self.options.locker.as_ref().filter(|locker| !locker.is_certain()) {
@@ -306,17 +307,17 @@ impl Commit {
         self.waits.end().await;
         // After other errors, the cluster may not answer.
         if self.announcements > 0 && committed.as_ref().is_err_and(SqlError::is_refusal) {
-            Box::pin(self.withdraw_announcement()).await;
+            boxed(|| self.withdraw_announcement()).await;
         }
         committed?;
         if !self.snapshot.layers.is_empty() {
             note_commit(&self.workspace.shared, &self.snapshot);
         }
         if is_broken(Rule::RowsFirst) {
-            Box::pin(self.workspace.flush_loads()).await?;
+            boxed(|| self.workspace.flush_loads()).await?;
         }
         if self.partitioned.staged.is_some() {
-            Box::pin(self.fold_own()).await;
+            boxed(|| self.fold_own()).await;
         }
         Ok(())
     }
@@ -473,15 +474,15 @@ impl Commit {
         self.workspace.state().committer = Some(txn.clone());
         let mut writes = self.writes()?;
         let may_change_list = self.partitioned.staged.is_some() || !self.snapshot.announced.is_empty();
-        let changes_list = may_change_list && Box::pin(self.write_list(&mut writes)).await?;
+        let changes_list = may_change_list && boxed(|| self.write_list(&mut writes)).await?;
         if !self.touched.is_empty() {
-            Box::pin(self.touch_fences(&mut writes)).await?;
+            boxed(|| self.touch_fences(&mut writes)).await?;
         }
         let checks = match self.snapshot.timestamp {
             Some(now) => self.checks_since(now),
             None => {
                 let fences = self.footprint.fences().collect();
-                Box::pin(send_plain_checks(&*txn, fences, &self.checks)).await?;
+                boxed(|| send_plain_checks(&*txn, fences, &self.checks)).await?;
                 ChecksSince::new()
             }
         };

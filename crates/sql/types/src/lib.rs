@@ -8,6 +8,7 @@ pub mod collation;
 pub mod context;
 pub mod encoding;
 pub mod error;
+pub mod in_place;
 pub mod interrupt;
 pub mod keywords;
 pub mod limits;

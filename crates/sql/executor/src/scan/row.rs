@@ -6,6 +6,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::{KeyMatch, TableScan};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::encoding::row::large::has_references;
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::memory::{Held, size};
 
 use super::single_keys;
@@ -51,7 +52,7 @@ impl ExecutionContext {
                 self.large.lock().get_or_insert_default().only_row = Some((key.into(), stored.clone()));
             }
             let mut entries = vec![(Bytes::new(), stored)].into_iter();
-            let mut loaded = Box::pin(self.load_batch(scan, &mut entries, env, held)).await?;
+            let mut loaded = boxed(|| self.load_batch(scan, &mut entries, env, held)).await?;
             let Some((_, plain)) = loaded.pop() else {
                 return Ok(None);
             };

@@ -14,6 +14,7 @@ use meridian_sql_ir::catalog::Event;
 use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_types::encoding::row::large::{Reference, split};
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 
@@ -72,14 +73,14 @@ impl Writer<'_> {
         let assigned = widened.as_deref().unwrap_or(assigned);
         if self.has_waiting_checks {
             for (_, new) in changes {
-                Box::pin(self.check_waiting(new, Some(assigned))).await?;
+                boxed(|| self.check_waiting(new, Some(assigned))).await?;
             }
         }
         // No statement inside this one may meet a row that lacks entries.
         let may_wait = may_wait && widened.is_none() && !self.is_disturbed() && !self.is_row_by_row;
         if self.is_disturbed() {
             let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
-            Box::pin(self.require_unchanged(old, Some(assigned), "updated")).await?;
+            boxed(|| self.require_unchanged(old, Some(assigned), "updated")).await?;
         }
         self.count_rows(changes.len(), Event::Update);
         let indexes = self.changed_indexes(assigned);
@@ -88,7 +89,7 @@ impl Writer<'_> {
         let mut kept = Vec::<Vec<Reference>>::new().into_iter();
         if self.run.has_met_large() {
             let stored = known.as_ref().and_then(|known| known.stored.as_ref());
-            kept = Box::pin(self.kept_values(changes, assigned, stored))
+            kept = boxed(|| self.kept_values(changes, assigned, stored))
                 .await?
                 .into_iter();
         }
@@ -128,7 +129,7 @@ impl Writer<'_> {
             for index in &indexes {
                 if self.is_inverted(*index) {
                     let versions = [(&old_key, old), (new_key, new)];
-                    Box::pin(self.compare_items(*index, versions, position, &mut difference)).await?;
+                    boxed(|| self.compare_items(*index, versions, position, &mut difference)).await?;
                     continue;
                 }
                 let before = self.entry(*index, &old_key, old)?;
@@ -145,10 +146,10 @@ impl Writer<'_> {
         }
         let waiting = match difference.is_empty() {
             true => HashSet::new(),
-            false => Box::pin(self.apply(difference, NewRows::Changed(changes), may_wait)).await?,
+            false => boxed(|| self.apply(difference, NewRows::Changed(changes), may_wait)).await?,
         };
         if let Some(unchanged) = unchanged {
-            Box::pin(self.record_updates(changes, assigned, &unchanged, &waiting)).await?;
+            boxed(|| self.record_updates(changes, assigned, &unchanged, &waiting)).await?;
         }
         for (old, new) in changes {
             self.check_parents(Some(old), new);
@@ -243,7 +244,7 @@ impl Writer<'_> {
         for position in kept.iter().filter_map(|large| table.position(large.column)) {
             others.get_mut(position).map(std::mem::take);
         }
-        Box::pin(self.run.store_large(table, encode(table, &others), kept, env)).await
+        boxed(|| self.run.store_large(table, encode(table, &others), kept, env)).await
     }
 
     /// Handles the entries of a row in one index. Returns whether its unique key changes.
@@ -419,12 +420,12 @@ impl Writer<'_> {
     pub(crate) async fn delete(&mut self, rows: &[Row]) -> SqlResult<()> {
         if self.is_disturbed() {
             let old = rows.iter().map(Vec::as_slice).collect();
-            Box::pin(self.require_unchanged(old, None, "deleted")).await?;
+            boxed(|| self.require_unchanged(old, None, "deleted")).await?;
         }
         self.count_rows(rows.len(), Event::Delete);
         if self.run.has_met_large() {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
-            Box::pin(self.run.release_large(&self.table, keys)).await?;
+            boxed(|| self.run.release_large(&self.table, keys)).await?;
         }
         let (mut claims, is_referenced) = (Claims::default(), self.is_referenced());
         let is_followed = self.is_followed();
@@ -446,7 +447,7 @@ impl Writer<'_> {
             }
             self.lose_key(&key, is_referenced).await?;
             if self.rules.records(Event::Delete) {
-                Box::pin(self.record(RowEvent::Delete(row))).await?;
+                boxed(|| self.record(RowEvent::Delete(row))).await?;
             }
             self.after_row(Event::Delete, Some(row), None).await?;
             self.remove(self.row_entry(key.clone(), Bytes::new())).await?;

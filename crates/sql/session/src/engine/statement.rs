@@ -8,6 +8,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::session::{Execution, Prepared, Statement, misdescribed};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
@@ -17,7 +18,6 @@ use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::{Frame, parameter_values};
 use super::group::is_plain;
-use super::in_place::boxed;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
 use super::portal::{OpenPortal, sendable};

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::in_place::boxed;
 use meridian_types::LockList;
 use meridian_types::mutation::{Rule, is_broken};
 
@@ -75,7 +76,7 @@ impl PartitionedWrites {
                 writes,
                 ..Self::default()
             }),
-            None => Box::pin(Self::with_commits(workspace)).await,
+            None => boxed(|| Self::with_commits(workspace)).await,
         }
     }
 

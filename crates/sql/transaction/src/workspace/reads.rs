@@ -12,6 +12,7 @@ use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::pushdown::found_rows;
 use meridian_sql_ir::store::{Pages, ProgramPage, ProgramPages, ProgramScan, Scan, Transaction};
 use meridian_sql_types::SqlResult;
+use meridian_sql_types::in_place::boxed;
 use meridian_types::RowLookup;
 
 use super::Workspace;
@@ -193,7 +194,7 @@ impl Workspace {
             (state.snapshot.clone(), has_load)
         };
         match has_load {
-            true => Box::pin(self.read_with_loads(&keys)).await,
+            true => boxed(|| self.read_with_loads(&keys)).await,
             false => snapshot.get(&self.shared, keys).await,
         }
     }
@@ -242,7 +243,7 @@ impl Workspace {
         reading.sources.extend(layer.map(Source::Run));
         Ok(Sources {
             txn: match is_load {
-                true => Box::pin(self.loaded()).await?,
+                true => boxed(|| self.loaded()).await?,
                 false => snapshot.txn.clone(),
             },
             reading: Some(reading).filter(|reading| !reading.sources.is_empty()),
@@ -256,7 +257,7 @@ impl Workspace {
         let Some(reading) = reading else {
             return txn.scan(scan).await;
         };
-        Ok(Box::new(Box::pin(Overlay::of_scan(&txn, scan, reading)).await?))
+        Ok(Box::new(boxed(|| Overlay::of_scan(&txn, scan, reading)).await?))
     }
 
     pub(super) async fn read_ranges(&self, sight: &Sight, ranges: Vec<Span>) -> SqlResult<Box<dyn Pages>> {
@@ -282,7 +283,7 @@ impl Workspace {
         let Some(reading) = reading else {
             return txn.scan_with_program(scan).await;
         };
-        let pages = Box::pin(Interleaved::begin(&txn, scan, reading)).await?;
+        let pages = boxed(|| Interleaved::begin(&txn, scan, reading)).await?;
         Ok(pages.map(|pages| Box::new(pages) as _))
     }
 

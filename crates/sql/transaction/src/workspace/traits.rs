@@ -9,6 +9,7 @@ use meridian_sql_ir::store::{
     ChecksSince, CommitOptions, Hop, OnCommit, Pages, ProgramPages, ProgramScan, Scan, Token, Transaction,
     Validation,
 };
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Write};
 
@@ -68,7 +69,7 @@ impl Workspace {
 #[deny(clippy::missing_trait_methods)]
 impl Transaction for Workspace {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
-        self.read(&Sight::All, keys, for_update).boxed()
+        boxed(move || self.read(&Sight::All, keys, for_update))
     }
 
     fn check_at_commit(&self, key: Bytes) -> BoxFuture<'_, SqlResult<()>> {

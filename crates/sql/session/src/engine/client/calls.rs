@@ -10,6 +10,7 @@ use meridian_sql_executor::slots::require_walsender;
 use meridian_sql_replication::walsender::command::is_command;
 use meridian_sql_types::backends::Query;
 use meridian_sql_types::error::state;
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::roles::Login;
 use meridian_sql_types::session::{
     Batch, CopyRow, Execution, Notice, Portal, Prepared, Reparse, Reply, ResultColumn, Session, Statement,
@@ -20,7 +21,6 @@ use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, interrupt};
 use super::EngineSession;
 use crate::engine::block::Arrival;
 use crate::engine::cursor::Caller;
-use crate::engine::in_place::boxed;
 use crate::engine::notifications::Listener;
 use crate::engine::replay::NoReplay;
 

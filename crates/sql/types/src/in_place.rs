@@ -5,7 +5,7 @@ use std::pin::Pin;
 /// Like `Box::pin(new())`, which builds the future on the stack and then copies all of it, although
 /// little more than its arguments is initialised. Allocating first lets the compiler write only those.
 #[inline]
-pub(super) fn boxed<F: Future>(new: impl FnOnce() -> F) -> Pin<Box<F>> {
+pub fn boxed<F: Future>(new: impl FnOnce() -> F) -> Pin<Box<F>> {
     let place = Box::<F>::new_uninit();
     Box::into_pin(Box::write(place, new()))
 }

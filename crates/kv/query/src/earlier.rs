@@ -12,6 +12,8 @@ use crate::read_set::ReadSet;
 
 /// Each is either written or checked, so the commit could not have more.
 const MAX_CHECKS: usize = limits::MAX_TXN_KEYS + limits::MAX_TXN_READS;
+/// Even with the longest keys, so many fill only about an eighth of a read set.
+const FEW_CHECKS: usize = limits::MAX_TXN_READ_BYTES / (16 * limits::MAX_KEY_BYTES);
 
 /// Keys and ranges, each with the earliest snapshot that was named for it.
 #[derive(Debug, Default)]
@@ -39,6 +41,15 @@ pub(crate) fn compacted(mut request: v1::CheckRequest) -> v1::CheckRequest {
         *key = compact(std::mem::take(key));
     }
     request
+}
+
+/// Whether these checks stay far below every limit. Near one, the order in which ranges merge
+/// decides whether they fit, so they must go through [`EarlierChecks`].
+pub(crate) fn are_few(requests: &[v1::CheckRequest]) -> bool {
+    let counts = requests
+        .iter()
+        .map(|request| request.keys.len() + request.spans.len());
+    counts.sum::<usize>() <= FEW_CHECKS
 }
 
 /// Adds the checks of a request to `reads`, which is enough if they are not from before the

@@ -10,7 +10,7 @@ use tokio::sync::OnceCell;
 
 use super::Txn;
 use crate::begin::{Snapshot, check_min_start};
-use crate::earlier::add_as_reads;
+use crate::earlier::{add_as_reads, are_few};
 use crate::processor::Processor;
 
 /// Names the snapshot of a read from the moment when the read is issued. The first read that runs
@@ -90,7 +90,7 @@ impl Txn {
     pub(crate) fn check_since(
         &self,
         processor: &Processor,
-        requests: impl IntoIterator<Item = CheckRequest>,
+        requests: impl IntoIterator<Item = CheckRequest> + AsRef<[CheckRequest]>,
         carried: &[Write],
     ) -> KvResult<()> {
         self.check_is_engine(processor, "check", ClusterVersion::LOCKS)?;
@@ -98,7 +98,8 @@ impl Txn {
             let knows_writes =
                 !carried.is_empty() && state.buffer.is_empty() && carried.is_sorted_by(|a, b| a.key < b.key);
             let start = state.snapshots.current.later.as_deref().unwrap_or(&self.start);
-            let start = start.get().copied().filter(|_| knows_writes);
+            let is_small = state.reads.bytes() == 0 && state.earlier.is_none() && are_few(requests.as_ref());
+            let start = start.get().copied().filter(|_| knows_writes && is_small);
             for request in requests {
                 match start.is_some_and(|start| request.since >= start.0) {
                     true => add_as_reads(request, carried, &mut state.reads)?,

@@ -28,8 +28,8 @@ use meridian_rpc::v1::kv_client::KvClient;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    BeginResponse, CheckRequest, CommitRequest, ExecuteResponse, SessionHello, SessionOp, SessionReply,
-    SessionRequest, SessionResponse,
+    BeginRequest, BeginResponse, CheckRequest, CommitRequest, ExecuteResponse, SessionHello, SessionOp,
+    SessionReply, SessionRequest, SessionResponse,
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::{Timestamp, TxnId, Write, limits};
@@ -92,6 +92,9 @@ pub(crate) type FinalReply = oneshot::Receiver<Result<Reply, Failure>>;
 /// no message for them.
 pub(crate) type Carried = (Vec<Write>, Vec<CheckRequest>);
 
+/// The same, with the `Begin` of a transaction whose only operation is that commit.
+type Attached = (Carried, Option<Box<BeginRequest>>);
+
 /// A transaction whose commit was sent.
 pub(crate) trait Committer: Send + Sync {
     /// Records a reply that precedes the result.
@@ -118,7 +121,7 @@ pub(crate) struct Session {
     opened: Instant,
     queue: mpsc::Sender<Outgoing>,
     /// Takes the operations instead of `queue`, if the query processor is in this process.
-    local: Option<Inbox<(SessionOp, Carried, OwnedSemaphorePermit)>>,
+    local: Option<Inbox<(SessionOp, Attached, OwnedSemaphorePermit)>>,
     /// Such a query processor also offers this.
     pub(crate) read_now: Option<ReadNow>,
     room: Arc<Semaphore>,
@@ -273,6 +276,12 @@ impl Session {
         self.local.is_some()
     }
 
+    /// Whether a commit may carry its `Begin`. Under overload that waits for a slot by itself, so
+    /// that it can be refused or cancelled.
+    pub(crate) fn may_carry_begin(&self) -> bool {
+        self.is_local() && self.slots.has_free()
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.shared.lost.is_set()
     }
@@ -373,7 +382,7 @@ impl Session {
         txn: u64,
         deadline: Instant,
         request: CommitRequest,
-        carried: Option<Carried>,
+        carried: Option<Attached>,
         committer: Weak<dyn Committer>,
     ) -> Result<(u64, FinalReply), Failure> {
         assert!(
@@ -432,7 +441,7 @@ impl Session {
         txn: u64,
         deadline: Option<Instant>,
         op: Op,
-        carried: Option<Carried>,
+        carried: Option<Attached>,
         reply_to: Option<ReplyTo>,
     ) -> Result<u64, Failure> {
         let now = Instant::now();
@@ -490,9 +499,15 @@ impl Shared {
             ))),
         };
         let mut state = self.state.lock();
-        if let Ok(Reply::Began(BeginResponse { token, .. }) | Reply::Executed(ExecuteResponse { token, .. })) =
-            &answer
-            && let Some(token) = token
+        if let Ok(
+            Reply::Began(BeginResponse {
+                token: Some(token), ..
+            })
+            | Reply::Executed(ExecuteResponse {
+                token: Some(token), ..
+            })
+            | Reply::Committing(token),
+        ) = &answer
         {
             state.newest_start = state.newest_start.max(token.start);
         }

@@ -76,6 +76,10 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let (next, expired) = {
             let mut queue = self.0.queue.lock();
+            if queue.beginning.is_empty() && queue.continuing.is_empty() {
+                queue.free += 1;
+                return;
+            }
             let now = Instant::now();
             let expired = queue.take_expired(now, self.0.patience);
             let next = queue.take_next(now, self.0.patience / 2);
@@ -167,9 +171,6 @@ impl Queue {
     /// Called when a slot comes back. Removes the waiters that have waited too long to begin a
     /// transaction.
     fn take_expired(&mut self, now: Instant, patience: Duration) -> Vec<Waiter> {
-        if self.beginning.is_empty() && self.continuing.is_empty() {
-            return Vec::new();
-        }
         self.clock.advance(now);
         let mut expired = Vec::new();
         while let Some(oldest) = self.beginning.first_entry()
@@ -207,6 +208,10 @@ impl Slots {
     /// How long an operation that begins a transaction may wait.
     pub(crate) fn patience(&self) -> Duration {
         self.patience
+    }
+
+    pub(crate) fn has_free(&self) -> bool {
+        self.queue.lock().free > 0
     }
 
     /// A slot, if one is free.

@@ -108,7 +108,11 @@ impl Transaction {
         }
         let deadline = self.txn.open.deadline();
         let began = Instant::now();
-        let (request, locker) = self.txn.open.lock().commit_request();
+        let ((request, locker), carried) = {
+            let mut state = self.txn.open.lock();
+            let carried = carried.map(|carried| (carried, state.unsent_begin.take()));
+            (state.commit_request(), carried)
+        };
         let renewals = locker.as_ref().and_then(|locker| locker.holder().mark());
         let session = &self.txn.open.session;
         let committer = Arc::downgrade(&self.txn.open);

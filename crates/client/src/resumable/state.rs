@@ -341,7 +341,7 @@ impl Shared {
             isolation: Isolation::Snapshot,
             ..self.options
         };
-        let origin = Origin::Snapshot(session, start);
+        let origin = Origin::Commit(session, start);
         let txn = Transaction::begin_after(self.client.clone(), options, limit, origin).await?;
         txn.open.check()?;
         Ok(txn)

@@ -80,6 +80,8 @@ pub(crate) struct TxnState {
     pub(crate) repeated_keys: Vec<Key>,
     /// `None` unless the library retries the transaction after a conflict.
     pub(crate) run: Option<Run>,
+    /// The `Begin` that its commit will carry.
+    pub(crate) unsent_begin: Option<Box<v1::BeginRequest>>,
     began: Option<oneshot::Receiver<Result<Reply, Failure>>>,
     /// The last error after which the whole transaction may be retried.
     pub(super) retryable: Option<KvError>,
@@ -94,6 +96,8 @@ pub(crate) enum Origin {
     New,
     /// A local session, and a snapshot from its stateless reads, which becomes the start.
     Snapshot(Arc<Session>, Timestamp),
+    /// The same, for a transaction whose next operation is its commit.
+    Commit(Arc<Session>, Timestamp),
     /// The id of one that has ended without a commit, and the cluster version that it knew.
     Id(TxnId, ClusterVersion),
 }
@@ -123,15 +127,20 @@ impl OpenTxn {
         limit: TimeLimit,
         origin: Origin,
     ) -> Result<Self> {
-        let deadline = limit.deadline();
+        let mut deadline = None;
         let session = match &origin {
-            Origin::Snapshot(session, _) => session.clone(),
-            Origin::New | Origin::Id(..) => client.pool.session(deadline).await?,
+            Origin::Snapshot(session, _) | Origin::Commit(session, _) => session.clone(),
+            Origin::New | Origin::Id(..) => client.pool.session(*deadline.insert(limit.deadline())).await?,
         };
+        // A read-only transaction sends no commit.
+        let is_carried =
+            matches!(origin, Origin::Commit(..)) && !options.read_only && session.may_carry_begin();
         let is_further_run = matches!(origin, Origin::Id(..));
         let (txn, start) = match origin {
             Origin::New => (session.new_txn_id(&client.random), None),
-            Origin::Snapshot(_, start) => (session.new_txn_id(&client.random), Some(start)),
+            Origin::Snapshot(_, start) | Origin::Commit(_, start) => {
+                (session.new_txn_id(&client.random), Some(start))
+            }
             Origin::Id(id, version) => {
                 check_age(id, version, &session)?;
                 (id, None)
@@ -147,7 +156,6 @@ impl OpenTxn {
             // With `read_only`, `at` would name the past, which cannot be refreshed.
             (request.at, request.read_only) = (start.0, false);
         }
-        let begin = Op::Begin(request);
         let token = CommitToken {
             txn,
             start: start.unwrap_or_else(|| session.lower_bound()),
@@ -163,12 +171,13 @@ impl OpenTxn {
             calls: options.trace.then(Calls::default),
             repeated_keys: Vec::new(),
             run: None,
+            unsent_begin: None,
             began: None,
             retryable: None,
             dead: None,
             ended: false,
         };
-        let open = OpenTxn {
+        let mut open = OpenTxn {
             client: Arc::downgrade(client),
             session,
             number,
@@ -177,9 +186,14 @@ impl OpenTxn {
             limit,
             state: Mutex::new(state),
         };
+        if is_carried {
+            open.state.get_mut().unsent_begin = Some(Box::new(request));
+            return Ok(open);
+        }
+        let deadline = deadline.unwrap_or_else(|| limit.deadline());
         let began = open
             .session
-            .start_call(number, deadline, begin)
+            .start_call(number, deadline, Op::Begin(request))
             .await
             .map_err(|failure| open.failed(failure, "beginning a transaction"))?;
         open.lock().began = Some(began);

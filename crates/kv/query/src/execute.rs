@@ -35,6 +35,12 @@ const TRACE_OVERHEAD: usize = 256 << 10;
 /// Rolls the transaction back when the call ends early, unless its commit was requested.
 pub(crate) struct RollBack(pub(crate) Arc<Txn>);
 
+impl RollBack {
+    pub(crate) fn txn(&self) -> &Arc<Txn> {
+        &self.0
+    }
+}
+
 impl Drop for RollBack {
     fn drop(&mut self) {
         if !self.0.has_ended() {

@@ -32,7 +32,7 @@ use meridian_rpc::carry;
 use meridian_rpc::direct::{self, Inbox, Messages};
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    CheckRequest, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
+    BeginRequest, CheckRequest, SessionHello, SessionOp, SessionReply, SessionRequest, SessionResponse,
 };
 use meridian_rpc::{FORMAT_VERSION, KvError};
 use meridian_types::Write;
@@ -120,10 +120,14 @@ pub(crate) fn open(
 /// an operation.
 type Carried = (Vec<Write>, Vec<CheckRequest>);
 
+/// The same, with the `Begin` of a transaction whose only operation is that commit.
+type Attached = (Carried, Option<Box<BeginRequest>>);
+
 /// An operation that has not started yet.
 struct Received {
     op: SessionOp,
     carried: Carried,
+    begin: Option<Box<BeginRequest>>,
     /// The room that it takes in the queue of a local client. This bounds the backlog.
     room: Option<OwnedSemaphorePermit>,
 }
@@ -133,6 +137,7 @@ impl From<SessionOp> for Received {
         Self {
             op,
             carried: Carried::default(),
+            begin: None,
             room: None,
         }
     }

@@ -33,7 +33,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::ops::Work;
 use super::output::Queued;
-use super::{Carried, Received, Session};
+use super::{Attached, Received, Session};
 use crate::processor::Processor;
 
 /// A session that its task shares with the tasks of a local client.
@@ -81,13 +81,18 @@ impl Driver {
 
     /// Takes the operations of a local client. It holds the session weakly, so that the stream of
     /// replies ends with the session's task, which fails the client's unanswered operations.
-    pub(super) fn inbox(self: &Arc<Self>) -> Inbox<(SessionOp, Carried, OwnedSemaphorePermit)> {
+    pub(super) fn inbox(self: &Arc<Self>) -> Inbox<(SessionOp, Attached, OwnedSemaphorePermit)> {
         tracing::trace!(target: PATHS, path = "local-session");
         let driver = Arc::downgrade(self);
-        Arc::new(move |(op, carried, room)| {
+        Arc::new(move |(op, (carried, begin), room)| {
             if let Some(driver) = driver.upgrade() {
                 let room = Some(room);
-                driver.call(Received { op, carried, room });
+                driver.call(Received {
+                    op,
+                    carried,
+                    begin,
+                    room,
+                });
             }
         })
     }

@@ -9,8 +9,8 @@ use meridian_rpc::error::KvResult;
 use meridian_rpc::v1::session_op::Op;
 use meridian_rpc::v1::session_reply::Reply;
 use meridian_rpc::v1::{
-    AtomicResponse, BeginRequest, BeginResponse, CommitRequest, DeleteRangeResponse, ExecuteRequest,
-    ExpireResponse, LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
+    AtomicResponse, BeginRequest, CommitRequest, DeleteRangeResponse, ExecuteRequest, ExpireResponse,
+    LeaseRequest, OutcomeRequest, RollbackResponse, ScanNext, SessionOp, Turn,
 };
 use meridian_types::{Write, limits};
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,7 +24,7 @@ use crate::atomic::Atomic;
 use crate::begin::is_further_run;
 use crate::commit::{CommitOptions, CommitStep};
 use crate::earlier::compacted;
-use crate::execute::is_plain_read;
+use crate::execute::{RollBack, is_plain_read};
 use crate::figures::Operation;
 use crate::retry::deadline_in_ms;
 use crate::scan::{Scan, ScanSpec};
@@ -49,6 +49,16 @@ impl Session {
         let SessionOp {
             id, txn, timeout_ms, ..
         } = received.op;
+        if let Some(begin) = &mut received.begin
+            && let Some(Op::Commit(request)) = &mut received.op.op
+        {
+            // No other operation names this transaction, so it needs no place in the table.
+            let (request, carried) = (std::mem::take(request), received.carried);
+            let deadline = deadline_in_ms(timeout_ms);
+            let begun = self.begin_txn(begin);
+            let committing = begun.map(|txn| self.commit(id, Place::NONE, txn, request, carried, deadline));
+            return self.launch(id, committing);
+        }
         match received.op.op {
             None => self.answer(id, Err(KvError::invalid("an operation of the session is empty"))),
             Some(Op::Begin(begin)) => self.begin(id, txn, begin),
@@ -179,6 +189,19 @@ impl Session {
         }))
     }
 
+    fn begin_txn(&mut self, request: &mut BeginRequest) -> KvResult<Arc<Txn>> {
+        // Only a SQL engine of this process can have taken its snapshot without a transaction.
+        let has_snapshot = request.at != 0 && request.changes_tables && !request.read_only;
+        let begun = match has_snapshot && self.output.is_local() {
+            true => self.processor.begin_deferred(request, &self.client),
+            false => self.processor.begin(request, &self.client),
+        };
+        if begun.is_err() {
+            self.end_if_stale(&request.txn_id, is_further_run(request));
+        }
+        begun
+    }
+
     fn begin(&mut self, id: u64, number: u64, mut request: BeginRequest) {
         let limit = self.processor.config.session_transactions;
         if self.table.len() >= limit {
@@ -200,24 +223,10 @@ impl Session {
             self.end_if_stale(&request.txn_id, is_further_run(&request));
             return self.answer(id, Err(error));
         }
-        // Only a SQL engine of this process can have taken its snapshot without a transaction.
-        let has_snapshot = request.at != 0 && request.changes_tables && !request.read_only;
-        let is_deferred = has_snapshot && self.output.is_local();
-        let begun = match is_deferred {
-            true => self.processor.begin_deferred(&mut request, &self.client),
-            false => self.processor.begin(&request, &self.client),
-        };
-        if begun.is_err() {
-            self.end_if_stale(&request.txn_id, is_further_run(&request));
-        }
-        let reply = begun.as_ref().map(|txn| match is_deferred {
-            // The engine uses no handle.
-            true => Reply::Began(BeginResponse {
-                token: Some(txn.token().into()),
-                ..self.processor.terms()
-            }),
-            false => Reply::Began(self.processor.begin_response(txn)),
-        });
+        let begun = self.begin_txn(&mut request);
+        let reply = begun
+            .as_ref()
+            .map(|txn| Reply::Began(self.processor.begin_response(txn)));
         let reply = reply.map_err(Clone::clone);
         // Keep a failed `Begin` too, so that operations already sent for it get the same error.
         self.table.insert(number, begun);
@@ -386,11 +395,14 @@ impl Session {
         let token_may_wait = request.token_may_wait;
         let options = CommitOptions::new(request, turn_wait.is_some()).of(&self.client);
         let op = self.started(id, place, Operation::Commit, None);
+        // The session may end before the first poll.
+        let guard = RollBack(txn);
         Box::pin(async move {
+            let txn = guard.txn();
             if !checks.is_empty() {
-                pipelined(&txn, txn.check_since(op.processor(), checks, &writes));
+                pipelined(txn, txn.check_since(op.processor(), checks, &writes));
             }
-            let committed = commit(&op, &txn, writes, options, token_may_wait, deadline).await;
+            let committed = commit(&op, txn, writes, options, token_may_wait, deadline).await;
             drop(turn_wait);
             op.finish(committed).await
         })

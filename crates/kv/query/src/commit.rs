@@ -45,6 +45,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use meridian_rpc::KvError;
 use meridian_rpc::error::KvResult;
 use meridian_rpc::internal::{CommitBasis, DeletedRange, Refused, WriteSet};
@@ -349,7 +350,11 @@ impl Processor {
 
     /// Sends the commit and waits for its result until the deadline. The commit continues even if
     /// the caller is dropped.
-    pub(crate) async fn launch(self: &Arc<Self>, mut prepared: Box<Prepared>, deadline: Instant) {
+    pub(crate) fn launch(
+        self: &Arc<Self>,
+        mut prepared: Box<Prepared>,
+        deadline: Instant,
+    ) -> impl Future<Output = ()> + use<> {
         prepared.guard.sent = true;
         let processor = self.clone();
         let commit = Box::pin(async move {
@@ -361,7 +366,7 @@ impl Processor {
             prepared.guard.txn.end(ending);
         });
         // After the deadline the commit continues in its own task.
-        let _ = tokio::time::timeout_at(deadline + GRACE, DetachOnDrop::new(commit)).await;
+        tokio::time::timeout_at(deadline + GRACE, DetachOnDrop::new(commit)).map(drop)
     }
 
     /// The result of the commit, or `OutcomeUnknown` if the deadline passes first.

@@ -121,7 +121,7 @@ impl Processor {
                 continue;
             }
             if !map.reshaping.retired.is_empty()
-                && let Some(commit) = self.retired_commit(prepared, &map, deadlines).await?
+                && let Some(commit) = Box::pin(self.retired_commit(prepared, &map, deadlines)).await?
             {
                 return Ok(commit);
             }

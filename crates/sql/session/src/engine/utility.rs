@@ -11,6 +11,7 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_plpgsql::Spi as _;
 use meridian_sql_types::error::state;
+use meridian_sql_types::in_place::boxed;
 use meridian_sql_types::session::{Execution, NamedStatement, Notice, Prepared, Statement};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
@@ -99,7 +100,7 @@ impl Issuer<'_> {
             }
             (Tree::Execute(_), Routine(inner)) => Box::pin(inner.execute_named(tree)).await?,
             (Tree::Declare(declare), issuer) => match issuer {
-                Client(session) => Box::pin(session.declare(prepared, declare, params)).await?,
+                Client(session) => boxed(|| session.declare(prepared, declare, params)).await?,
                 Routine(inner) => Box::pin(inner.declare(declare)).await?,
             },
             (
@@ -136,11 +137,11 @@ impl Issuer<'_> {
                 return Box::pin(session.run_dml(prepared, dml, params)).await;
             }
             (Tree::Do(block), Client(session)) => {
-                let running = session.run_planned(prepared, Plannable::Do(block), params);
-                return Ok(Box::pin(running).await?.1);
+                let running = boxed(|| session.run_planned(prepared, Plannable::Do(block), params));
+                return Ok(running.await?.1);
             }
             (Tree::Call(call), Client(session)) => match Plannable::of(tree) {
-                Some(body) => return Ok(Box::pin(session.run_planned(prepared, body, params)).await?.1),
+                Some(body) => return Ok(boxed(|| session.run_planned(prepared, body, params)).await?.1),
                 None => Box::pin(session.call(prepared, call, params)).await?,
             },
             (Tree::Cluster(cluster), Client(session)) => Box::pin(session.cluster(prepared, cluster)).await?,

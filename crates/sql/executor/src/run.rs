@@ -10,7 +10,7 @@ use meridian_sql_ir::expr::{Env, Expr};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{Store, Transaction};
 use meridian_sql_types::memory::Memory;
-use meridian_sql_types::{Oid, SqlResult};
+use meridian_sql_types::{Oid, Seldom, SqlResult};
 use meridian_types::{Addition, Lock};
 use parking_lot::Mutex;
 
@@ -86,7 +86,7 @@ pub struct TransactionScope {
     /// The sequences that it has created, restarted or altered.
     pub pending_sequences: PendingSequences,
     /// The checks of foreign keys that are deferred to its end.
-    pub deferred: Mutex<Checks>,
+    pub deferred: Seldom<Checks>,
     /// What SET CONSTRAINTS has said about which checks are deferred.
     pub constraints: Mutex<crate::ConstraintModes>,
     /// The foreign keys that some of its writes have bypassed, as in a replica's session.
@@ -110,11 +110,11 @@ pub struct TransactionScope {
     pub premises: Mutex<Premises>,
     /// The checks of READ COMMITTED that read ranges of keys. Others may write there without harm,
     /// so the commit repeats the checks instead of refusing every such write.
-    pub rechecks: Mutex<Checks>,
+    pub rechecks: Seldom<Checks>,
     /// Its commutative updates, which only add to a number.
     pub additions: Mutex<Vec<Addition>>,
     /// Its LISTEN, UNLISTEN and NOTIFY.
-    pub signals: Mutex<crate::Signals>,
+    pub signals: Seldom<crate::Signals>,
     /// What it has written, for the limits.
     pub written: Written,
     /// It is a replay that has left out a new call of `setval`, so it must be discarded.
@@ -126,13 +126,19 @@ pub struct TransactionScope {
 }
 
 impl TransactionScope {
+    /// Whether its commit has checks to run or to repeat.
+    pub fn has_checks(&self) -> bool {
+        let has_any = |checks: &Checks| !checks.is_empty();
+        self.deferred.is_used_and(has_any) || self.rechecks.is_used_and(has_any)
+    }
+
     /// For a new run of a transaction.
     pub fn new(held: Arc<HeldLocks>) -> Self {
         Self {
             consulted: Mutex::default(),
             role_authors: Mutex::default(),
             pending_sequences: PendingSequences::default(),
-            deferred: Mutex::default(),
+            deferred: Seldom::default(),
             constraints: Mutex::default(),
             bypassed_keys: Mutex::default(),
             written_tables: Mutex::default(),
@@ -141,9 +147,9 @@ impl TransactionScope {
             locks: Locks::default(),
             held,
             premises: Mutex::default(),
-            rechecks: Mutex::default(),
+            rechecks: Seldom::default(),
             additions: Mutex::default(),
-            signals: Mutex::default(),
+            signals: Seldom::default(),
             written: Written::default(),
             has_diverged: AtomicBool::new(false),
             next_event: AtomicU64::new(0),

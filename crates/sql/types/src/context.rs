@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use jiff::tz::TimeZone;
-use parking_lot::Mutex;
 
+use crate::Seldom;
 use crate::backends::Backend;
 use crate::charset::Charset;
 use crate::memory::Budget;
@@ -102,7 +102,7 @@ pub struct Context {
     /// The cursors and prepared statements, for `pg_catalog`.
     pub objects: Arc<SessionObjects>,
     /// What `set_config()` was called with. The session applies it after the statement.
-    pub requests: Arc<Mutex<Vec<SettingRequest>>>,
+    pub requests: Arc<Seldom<Vec<SettingRequest>>>,
     /// The memory budget of the process, within the limits of the session's user and database.
     pub memory: Arc<Budget>,
     /// Where long statements report their progress.
@@ -145,7 +145,7 @@ impl Context {
 
     /// The settings that functions want to change.
     pub fn take_requests(&self) -> Vec<SettingRequest> {
-        std::mem::take(&mut *self.requests.lock())
+        self.requests.take()
     }
 }
 

@@ -17,6 +17,7 @@ pub mod missing;
 pub mod progress;
 pub mod random;
 pub mod roles;
+mod seldom;
 pub mod session;
 pub mod settings;
 pub mod stack;
@@ -29,5 +30,6 @@ pub mod variables;
 
 pub use context::Context;
 pub use error::{SqlError, SqlResult};
+pub use seldom::Seldom;
 pub use types::{Oid, Type};
 pub use value::Datum;

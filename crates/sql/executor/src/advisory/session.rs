@@ -24,7 +24,7 @@ use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
-use meridian_sql_types::{SqlError, SqlResult};
+use meridian_sql_types::{Seldom, SqlError, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
 use parking_lot::Mutex;
 
@@ -95,11 +95,11 @@ pub struct SessionLocks {
     /// Of the next locker: each transaction has one, and each advisory lock of the session.
     next_scope: AtomicU64,
     owner: Owner,
-    held: Mutex<BTreeMap<SessionLock, Held>>,
+    held: Seldom<BTreeMap<SessionLock, Held>>,
     /// The locks that it has taken and released in one snapshot, with the timestamps of the
     /// releases. Taking such a lock again must not mistake these for the work of another holder.
     released: Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>,
-    warnings: Mutex<Vec<Notice>>,
+    warnings: Seldom<Vec<Notice>>,
     /// Where locks go that the session has not released when it ends.
     left: Arc<Mutex<Vec<LeftLock>>>,
 }
@@ -149,9 +149,9 @@ impl SessionLocks {
             watcher: AtomicWaker::new(),
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
-            held: Mutex::default(),
+            held: Seldom::default(),
             released: Mutex::default(),
-            warnings: Mutex::default(),
+            warnings: Seldom::default(),
             left,
         }
     }
@@ -167,7 +167,9 @@ impl SessionLocks {
 
     /// The locks that the session holds now.
     pub fn all(&self) -> Vec<SessionLock> {
-        self.held.lock().keys().copied().collect()
+        self.held
+            .read(|held| held.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     pub(super) fn warn(&self, notice: Notice) {
@@ -179,7 +181,7 @@ impl SessionLocks {
 
     /// The warnings for the client since the last call.
     pub fn take_warnings(&self) -> Vec<Notice> {
-        std::mem::take(&mut self.warnings.lock())
+        self.warnings.take()
     }
 
     pub(super) fn holder_key(&self, named: SessionLock) -> Bytes {
@@ -191,7 +193,7 @@ impl SessionLocks {
     pub fn check_leases(&self, now: impl FnOnce() -> i64) -> SqlResult<()> {
         let now = LazyCell::new(now);
         let is_safe = |held: &Held| held.claim.silence(*now) <= TERM_MICROS + MARGIN_MICROS / 2;
-        if self.held.lock().values().all(is_safe) {
+        if self.held.read(|held| held.values().all(is_safe)).unwrap_or(true) {
             return Ok(());
         }
         let what = "terminating connection because it has lost an advisory lock";
@@ -210,7 +212,7 @@ impl SessionLocks {
         loop {
             let has_locks = poll_fn(|task| {
                 self.watcher.register(task.waker());
-                if self.held.lock().is_empty() {
+                if self.held.read(BTreeMap::is_empty).unwrap_or(true) {
                     Poll::Pending
                 } else {
                     Poll::Ready(())
@@ -226,6 +228,9 @@ impl SessionLocks {
 
     /// Fails if another session has taken one of these locks from this one.
     pub async fn check(&self, txn: &dyn Transaction, locks: &[SessionLock]) -> SqlResult<()> {
+        if locks.is_empty() {
+            return Ok(());
+        }
         let keys: Vec<Bytes> = {
             let held = self.held.lock();
             let still_held = locks.iter().filter(|named| held.contains_key(named));
@@ -421,7 +426,7 @@ impl SessionLocks {
 
     /// Releases all locks.
     pub async fn release_all(&self) -> SqlResult<()> {
-        let locks = std::mem::take(&mut *self.held.lock());
+        let locks = self.held.take();
         let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
         delete_records(&*self.store, &records).await?;
         futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
@@ -431,7 +436,7 @@ impl SessionLocks {
 
 impl Drop for SessionLocks {
     fn drop(&mut self) {
-        let (held, owner) = (std::mem::take(&mut *self.held.lock()), self.owner);
+        let (held, owner) = (self.held.take(), self.owner);
         self.left
             .lock()
             .extend(held.into_keys().map(|lock| LeftLock { owner, lock }));

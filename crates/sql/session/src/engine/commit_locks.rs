@@ -78,7 +78,11 @@ impl TransactionState {
     /// Whether a cautious commit can stand in for them.
     pub(super) async fn may_commit_cautiously(&self) -> SqlResult<bool> {
         // After a refusal it would wait with a staged layer, or with a lane of notifications.
-        let would_block_others = self.workspace.is_large() || !self.scope.signals.lock().all().is_empty();
+        let would_block_others = self.workspace.is_large()
+            || self
+                .scope
+                .signals
+                .is_used_and(|signals| !signals.all().is_empty());
         if would_block_others || self.scope.held.count() > 0 || !self.workspace.has_weak_locks() {
             return Ok(false);
         }

@@ -11,7 +11,11 @@ use crate::syntax;
 impl EngineSession {
     pub(super) fn has_deferred_triggers(&self) -> bool {
         let open = self.open.as_ref();
-        open.is_some_and(|open| open.scope.deferred.lock().triggered_tables().next().is_some())
+        open.is_some_and(|open| {
+            open.scope
+                .deferred
+                .is_used_and(|checks| checks.triggered_tables().next().is_some())
+        })
     }
 
     /// Fires those that these modes no longer defer, or before the commit all. Under READ COMMITTED

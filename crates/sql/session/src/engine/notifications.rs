@@ -97,7 +97,11 @@ impl TransactionState {
             Signal::Listen(channel) => Some(channel.clone()),
             Signal::Unlisten(_) | Signal::Notify(_) => None,
         };
-        let channels = Vec::from_iter(self.scope.signals.lock().all().iter().filter_map(channel));
+        let channels = self
+            .scope
+            .signals
+            .read(|signals| Vec::from_iter(signals.all().iter().filter_map(channel)))
+            .unwrap_or_default();
         if channels.is_empty() {
             return Ok(());
         }
@@ -112,7 +116,11 @@ impl Engine {
             Signal::Notify(notification) => Some(notification.clone()),
             Signal::Listen(_) | Signal::Unlisten(_) => None,
         };
-        let notifications = Vec::from_iter(open.scope.signals.lock().all().iter().filter_map(sent));
+        let notifications = open
+            .scope
+            .signals
+            .read(|signals| Vec::from_iter(signals.all().iter().filter_map(sent)))
+            .unwrap_or_default();
         if notifications.is_empty() {
             return Ok(None);
         }

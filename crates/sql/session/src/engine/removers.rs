@@ -16,7 +16,7 @@ pub(super) const MAX_REPETITIONS: usize = 8;
 
 impl TransactionState {
     pub(super) fn has_deferred_checks(&self) -> bool {
-        !self.scope.deferred.lock().is_empty()
+        self.scope.deferred.is_used_and(|checks| !checks.is_empty())
     }
 
     /// After a run of a statement, and before it locks its writes: waits for the removers of the

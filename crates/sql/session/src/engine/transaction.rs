@@ -311,7 +311,7 @@ impl Engine {
         context: &Arc<Context>,
         sequences: &Arc<Mutex<SequenceState>>,
     ) -> SqlResult<()> {
-        if open.scope.deferred.lock().is_empty() && open.scope.rechecks.lock().is_empty() {
+        if !open.scope.has_checks() {
             return Ok(());
         }
         let env = Arc::new(Env::new(context.clone(), open.catalog.clone()));

@@ -11,8 +11,6 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use crate::error::state;
 use crate::{Context, SqlError, SqlResult};
 
@@ -51,7 +49,8 @@ impl Context {
         self.run_as(owner);
         self.is_restricted = true;
         let requests = self.requests.lock().clone();
-        self.requests = Arc::new(Mutex::new(requests));
+        self.requests = Arc::default();
+        *self.requests.lock() = requests;
     }
 
     /// The context with the user and the search path that `set_config()` has chosen earlier in the

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
-use crate::{SqlError, SqlResult};
+use crate::{Seldom, SqlError, SqlResult};
 
 /// Stops a driver that leaks statements before it takes the memory of other sessions.
 pub const MAX_STATEMENTS: usize = 10_000;
@@ -39,7 +39,7 @@ pub struct SessionObjects {
     /// For LISTEN.
     pub inbox: Inbox,
     /// The notices that functions have raised, and their size.
-    notices: Mutex<(Vec<Notice>, usize)>,
+    notices: Seldom<(Vec<Notice>, usize)>,
     last_commit: Mutex<Vec<Hop>>,
     /// The earliest timestamp that the next UUID of version 1 may have.
     pub next_uuid_ticks: AtomicI64,
@@ -81,7 +81,7 @@ impl SessionObjects {
 
     /// Takes the notices of functions.
     pub fn take_notices(&self) -> Vec<Notice> {
-        std::mem::take(&mut *self.notices.lock()).0
+        self.notices.take().0
     }
 
     /// The prepared statements.

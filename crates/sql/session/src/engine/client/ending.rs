@@ -182,9 +182,8 @@ impl EngineSession {
         open.workspace.set_read_only(false);
         self.modes.begin.read_only = open.begin.read_only;
         open.check_share_gates();
-        let has_checks = !open.scope.deferred.lock().is_empty() || !open.scope.rechecks.lock().is_empty();
         // The checks must see what was committed since the last statement.
-        if open.locks_writes() && has_checks || open.is_refreshing {
+        if open.locks_writes() && open.scope.has_checks() || open.is_refreshing {
             Box::pin(self.refresh()).await?;
         }
         // Sync commits without beginning a statement.

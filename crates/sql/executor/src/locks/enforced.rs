@@ -299,6 +299,16 @@ impl Locks {
             .any(|(known, _)| spans.contains(known))
     }
 
+    /// Whether it has locked no row and no table, and has no guard keys to write.
+    pub fn has_only_markers(&self) -> bool {
+        let state = self.0.lock();
+        state.rows.is_empty()
+            && state.packed.is_empty()
+            && state.tables.is_empty()
+            && state.guards.is_empty()
+            && state.guarded_tables.is_empty()
+    }
+
     /// The markers that the commit must check, each from a snapshot.
     pub fn markers(&self) -> Vec<((Bytes, Bytes), u64)> {
         self.0.lock().markers.clone()

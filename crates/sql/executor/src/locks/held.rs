@@ -164,6 +164,17 @@ fn covers(stronger: LockMode, weaker: LockMode) -> bool {
 }
 
 impl State {
+    /// Whether there is nothing to release or to forget.
+    fn is_unused(&self) -> bool {
+        self.locker.is_none()
+            && self.held.is_empty()
+            && self.bulk.is_empty()
+            && self.memory.is_none()
+            && self.unconfirmed.is_empty()
+            && self.ahead.is_empty()
+            && self.stray.is_empty()
+    }
+
     /// Whether it holds a lock or a stronger one, and not as a spare one. That is older than the
     /// request, so no rollback to a savepoint releases it sooner.
     fn is_covered(&self, wanted: &Lock, tenure: Tenure) -> bool {
@@ -409,7 +420,13 @@ impl HeldLocks {
     /// Releases all locks. Later requests of this node find them free. It keeps its locker, whose
     /// repeated release would end the locks of a new one with the same name.
     pub async fn release_all(&self) {
-        let packed = std::mem::take(&mut self.state.lock().bulk);
+        let packed = {
+            let mut state = self.state.lock();
+            if state.is_unused() {
+                return;
+            }
+            std::mem::take(&mut state.bulk)
+        };
         for bulk in packed {
             bulk.locker.unlock_all().await;
         }

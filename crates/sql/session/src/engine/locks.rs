@@ -73,6 +73,9 @@ impl TransactionState {
             self.workspace
                 .check_key_since(key, self.workspace.snapshot().unwrap_or_default());
         }
+        if self.scope.locks.has_only_markers() && !self.changes_schema() {
+            return self.check_markers().await;
+        }
         let mut rows = self.scope.locks.rows();
         let mut covered = BTreeMap::new();
         for LockedTable { storage, mode, since } in
@@ -96,21 +99,7 @@ impl TransactionState {
         if self.scope.locks.has_packed_rows() {
             Box::pin(self.enforce_packed_rows(&covered, context)).await?;
         }
-        let is_by_row = self.refined.checks_markers_by_row && !self.workspace.is_large();
-        for (markers, since) in self.scope.locks.markers() {
-            match keys::storage(&markers.0).filter(|storage| self.is_open_to_others(*storage)) {
-                Some(storage) if is_by_row && markers == keys::all_share_markers(storage) => {
-                    Box::pin(self.check_markers_by_row(storage, since)).await?;
-                }
-                Some(storage) => {
-                    if self.workspace.is_large() && markers == keys::all_share_markers(storage) {
-                        self.narrow_markers(storage);
-                    }
-                    self.workspace.check_span_since(markers, since);
-                }
-                None => {}
-            }
-        }
+        self.check_markers().await?;
         // Under READ COMMITTED, the write of a locked row counts only from its own snapshot.
         for row in rows
             .iter()
@@ -126,6 +115,26 @@ impl TransactionState {
             Box::pin(self.enforce_row_locks(&rows, true, context)).await?;
         }
         self.write_guards(context).await
+    }
+
+    /// Has the commit check that nobody shares the rows that it has changed or locked exclusively.
+    async fn check_markers(&self) -> SqlResult<()> {
+        let is_by_row = self.refined.checks_markers_by_row && !self.workspace.is_large();
+        for (markers, since) in self.scope.locks.markers() {
+            match keys::storage(&markers.0).filter(|storage| self.is_open_to_others(*storage)) {
+                Some(storage) if is_by_row && markers == keys::all_share_markers(storage) => {
+                    Box::pin(self.check_markers_by_row(storage, since)).await?;
+                }
+                Some(storage) => {
+                    if self.workspace.is_large() && markers == keys::all_share_markers(storage) {
+                        self.narrow_markers(storage);
+                    }
+                    self.workspace.check_span_since(markers, since);
+                }
+                None => {}
+            }
+        }
+        Ok(())
     }
 
     /// `covered`: the tables that it has locked as a whole, and since when.

@@ -114,6 +114,19 @@ impl Pending {
             roles: None,
         }
     }
+
+    fn has_catalogs_of(&self, open: &TransactionState) -> bool {
+        Arc::ptr_eq(&self.catalog, &open.catalog) && Arc::ptr_eq(&self.committed, &open.before)
+    }
+
+    /// Whether the transaction and its routines have nothing to tell each other.
+    fn is_settled(&self, open: &TransactionState) -> bool {
+        !self.has_changed
+            && self.has_catalogs_of(open)
+            && self.roles.is_none()
+            && self.temporary.is_empty()
+            && self.constraints.is_none()
+    }
 }
 
 /// Lasts while a statement changes the catalog.
@@ -254,9 +267,7 @@ impl TransactionState {
     pub(super) fn show_catalogs(&self) {
         let mut pending = self.host.pending.lock();
         // All threads share the reference count of a catalog.
-        let is_shown =
-            Arc::ptr_eq(&pending.catalog, &self.catalog) && Arc::ptr_eq(&pending.committed, &self.before);
-        if !pending.has_changed && !is_shown {
+        if !pending.has_changed && !pending.has_catalogs_of(self) {
             pending.catalog.clone_from(&self.catalog);
             pending.committed.clone_from(&self.before);
         }
@@ -287,6 +298,9 @@ impl EngineSession {
     /// Takes over all that routines have changed.
     pub(super) fn follow_routines(&mut self) {
         let Some(open) = &mut self.open else { return };
+        if open.host.pending.lock().is_settled(open) {
+            return;
+        }
         open.take_nested_changes();
         open.show_catalogs();
         let roles = open.take_nested_roles();

@@ -9,7 +9,8 @@ use std::collections::btree_map::Entry;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::sync::Arc;
-use std::task::Poll;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
@@ -49,6 +50,7 @@ pub(crate) struct Interrupts {
     job: Arc<Job>,
     causes: Arc<Causes>,
     shutdown: Shutdown,
+    alarm: Arc<Alarm>,
     /// When `transaction_timeout` ends the connection, unless the transaction ends first.
     pub(crate) transaction_deadline: Option<Instant>,
 }
@@ -60,6 +62,16 @@ pub(crate) struct Shutdown {
     pub(crate) draining: CancellationToken,
     /// Open transactions are rolled back. Never before `draining`.
     pub(crate) expired: CancellationToken,
+}
+
+/// Set when a shutdown begins. Until then, no message needs to lock the tokens.
+#[derive(Default)]
+struct Alarm(AtomicBool);
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Release);
+    }
 }
 
 impl Drop for Interrupts {
@@ -85,7 +97,7 @@ impl Interrupts {
                 break secret;
             }
         };
-        // Every poll locks the token, so connections do not share one.
+        // Each look at a token locks it, so connections do not share one.
         let shutdown = Shutdown {
             draining: shutdown.draining.child_token(),
             expired: shutdown.expired.child_token(),
@@ -96,6 +108,7 @@ impl Interrupts {
             causes: Arc::new(Causes::new(channel, job.clone(), shutdown.expired.clone())),
             job,
             shutdown,
+            alarm: Arc::default(),
             transaction_deadline: None,
         })
     }
@@ -108,9 +121,18 @@ impl Interrupts {
     /// Waits until the session must end. Meanwhile it wakes the task at each phase of a shutdown.
     pub(crate) fn revoked(&self) -> impl Future<Output = SqlError> + use<> {
         let Shutdown { draining, expired } = self.shutdown.clone();
+        // The canceller sets the alarm, because the task takes messages before it polls this.
+        let alarm = Waker::from(self.alarm.clone());
+        let mut watch = draining.clone().cancelled_owned().boxed();
+        if watch.poll_unpin(&mut Context::from_waker(&alarm)).is_ready() {
+            alarm.wake_by_ref();
+        }
         let phases = async move {
+            let _watch = watch;
             for phase in [draining, expired] {
                 phase.cancelled().await;
+                // The canceller may wake the task first.
+                alarm.wake_by_ref();
                 // The task may have looked for it just before, in the same poll.
                 tokio::task::yield_now().await;
             }
@@ -168,7 +190,7 @@ impl Interrupts {
             };
             tokio::select! {
                 biased;
-                () = reached(&self.shutdown.expired) => Err(Stop::shutdown()),
+                () = reached(&self.alarm, &self.shutdown.expired) => Err(Stop::shutdown()),
                 never = timeout => never,
                 done = self.unless_failed(work, false) => done,
             }
@@ -219,7 +241,7 @@ impl Interrupts {
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
-            () = reached(&self.shutdown.draining) => Err(Stop::shutdown()),
+            () = reached(&self.alarm, &self.shutdown.draining) => Err(Stop::shutdown()),
             done = wait => done,
             () = after(timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_SESSION_TIMEOUT,
@@ -236,7 +258,7 @@ impl Interrupts {
     ) -> Result<T, Stop> {
         tokio::select! {
             biased;
-            () = reached(&self.shutdown.expired) => Err(Stop::shutdown()),
+            () = reached(&self.alarm, &self.shutdown.expired) => Err(Stop::shutdown()),
             done = wait => done,
             () = after(transaction_timeout_ms) => Err(Stop::Fatal(SqlError::new(
                 state::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
@@ -248,11 +270,13 @@ impl Interrupts {
 
 /// Waits for a phase of the shutdown. It registers no waker, because [`Interrupts::revoked`] has
 /// one for the whole connection.
-fn reached(phase: &CancellationToken) -> impl Future<Output = ()> {
-    poll_fn(move |_| match phase.is_cancelled() {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
-    })
+fn reached(alarm: &Alarm, phase: &CancellationToken) -> impl Future<Output = ()> {
+    poll_fn(
+        move |_| match alarm.0.load(Ordering::Acquire) && phase.is_cancelled() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        },
+    )
 }
 
 /// Waits for so long; forever if it is 0.

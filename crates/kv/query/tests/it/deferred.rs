@@ -4,12 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_client::{Client, KvError, Resumable, ScanOptions, Timestamp, TxnOptions, Write};
+use futures::poll;
+use meridian_client::{
+    Client, CommitOptions, KvError, Outcome, Resumable, ScanOptions, Timestamp, TxnOptions, Write,
+};
 use meridian_clock::ManualClock;
-use meridian_types::{ClusterVersion, Key, KeyRange};
+use meridian_query::Config;
+use meridian_rpc::v1::lock_request::Action;
+use meridian_rpc::v1::{CheckRequest, KeySpan};
+use meridian_types::limits::MAX_TXN_READS;
+use meridian_types::{ClusterVersion, Key, KeyRange, Lock, LockMode, LockRequest, LockWait, LockerId};
 use tonic::service::Routes;
 
 use crate::cluster::{Cluster, test_config};
+use crate::world::{ReadScript, Script, Then};
 
 async fn connect(cluster: Cluster) -> (Cluster, Client) {
     cluster.world.core().has_shortcut = true;
@@ -215,4 +223,183 @@ async fn a_first_run_does_not_count_as_begun_with_its_id() {
     txn.commit_with(deletion(), Vec::new()).await.unwrap();
     let committed = cluster.world.core().requests.0.pop().unwrap();
     assert_eq!((committed.first_start, committed.attempt.unwrap().number), (0, 1));
+}
+
+/// A deferred transaction with a snapshot, so that its commit carries its `Begin`.
+fn with_snapshot(client: &Client, options: TxnOptions) -> Resumable {
+    let txn = client.begin_deferred(options).unwrap();
+    txn.get_now(&[]);
+    assert!(txn.snapshot().is_some());
+    txn
+}
+
+#[tokio::test]
+async fn a_deferred_commit_in_doubt_is_applied_once_under_the_id_of_its_token() {
+    for script in [Script::LoseRequest, Script::LoseReply, Script::Unknown] {
+        let (cluster, client) = connect_as_is(Cluster::start().await).await;
+        cluster.world.script([script]);
+        let txn = with_snapshot(&client, TxnOptions::default());
+        let start = txn.snapshot().unwrap();
+        let committed = txn.commit_with(deletion(), Vec::new()).await.unwrap();
+        let outcome = client.outcome(committed.token).await.unwrap();
+        assert!(matches!(outcome, Outcome::Committed(at) if at == committed.timestamp));
+        let core = cluster.world.core();
+        assert_eq!((core.records, committed.token.start), (1, start));
+        for (attempt, from) in &core.attempts {
+            assert_eq!((attempt.txn, *from), (committed.token.txn, start));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_deferred_commit_outlives_its_caller() {
+    let (cluster, client) = connect_as_is(Cluster::start().await).await;
+    let txn = with_snapshot(&client, TxnOptions::default());
+    let mut commit = Box::pin(txn.commit_with(deletion(), Vec::new()));
+    assert!(poll!(&mut commit).is_pending());
+    assert_eq!(cluster.figure("transactions_open"), 1);
+    drop(commit);
+    drop(txn);
+    cluster
+        .world
+        .until(|_| cluster.figure("transactions_open") == 0)
+        .await;
+    assert_eq!(cluster.world.core().records, 1);
+}
+
+#[tokio::test]
+async fn a_drain_waits_for_a_deferred_commit() {
+    let config = Config {
+        drain_ms: 60_000,
+        ..test_config()
+    };
+    let (cluster, client) = connect_as_is(Cluster::with(config).await).await;
+    cluster.world.script([Script::Slow(Duration::from_millis(100))]);
+    let txn = with_snapshot(&client, TxnOptions::default());
+    let mut commit = Box::pin(txn.commit_with(deletion(), Vec::new()));
+    assert!(poll!(&mut commit).is_pending());
+    cluster.shutdown.cancel();
+    commit.await.unwrap();
+    assert_eq!(cluster.world.core().records, 1);
+}
+
+#[tokio::test]
+async fn a_shutdown_does_not_report_an_applied_deferred_commit_as_aborted() {
+    let config = Config {
+        drain_ms: 0,
+        ..test_config()
+    };
+    let (cluster, client) = connect_as_is(Cluster::with(config).await).await;
+    cluster.world.script([Script::Decided(Then::Silent)]);
+    let options = TxnOptions {
+        deadline: Some(Duration::from_secs(1)),
+        ..TxnOptions::default()
+    };
+    let txn = with_snapshot(&client, options);
+    let mut commit = Box::pin(txn.commit_with(deletion(), Vec::new()));
+    assert!(poll!(&mut commit).is_pending());
+    cluster.world.until(|core| core.records == 1).await;
+    cluster.shutdown.cancel();
+    let token = match commit.await {
+        Ok(committed) => committed.token,
+        Err(error) => error.token().unwrap_or_else(|| panic!("{error}")),
+    };
+    let (attempt, start) = cluster.world.core().attempts[0];
+    assert_eq!((token.txn, token.start), (attempt.txn, start));
+}
+
+#[tokio::test]
+async fn a_deferred_commit_ends_its_locks_only_if_it_succeeds() {
+    for conflicts in [false, true] {
+        let (cluster, client) = connect_as_is(Cluster::start().await).await;
+        let txn = with_snapshot(&client, TxnOptions::default());
+        if conflicts {
+            let start = txn.snapshot().unwrap();
+            cluster.world.until(|_| cluster.clock.now().latest > start).await;
+            cluster.world.put("a", "1");
+        }
+        let locker = client.locker(LockerId { session: 1, scope: 0 });
+        let request = LockRequest {
+            locks: vec![Lock {
+                key: Key::from("a"),
+                mode: LockMode::ForUpdate,
+            }],
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: false,
+        };
+        locker.lock(request).await.unwrap();
+        let mut options = CommitOptions::default();
+        options.locker = Some(locker.clone());
+        txn.set_commit_options(options);
+        assert_eq!(txn.commit_with(deletion(), Vec::new()).await.is_err(), conflicts);
+        locker.unlock_all().await;
+        let core = cluster.world.core();
+        let was_sent = |action: Action| core.locks.iter().any(|(_, sent)| sent.action() == action);
+        // A renewal may have taken the lock again.
+        assert!(was_sent(Action::Release) == conflicts || was_sent(Action::Renew));
+    }
+}
+
+#[tokio::test]
+async fn many_checks_fit_if_a_later_range_covers_them() {
+    let (cluster, client) = connect_as_is(Cluster::start().await).await;
+    let txn = with_snapshot(&client, TxnOptions::default());
+    let narrow = (0..=MAX_TXN_READS).map(|number| KeySpan {
+        start: format!("k{number:06}a").into(),
+        end: format!("k{number:06}b").into(),
+    });
+    let wide = KeySpan {
+        start: "k".into(),
+        end: "l".into(),
+    };
+    let check = CheckRequest {
+        since: txn.snapshot().unwrap().0,
+        keys: Vec::new(),
+        spans: narrow.chain([wide]).collect(),
+    };
+    txn.commit_with(deletion(), vec![check]).await.unwrap();
+    assert_eq!(cluster.world.core().requests.0[0].reads.len(), 1);
+}
+
+const STALL: ReadScript = ReadScript::Slow(Duration::from_secs(600));
+
+/// Two storage nodes that hold key `a`. The preferred one treats its next reads as the script says.
+async fn with_faulty_storage(read_attempt_ms: u64, script: ReadScript) -> (Cluster, Client) {
+    let config = Config {
+        read_attempt_ms,
+        hedge_percent: 0,
+        ..test_config()
+    };
+    let (cluster, client) = connect_as_is(Cluster::with(config).await).await;
+    client.put("a", "1").await.unwrap();
+    client.get("a").await.unwrap();
+    let preferred = *cluster.world.core().answered.keys().next().unwrap();
+    cluster.world.core().reads.insert(preferred, [script; 10].into());
+    (cluster, client)
+}
+
+#[tokio::test]
+async fn a_first_read_fails_over_without_a_transaction() {
+    for script in [ReadScript::Break, ReadScript::Unavailable, STALL] {
+        let (cluster, client) = with_faulty_storage(300, script).await;
+        tokio::time::pause();
+        let txn = client.begin_deferred(TxnOptions::default()).unwrap();
+        let found = txn.get_soon(&[Bytes::from("a")]).await;
+        assert_eq!(found, Some(vec![Some(Bytes::from("1"))]), "{script:?}");
+        assert_eq!(cluster.world.core().answered.len(), 2);
+        tokio::time::resume();
+    }
+}
+
+#[tokio::test]
+async fn the_wait_of_a_first_read_counts_towards_the_attempt_at_a_stalled_node() {
+    let (_cluster, client) = with_faulty_storage(2_000, STALL).await;
+    tokio::time::pause();
+    let (began, keys) = (tokio::time::Instant::now(), [Bytes::from("a")]);
+    let txn = client.begin_deferred(TxnOptions::default()).unwrap();
+    assert_eq!(txn.get_soon(&keys).await, None);
+    assert_eq!(began.elapsed().as_secs(), 1);
+    assert_eq!(txn.batch_get(&keys).await.unwrap(), [Some(Bytes::from("1"))]);
+    assert_eq!(began.elapsed().as_secs(), 2);
 }

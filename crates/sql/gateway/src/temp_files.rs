@@ -130,7 +130,83 @@ impl Drop for Opening {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use meridian_client::Builder;
+    use meridian_client::fake::FakeCluster;
+    use meridian_sql::engine::{Engine, Options};
+    use meridian_sql::session::Session;
+    use meridian_sql::transaction::Thresholds;
+
     use super::*;
+    use crate::ClientStore;
+
+    /// Counts the bytes that were read successfully.
+    struct Counted<T>(T, Arc<AtomicU64>);
+
+    impl TempFiles for Counted<Directory> {
+        fn create(&self) -> Arc<dyn TempFile> {
+            Arc::new(Counted(self.0.create(), self.1.clone()))
+        }
+    }
+
+    impl TempFile for Counted<Arc<dyn TempFile>> {
+        fn write(&self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
+            self.0.write(offset, bytes)
+        }
+
+        fn read(&self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+            Box::pin(async move {
+                let bytes = self.0.read(offset, len).await?;
+                self.1.fetch_add(len as u64, Relaxed);
+                Ok(bytes)
+            })
+        }
+    }
+
+    async fn run(cluster: &FakeCluster, options: Options, text: &str) {
+        let store = Arc::new(ClientStore::new(
+            cluster.client_with(Builder::default().changes_tables()),
+        ));
+        let engine = Engine::new(store, Arc::new(|| 0), options);
+        let mut session = engine.session("me", &[]).unwrap();
+        for statement in session.parse(text).unwrap() {
+            let prepared = session.prepare(&statement, &[]).await.unwrap();
+            session.execute(prepared, Vec::new()).await.unwrap();
+            session.sync().await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn an_index_build_reads_back_runs_of_several_blocks() {
+        let (cluster, directory) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+        let fill = "CREATE TABLE t (id int PRIMARY KEY, v text);
+            INSERT INTO t SELECT n, repeat(md5(n::text), 16) FROM generate_series(1, 2000) n";
+        run(&cluster, Options::default(), fill).await;
+        let read = Arc::new(AtomicU64::new(0));
+        let space = TempSpace::new(
+            Counted(Directory(directory.path().into()), read.clone()),
+            64 << 20,
+        );
+        let options = Options {
+            index_rows: 100,
+            temp_space: Some(space.clone()),
+            transactions: Thresholds {
+                buffer_bytes: 256 << 10,
+                ..Thresholds::default()
+            },
+            ..Options::default()
+        };
+        run(&cluster, options, "CREATE INDEX ON t (v)").await;
+        // A build that cannot read its files still ends, with passes too short to spill.
+        assert!(space.written_bytes() > 0);
+        assert!(read.load(Relaxed) >= space.written_bytes());
+        let check = "SET enable_seqscan = off; DO $$ BEGIN
+            ASSERT ARRAY(SELECT id FROM t WHERE v > '' ORDER BY v)
+                = ARRAY(SELECT n FROM generate_series(1, 2000) n ORDER BY md5(n::text));
+            END $$";
+        run(&cluster, Options::default(), check).await;
+    }
 
     #[tokio::test]
     async fn blocks_come_back_from_a_file_without_a_name() {

@@ -126,7 +126,7 @@ impl StorageNodes {
         self.get_as(at, keys, deadline, span, false)
     }
 
-    /// `is_brief`: [`Self::get_now`] has just failed, and after the deadline the caller reads again.
+    /// `is_brief`: [`Self::get_now`] has just failed. After the deadline the caller reads again.
     pub(crate) async fn get_as(
         &self,
         at: Timestamp,

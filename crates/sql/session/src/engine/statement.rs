@@ -117,7 +117,10 @@ impl EngineSession {
         match tree {
             ast::Statement::Dml(dml) => self.run_dml(&prepared, dml, params).await,
             // Boxed, because every query would otherwise allocate and move their large futures.
-            _ => boxed(|| Issuer::Client(self).run_utility(&prepared, tree, params)).await,
+            _ => {
+                let issuer = &mut Issuer::Client(self);
+                boxed(|| issuer.run_utility(&prepared, tree, params)).await
+            }
         }
     }
 

@@ -40,11 +40,6 @@ use overlay::overlay;
 use packed::Records;
 use table::{Batch, Table, TableKey};
 
-/// From so many changes on, a table's values are too far apart for the processor's caches.
-const MIN_SCATTERED: usize = 2048;
-/// Longer values are not worth a copy.
-const MAX_GATHERED_BYTES: usize = 512;
-
 /// A table waits for this many intervals, if bulk writes will have filled it by then. Small files
 /// would cause more compaction.
 const BULK_INTERVALS: u32 = 8;
@@ -273,20 +268,7 @@ impl<T: Tree> Shared<T> {
             return table.with_all(|changes| self.engine.ingest(changes));
         }
         let mut batch = self.engine.batch_for(table.count());
-        // The engine flushes and frees values in the order of their keys. Copies lie in that order
-        // in memory too. Bulk records are copies already.
-        let is_scattered = table.count() >= MIN_SCATTERED && table.bulk_bytes() == 0;
-        let gather = |value: T::Slice| -> T::Slice {
-            let bytes: &[u8] = value.as_ref();
-            if is_scattered && bytes.len() <= MAX_GATHERED_BYTES {
-                return bytes.into();
-            }
-            value
-        };
-        table.with_all(|changes| {
-            let changes = changes.map(|(key, value)| (key, value.map(gather)));
-            self.engine.extend(&mut batch, changes);
-        });
+        table.with_all(|changes| self.engine.extend(&mut batch, changes));
         self.engine.commit(batch)
     }
 }

@@ -361,7 +361,9 @@ impl<P: Protocol> Mux<P> {
             id,
         };
         permit.send(request);
-        let result = answered.await;
+        // One task takes all answers of a message. If they used up its budget, it would pass them on
+        // in several messages. It has yielded while it waited.
+        let result = tokio::task::coop::unconstrained(answered).await;
         // Delivering the result has removed the call.
         std::mem::forget(call);
         result.unwrap_or_else(|_| Err(CallError::Lost(self.named("the stream ended"))))

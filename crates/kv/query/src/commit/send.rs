@@ -285,7 +285,8 @@ fn home_trace(answer: &Answer) -> Option<HomeTrace> {
 
 /// Waits for the decision that the home sends before its answer. Never returns if there is none.
 async fn early_decision(receiver: oneshot::Receiver<Option<decision::Result>>) -> Decided {
-    if let Ok(Some(decision::Result::Decided(decided))) = receiver.await {
+    // Like the answer, it must not use up the budget that the commits of a session share.
+    if let Ok(Some(decision::Result::Decided(decided))) = tokio::task::coop::unconstrained(receiver).await {
         return decided;
     }
     std::future::pending().await

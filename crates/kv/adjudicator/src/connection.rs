@@ -56,6 +56,7 @@ pub(crate) async fn run(
                 return;
             }
         };
+        tokio::task::coop::consume_budget().await;
         for mut request in batch.locks {
             let Some(mut reply) = reserve(&ctx, &answers, request.id, false, true).await else {
                 return;
@@ -100,7 +101,11 @@ async fn reserve(
 ) -> Option<ReplyTo> {
     let trace = is_traced.then(|| Box::new(RequestTrace::new()));
     let early = (is_traced || !is_near).then(|| answers.clone());
-    let permit = answers.clone().reserve_owned().await.ok()?;
+    // Awaiting a free slot would use up the task's budget, and so split a batch of requests.
+    let permit = match answers.clone().try_reserve_owned() {
+        Ok(permit) => permit,
+        Err(error) => error.into_inner().reserve_owned().await.ok()?,
+    };
     Some(ReplyTo {
         id,
         permit,

@@ -57,7 +57,13 @@ impl InFlight {
         let is_congested = last.0.saturating_sub(committed.0) > FEW_RECORDS
             && self.last_commit_time > self.fastest_commit? * CONGESTION_FACTOR;
         let is_small = last.0.saturating_sub(sent.0) < FULL_RECORDS && self.unsent_bytes < FULL_BYTES;
-        (is_congested && is_small && !self.has_new_commit).then_some(sent)
+        // If every commit released a batch, small batches would never merge.
+        let is_busy = sent.0.saturating_sub(committed.0) >= FULL_RECORDS;
+        (is_congested && is_small && (is_busy || !self.has_new_commit)).then_some(sent)
+    }
+
+    pub(super) fn has_new_commit(&self) -> bool {
+        self.has_new_commit
     }
 
     /// Everything up to `last` is handed to the links now. Returns whether that is a new batch.
@@ -122,6 +128,17 @@ mod tests {
         assert_eq!(in_flight.defers_after(Lsn(2), Lsn(4 + FULL_RECORDS)), None);
         in_flight.on_append(FULL_BYTES);
         assert_eq!(in_flight.defers_after(Lsn(2), Lsn(20)), None);
+    }
+
+    #[test]
+    fn the_wait_lasts_while_a_full_batch_is_in_flight() {
+        let (mut in_flight, at) = (after_commit_of(5), Instant::now());
+        in_flight.on_append(100);
+        in_flight.on_sent(Lsn(40), at);
+        in_flight.on_committed(Lsn(4), at + Duration::from_millis(5));
+        assert_eq!(in_flight.defers_after(Lsn(4), Lsn(50)), Some(Lsn(40)));
+        in_flight.on_committed(Lsn(40), at + Duration::from_millis(5));
+        assert_eq!(in_flight.defers_after(Lsn(40), Lsn(50)), None);
     }
 
     #[test]

@@ -23,9 +23,19 @@ const MAX_BATCH_ENTRIES: usize = 1_024;
 
 impl OwnerLog {
     /// Whether all sending may wait for the next commit or periodic announcement. That commit needs
-    /// no further append: its records are on their way to every replica.
-    pub(in crate::stream) fn may_defer(&self, links: &[ReplicaLink]) -> bool {
+    /// no further append: its records are on their way to every replica. A new commit that a node
+    /// waits for is announced immediately, as in [`Self::send`].
+    pub(in crate::stream) fn may_defer(
+        &self,
+        links: &[ReplicaLink],
+        may_lag: impl Fn(usize, Lsn) -> bool,
+    ) -> bool {
+        let can_wait = |replica: usize| {
+            let known = self.replication.known_committed(replica);
+            known >= self.watched && may_lag(replica, known)
+        };
         may_defer(&self.in_flight, &self.replication, self.watched, links)
+            && (!self.in_flight.has_new_commit() || self.replication.replicas().all(can_wait))
     }
 
     /// Notes that everything appended so far is sent now. Returns the last lsn if that is a new

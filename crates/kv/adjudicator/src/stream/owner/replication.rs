@@ -16,7 +16,8 @@ impl Owner {
         let now = Instant::now();
         // If the range is not closed periodically, there is no later announcement.
         let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
-        if is_closing && self.are_journals_near && self.log.may_defer(links) {
+        let may_lag = |journal, known| self.closing.may_lag(journal, known, time);
+        if is_closing && self.are_journals_near && self.log.may_defer(links, may_lag) {
             self.closing.measure(self.log.replication(), links, now, time);
             return;
         }

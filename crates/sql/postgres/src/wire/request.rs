@@ -97,11 +97,6 @@ pub(crate) fn next(input: &mut BytesMut, charset: Charset) -> SqlResult<Option<R
     let Some(&[kind, a, b, c, d]) = input.first_chunk::<HEADER>() else {
         return Ok(None);
     };
-    // Sync has no body, so it needs no share of the buffer.
-    if [kind, a, b, c, d] == [b'S', 0, 0, 0, 4] {
-        bytes::Buf::advance(input, HEADER);
-        return Ok(Some(Request::Sync));
-    }
     if !KNOWN.contains(&kind) {
         return Err(violation(format!("invalid frontend message type {kind}")));
     }

@@ -22,13 +22,23 @@ MAX_BUILDS = 4
 KEY_VALUE = ("put", "get", "txn", "hot", "scan", "bank")
 
 
-def measure(builds, workload, args):
-    """One result of each build."""
+def commands(builds: list[str], workload: str, seconds: float, args: argparse.Namespace) -> list[list[str]]:
     is_key_value = workload in KEY_VALUE or workload.startswith("ycsb-")
     options = ["run", "--system", "meridian"] if is_key_value else ["sql", "--systems", "meridian", "--scale", str(args.scale)]
     options += ["--json", "--workload", workload, "--clients", str(args.clients)]
-    options += ["--keys", str(args.keys), "--seconds", str(args.seconds * len(builds)), "--warm-up", str(len(builds))]
-    runs = take_turns([shlex.split(build) + options for build in builds])
+    options += ["--keys", str(args.keys), "--seconds", str(seconds * len(builds)), "--warm-up", str(len(builds))]
+    return [shlex.split(build) + options for build in builds]
+
+
+def start_delays(builds: list[str], workload: str, args: argparse.Namespace) -> list[int]:
+    """The turns by which each build loads its data sooner than the slowest, from a short trial."""
+    turns = [run.turns_until_output for run in take_turns(commands(builds, workload, 0.1, args))]
+    return [max(turns) - own for own in turns]
+
+
+def measure(builds, workload, delays, args):
+    """One result of each build."""
+    runs = take_turns(commands(builds, workload, args.seconds, args), delays)
     return [result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)]
 
 
@@ -55,7 +65,8 @@ def main():
     if not 2 <= len(args.builds) <= MAX_BUILDS:
         parser.error(f"name 2 to {MAX_BUILDS} builds")
     for workload in args.workload.split(","):
-        runs = [measure(args.builds, workload, args) for _ in range(args.runs)]
+        delays = start_delays(args.builds, workload, args)
+        runs = [measure(args.builds, workload, delays, args) for _ in range(args.runs)]
         for index, build in enumerate(args.builds[1:], 1):
             operations, server, client = (
                 spread([results[index][field] / results[0][field] for results in runs])

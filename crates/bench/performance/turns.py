@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import os
+import select
 import signal
 import subprocess
 import time
@@ -28,8 +29,18 @@ def send(run: subprocess.Popen[str], number: signal.Signals) -> None:
                 os.kill(pid, number)
 
 
-def take_turns(commands: list[list[str]], tries: int = 3) -> list[subprocess.CompletedProcess[str]]:
-    """Runs the commands to their end. Their output must fit into a pipe's buffer."""
+class Ended(subprocess.CompletedProcess[str]):
+    """A command that has taken its turns."""
+
+    turns_until_output: int
+
+
+def take_turns(commands: list[list[str]], delays: list[int] | None = None, tries: int = 3) -> list[Ended]:
+    """Runs the commands to their end, each after a delay in turns.
+
+    Their output must fit into a pipe's buffer.
+    """
+    silent = [0] * len(commands)
     runs = [
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         for command in commands
@@ -38,18 +49,23 @@ def take_turns(commands: list[list[str]], tries: int = 3) -> list[subprocess.Com
         for run in runs:
             send(run, signal.SIGSTOP)
         # One that has ended keeps its turn, or the others would get more time.
-        for run in itertools.cycle(runs):
+        for turn, run in enumerate(itertools.cycle(runs)):
             if all(other.poll() is not None for other in runs):
                 break
-            send(run, signal.SIGCONT)
+            lap, at = divmod(turn, len(runs))
+            if not delays or lap >= delays[at]:
+                silent[at] += not select.select([run.stdout], [], [], 0)[0]
+                send(run, signal.SIGCONT)
             time.sleep(TURN_S)
             send(run, signal.SIGSTOP)
     finally:
         for run in runs:
             send(run, signal.SIGTERM)
             send(run, signal.SIGCONT)
-    ended = [subprocess.CompletedProcess(run.args, run.wait(), *run.communicate()) for run in runs]
+    ended = [Ended(run.args, run.wait(), *run.communicate()) for run in runs]
+    for result, turns in zip(ended, silent, strict=True):
+        result.turns_until_output = turns
     # Clusters that start at the same time may choose the same free port.
     if tries > 1 and any("Address already in use" in run.stderr for run in ended):
-        return take_turns(commands, tries - 1)
+        return take_turns(commands, delays, tries - 1)
     return ended

@@ -1,19 +1,17 @@
 //! Sending the owner's records to the journal nodes.
 //!
-//! Appends are pipelined: every node gets each batch immediately. Only under congestion does a
-//! small batch wait for the next commit, because an append costs every node far more than a record.
-//! A fixed limit on appends in flight adds latency and no throughput. If the node beyond the
-//! majority got fewer appends, commits would wait whenever another stalls.
+//! Appends are pipelined: every node gets each batch immediately. Waiting for earlier appends adds
+//! latency and no throughput. If the node beyond the majority got fewer appends, commits would wait
+//! whenever another stalls.
 
 use std::collections::VecDeque;
 
-use meridian_protocol::replication::{Outgoing, Replication};
+use meridian_protocol::replication::Outgoing;
 use meridian_rpc::internal::{self, AppendRequest, Entry, ReplicaPosition};
 use meridian_types::{DiskId, LogBase, Lsn};
 use tokio::time::Instant;
 
 use super::OwnerLog;
-use super::in_flight::InFlight;
 use super::tail::count_within;
 use crate::registry::LinkMessage;
 use crate::stream::replica_link::{ReplicaLink, SentAppend};
@@ -22,22 +20,6 @@ use crate::stream::replica_link::{ReplicaLink, SentAppend};
 const MAX_BATCH_ENTRIES: usize = 1_024;
 
 impl OwnerLog {
-    /// Whether all sending may wait for the next commit or periodic announcement. That commit needs
-    /// no further append: its records are on their way to every replica. A new commit that a node
-    /// waits for is announced immediately, as in [`Self::send`].
-    pub(in crate::stream) fn may_defer(
-        &self,
-        links: &[ReplicaLink],
-        may_lag: impl Fn(usize, Lsn) -> bool,
-    ) -> bool {
-        let can_wait = |replica: usize| {
-            let known = self.replication.known_committed(replica);
-            known >= self.watched && may_lag(replica, known)
-        };
-        may_defer(&self.in_flight, &self.replication, self.watched, links)
-            && (!self.in_flight.has_new_commit() || self.replication.replicas().all(can_wait))
-    }
-
     /// Notes that everything appended so far is sent now. Returns the last lsn if that is a new
     /// batch.
     pub(in crate::stream) fn begin_batch(&mut self, now: Instant) -> Option<Lsn> {
@@ -188,83 +170,5 @@ impl OwnerLog {
             voters: if is_implied { 0 } else { mask(voters.current()) },
             next_voters: mask(voters.next()),
         }
-    }
-}
-
-fn may_defer(in_flight: &InFlight, replication: &Replication, watched: Lsn, links: &[ReplicaLink]) -> bool {
-    let committed = replication.committed();
-    let Some(sent) = in_flight.defers_after(committed, replication.last().lsn) else {
-        return false;
-    };
-    let is_served = |replica: usize| {
-        let has_no_news = |link: &ReplicaLink| !link.is_announcement_due && link.closed_ts.is_none();
-        replication.has_sent(replica, sent) && links.get(replica).is_some_and(has_no_news)
-    };
-    watched <= committed && replication.replicas().all(is_served)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use meridian_protocol::EpochRuns;
-    use meridian_protocol::quorum::Voters;
-    use meridian_protocol::replication::Reply;
-    use meridian_types::Epoch;
-
-    use super::*;
-
-    /// Record 1 committed quickly and record 2 slowly. Record 3 is in flight, and ten are unsent.
-    fn congested() -> (InFlight, Replication, [ReplicaLink; 3]) {
-        let (mut in_flight, at) = (InFlight::default(), Instant::now());
-        let mut replication = Replication::new(Epoch(1), EpochRuns::default(), Voters::of(0..3), &[None; 3]);
-        for took in [Some(1), Some(5), None] {
-            let record = replication.append();
-            in_flight.on_append(100);
-            in_flight.on_sent(record.lsn, at);
-            for replica in 0..3 {
-                assert!(replication.next_to_send(replica, 1).is_some());
-                if let Some(took) = took
-                    && let Some(lsn) = replication.on_reply(replica, Epoch(1), Reply::Matched(record))
-                {
-                    in_flight.on_committed(lsn, at + Duration::from_millis(took));
-                }
-            }
-        }
-        for _ in 0..10 {
-            replication.append();
-            in_flight.on_append(100);
-        }
-        (in_flight, replication, Default::default())
-    }
-
-    #[test]
-    fn watched_records_and_announcements_are_not_deferred() {
-        let (in_flight, replication, mut links) = congested();
-        assert!(may_defer(&in_flight, &replication, Lsn(2), &links));
-        assert!(!may_defer(&in_flight, &replication, Lsn(13), &links));
-        links[2].is_announcement_due = true;
-        assert!(!may_defer(&in_flight, &replication, Lsn(2), &links));
-        links[2].is_announcement_due = false;
-        links[2].closed_ts = Some(internal::Closure::default());
-        assert!(!may_defer(&in_flight, &replication, Lsn(2), &links));
-    }
-
-    #[test]
-    fn nothing_is_deferred_unless_a_batch_is_on_its_way_to_every_replica() {
-        let defers_after = |change: fn(&mut InFlight, &mut Replication)| {
-            let (mut in_flight, mut replication, links) = congested();
-            change(&mut in_flight, &mut replication);
-            may_defer(&in_flight, &replication, Lsn(0), &links)
-        };
-        assert!(defers_after(|_, _| {}));
-        assert!(!defers_after(|_, replication| replication.on_disconnected(2)));
-        assert!(!defers_after(|_, replication| {
-            replication.on_reply(2, Epoch(1), Reply::Refused { promised: Epoch(2) });
-        }));
-        // The links had no room for this batch.
-        assert!(!defers_after(|in_flight, _| {
-            in_flight.on_sent(Lsn(13), Instant::now());
-        }));
     }
 }

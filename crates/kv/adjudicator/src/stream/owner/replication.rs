@@ -10,20 +10,14 @@ use crate::config::LONGEST_LEASE;
 use crate::stream::replica_link::ReplicaLink;
 
 impl Owner {
-    /// Hands everything to the links that there is to send and room for, unless a congested
-    /// journal gains from a larger batch.
+    /// Hands everything to the links that there is to send and room for.
     pub(in crate::stream) fn send_log(&mut self, links: &mut [ReplicaLink]) {
         let now = Instant::now();
-        // If the range is not closed periodically, there is no later announcement.
-        let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
-        let may_lag = |journal, known| self.closing.may_lag(journal, known, time);
-        if is_closing && self.are_journals_near && self.log.may_defer(links, may_lag) {
-            self.closing.measure(self.log.replication(), links, now, time);
-            return;
-        }
         if let Some(last) = self.log.begin_batch(now) {
             self.closing.on_batch_sent(last, now);
         }
+        // If the range is not closed periodically, there is no later announcement.
+        let (is_closing, time) = (self.closes_periodically(now), self.ctx.now());
         let may_lag = |journal, known| is_closing && self.closing.may_lag(journal, known, time);
         self.log.send(links, now, may_lag);
         let commit = self.log.last_commit_time();

@@ -18,6 +18,7 @@ from performance.turns import take_turns
 
 # The pauses of more builds would come near the cluster's timeouts.
 MAX_BUILDS = 4
+TRIAL_S = 0.2
 # The workloads of `kv-bench run`, apart from YCSB's. All others are those of `kv-bench sql`.
 KEY_VALUE = ("put", "get", "txn", "hot", "scan", "bank")
 
@@ -30,16 +31,19 @@ def commands(builds: list[str], workload: str, seconds: float, args: argparse.Na
     return [shlex.split(build) + options for build in builds]
 
 
-def start_delays(builds: list[str], workload: str, args: argparse.Namespace) -> list[int]:
-    """The turns by which each build loads its data sooner than the slowest, from a short trial."""
-    turns = [run.turns_until_output for run in take_turns(commands(builds, workload, 0.1, args))]
-    return [max(turns) - own for own in turns]
+def measure(builds, workload, args):
+    """For each run, one result of each build.
 
-
-def measure(builds, workload, delays, args):
-    """One result of each build."""
-    runs = take_turns(commands(builds, workload, args.seconds, args), delays)
-    return [result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)]
+    A build starts later by the turns that it saved in loading its data in the run before. A short
+    trial precedes the first.
+    """
+    results, delays = [], None
+    for seconds in [TRIAL_S] + [args.seconds] * args.runs:
+        runs = take_turns(commands(builds, workload, seconds, args), delays)
+        results.append([result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)])
+        turns = [run.turns_until_output for run in runs]
+        delays = [max(turns) - own for own in turns]
+    return results[1:]
 
 
 def result_of(build, output, messages):
@@ -65,8 +69,7 @@ def main():
     if not 2 <= len(args.builds) <= MAX_BUILDS:
         parser.error(f"name 2 to {MAX_BUILDS} builds")
     for workload in args.workload.split(","):
-        delays = start_delays(args.builds, workload, args)
-        runs = [measure(args.builds, workload, delays, args) for _ in range(args.runs)]
+        runs = measure(args.builds, workload, args)
         for index, build in enumerate(args.builds[1:], 1):
             operations, server, client = (
                 spread([results[index][field] / results[0][field] for results in runs])

@@ -225,10 +225,8 @@ fn a_range_is_closed_except_for_the_keys_of_entries_in_flight() {
     let [closed] = &gathered.closed_except[..] else {
         panic!("{gathered:?}")
     };
-    assert_eq!(
-        (closed.range, closed.through, closed.keys.len()),
-        (RangeId(1), Timestamp(30), 2)
-    );
+    assert_eq!((closed.range, closed.through), (RangeId(1), Timestamp(30)));
+    assert_eq!(format!("{:?}", closed.keys), r#"{"b", "c"}"#);
     intake.take(entry(1, 2, Kind::Commit, 11, &["b"]), &map).unwrap();
     // Other keys may not be written any more (I6).
     let late = intake.take(entry(1, 3, Kind::Commit, 12, &["d"]), &map);

@@ -127,8 +127,14 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
+            let before = child.try_wait();
             let _ = child.kill();
-            let _ = child.wait();
+            // A process that was already exiting keeps its own status.
+            let after = child.wait();
+            if std::thread::panicking() {
+                let log = fs::read_to_string(self.log()).unwrap_or_default();
+                eprintln!("server status: {before:?}, after SIGKILL: {after:?}\n{log}");
+            }
         }
     }
 }

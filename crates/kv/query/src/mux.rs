@@ -361,8 +361,8 @@ impl<P: Protocol> Mux<P> {
             id,
         };
         permit.send(request);
-        // One task takes all answers of a message. If they used up its budget, it would pass them on
-        // in several messages. It has yielded while it waited.
+        // One task takes all answers of a message. If they used up its budget, it would pass them
+        // on in several messages. It has yielded while it waited.
         let result = tokio::task::coop::unconstrained(answered).await;
         // Delivering the result has removed the call.
         std::mem::forget(call);

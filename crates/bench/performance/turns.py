@@ -35,7 +35,9 @@ class Ended(subprocess.CompletedProcess[str]):
     turns_until_output: int
 
 
-def take_turns(commands: list[list[str]], delays: list[int] | None = None, tries: int = 3) -> list[Ended]:
+def take_turns(
+    commands: list[list[str]], delays: list[int] | None = None, tries: int = 3
+) -> list[Ended]:
     """Runs the commands to their end, each after a delay in turns.
 
     Their output must fit into a pipe's buffer.

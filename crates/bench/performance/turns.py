@@ -56,6 +56,7 @@ def take_turns(
                 break
             lap, at = divmod(turn, len(runs))
             if not delays or lap >= delays[at]:
+                assert run.stdout
                 silent[at] += not select.select([run.stdout], [], [], 0)[0]
                 send(run, signal.SIGCONT)
             time.sleep(TURN_S)

@@ -197,7 +197,7 @@ mod tests {
             },
             ..Options::default()
         };
-        run(&cluster, options, "CREATE INDEX ON t (v)").await;
+        run(&cluster, options, "CREATE INDEX CONCURRENTLY ON t (v)").await;
         // A build that cannot read its files still ends, with passes too short to spill.
         assert!(space.written_bytes() > 0);
         assert!(read.load(Relaxed) >= space.written_bytes());

@@ -49,8 +49,11 @@ impl ClusterVersion {
     pub const ONLINE_CHANGES: Self = Self(13);
     /// Nodes know compressed data, and SQL's writers commit beside large transactions.
     pub const LARGE_DATA: Self = Self(14);
+    /// Nodes take longer keys and values, and know the other formats of release 0.1.30, which
+    /// docs/storage.md lists.
+    pub const WIDER_LIMITS: Self = Self(15);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Self = Self::LARGE_DATA;
+    pub const SUPPORTED: Self = Self::WIDER_LIMITS;
 
     /// The version in a message. Programs that do not know about versions send 0.
     pub fn from_wire(version: u32) -> Self {

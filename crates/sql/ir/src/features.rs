@@ -58,6 +58,8 @@ pub enum Feature {
     OnlineChanges,
     /// Values are compressed, and writers commit beside large transactions.
     LargeData,
+    /// Keys and definitions that exceed the limits of older nodes.
+    WiderLimits,
 }
 
 impl Feature {
@@ -86,6 +88,7 @@ impl Feature {
             Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
             Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
             Self::LargeData => ClusterVersion::LARGE_DATA,
+            Self::WiderLimits => ClusterVersion::WIDER_LIMITS,
         }
     }
 

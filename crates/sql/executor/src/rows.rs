@@ -174,7 +174,7 @@ pub(crate) fn append_ordered(
     });
     if let Some(rest) = rest {
         for position in 1..table.indexes.len() {
-            entries.extend(entry(table, rules, position, &rest, values, env)?);
+            entries.extend(packed_entry(table, rules, position, &rest, values, env, packer)?);
         }
     }
     Ok(())
@@ -205,6 +205,27 @@ pub(crate) fn entry(
     values: &Row,
     env: &Acting,
 ) -> SqlResult<Option<Entry>> {
+    packed_entry(
+        table,
+        rules,
+        position,
+        rest,
+        values,
+        env,
+        &mut RowPacker::default(),
+    )
+}
+
+#[inline]
+fn packed_entry(
+    table: &Table,
+    rules: &TableRules,
+    position: usize,
+    rest: &Bytes,
+    values: &Row,
+    env: &Acting,
+    packer: &mut RowPacker,
+) -> SqlResult<Option<Entry>> {
     let (Some(index), Some((columns, predicate))) =
         (table.indexes.get(position), rules.indexes.get(position))
     else {
@@ -216,11 +237,17 @@ pub(crate) fn entry(
     if !passes(predicate.as_ref(), values, env)? {
         return Ok(None);
     }
-    let (mut key, mut has_null) = (keys::index(table.storage, index.id), false);
+    let (mut key, mut has_null) = (packer.keys.buffer(keys::USUAL_BYTES), false);
+    keys::append_index(table.storage, index.id, &mut key);
     for (expr, column) in columns.iter().zip(&index.columns) {
-        let value = expr.eval(values, env)?;
-        has_null |= value.is_null();
-        column.append(&value, &mut key);
+        let mut append = |value: &Datum| {
+            has_null |= value.is_null();
+            column.append(value, &mut key);
+        };
+        match expr.at_hand(values, env) {
+            Some(value) => append(value),
+            None => append(&expr.eval(values, env)?),
+        }
     }
     // NULLs differ from each other, unless the index says otherwise.
     let is_unique = index.is_unique && (index.nulls_not_distinct || !has_null);
@@ -229,7 +256,7 @@ pub(crate) fn entry(
     }
     Ok(Some(Entry {
         index: position,
-        key: key.into(),
+        key: packer.keys.pack(key),
         value: entry_value(table, index, rest, values),
         is_unique,
     }))

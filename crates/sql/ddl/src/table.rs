@@ -26,6 +26,7 @@ mod parameters;
 mod reindex;
 mod remove;
 mod retype;
+mod row_copier;
 mod triggers;
 mod typed;
 mod typed_values;

@@ -8,10 +8,11 @@
 use bytes::Bytes;
 
 use meridian_sql_ir::RowDecoder;
-use meridian_sql_ir::catalog::{Catalog, Index, Table, covering_value, keys};
+use meridian_sql_ir::catalog::{Catalog, Column, Index, Table, covering_value, keys};
 use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_types::encoding::row;
+use meridian_sql_types::memory::size;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use meridian_types::RowLookup;
 
@@ -20,6 +21,9 @@ use crate::eval::passes;
 use crate::items::index_entries;
 use crate::large::LARGE_BYTES;
 use crate::packer::RowPacker;
+
+/// The unused capacity that a rewritten row may keep.
+const SPARE_BYTES: usize = 1 << 10;
 
 /// An entry of an index.
 #[derive(Clone, Debug, Default)]
@@ -131,21 +135,32 @@ pub(crate) fn missing_row(table: &Table) -> SqlError {
 /// All entries for a row. The first one still has its large values.
 pub fn entries(table: &Table, rules: &TableRules, values: &Row, env: &Acting) -> SqlResult<Vec<Entry>> {
     let mut entries = Vec::with_capacity(table.indexes.len());
-    append_entries(table, rules, values, env, &mut RowPacker::default(), &mut entries)?;
+    append_entries(
+        table,
+        rules,
+        values,
+        None,
+        env,
+        &mut RowPacker::default(),
+        &mut entries,
+    )?;
     Ok(entries)
 }
 
-/// Appends all entries for a row. After an error, some may have been appended.
+/// Appends all entries for a row. After an error, some may have been appended. With the row's
+/// `stored` form, only the values that indexes use are needed.
 pub fn append_entries(
     table: &Table,
     rules: &TableRules,
     values: &Row,
+    stored: Option<Bytes>,
     env: &Acting,
     packer: &mut RowPacker,
     entries: &mut Vec<Entry>,
 ) -> SqlResult<()> {
     let first = entries.len();
-    append_ordered(table, rules, values, env, packer, entries)?;
+    let stored = stored.unwrap_or_else(|| packed_row(table, values, packer));
+    append_stored(table, rules, values, stored, env, packer, entries)?;
     for (position, index) in table.indexes.iter().enumerate() {
         if let Some(row) = entries.get(first).filter(|_| index.is_inverted()) {
             let rest = rest_of_key(&row.key);
@@ -164,12 +179,26 @@ pub(crate) fn append_ordered(
     packer: &mut RowPacker,
     entries: &mut Vec<Entry>,
 ) -> SqlResult<()> {
+    let stored = packed_row(table, values, packer);
+    append_stored(table, rules, values, stored, env, packer, entries)
+}
+
+#[inline]
+fn append_stored(
+    table: &Table,
+    rules: &TableRules,
+    values: &Row,
+    stored: Bytes,
+    env: &Acting,
+    packer: &mut RowPacker,
+    entries: &mut Vec<Entry>,
+) -> SqlResult<()> {
     let key = packed_key(table, rules, values, env, packer)?;
     let rest = (table.indexes.len() > 1).then(|| rest_of_key(&key));
     entries.push(Entry {
         index: 0,
         key,
-        value: packed_row(table, values, packer),
+        value: stored,
         is_unique: !has_hidden_key(table),
     });
     if let Some(rest) = rest {
@@ -304,6 +333,37 @@ fn packed_row(table: &Table, values: &[Datum], packer: &mut RowPacker) -> Bytes 
     });
     row::encode_columns(known.into_iter().chain(columns), &mut out);
     packer.values.pack(out)
+}
+
+/// The stored form of a rewritten row, or the first column whose NOT NULL it violates. A column
+/// that `is_carried` keeps its bytes from the `old` row, whose large values are loaded. No column
+/// of the table may have a missing value.
+pub fn rewritten_row<'t>(
+    table: &'t Table,
+    values: &[Datum],
+    is_carried: &[bool],
+    old: &[u8],
+    packer: &mut RowPacker,
+) -> SqlResult<Result<Bytes, &'t Column>> {
+    let given = values.iter().filter(|value| !value.is_null());
+    let added: usize = given.map(|value| size::heap(value) + 32).sum();
+    let mut new = row::large::Builder::in_buffer(packer.values.buffer(old.len() + added));
+    let mut old = row::Reader::new(old)?;
+    for ((column, value), is_carried) in table.columns.iter().zip(values).zip(is_carried) {
+        let has_value = match *is_carried {
+            true => new.add_from(column.id, &mut old)?,
+            false => new.add_value(column.id, value),
+        };
+        if column.not_null && !has_value {
+            return Ok(Err(column));
+        }
+    }
+    let mut new = new.finish();
+    // The old row may have been far longer, and only the length of the new one is counted.
+    if new.capacity() > new.len() + SPARE_BYTES {
+        new.shrink_to_fit();
+    }
+    Ok(Ok(packer.values.pack(new)))
 }
 
 /// A stored row, with the columns that the table has today.

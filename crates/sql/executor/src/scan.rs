@@ -7,6 +7,7 @@ mod spans;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::TryStreamExt;
 
 use self::entries::Reader;
@@ -36,6 +37,14 @@ impl ExecutionContext {
     /// conflict with them because it has read the table.
     pub fn scan_online<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>) -> Rows<'a> {
         self.decoded(scan, env, false, |row, _| Ok(std::mem::take(row)))
+    }
+
+    /// The rows of a scan without a filter, undecoded but with their large values. The commit fails
+    /// if others change them.
+    pub fn scan_to_rewrite<'a>(&'a self, scan: &'a TableScan, env: Arc<Env>) -> Rows<'a, Bytes> {
+        self.transaction.locks.note_read(scan.table.storage);
+        // The reader still counts the memory of these rows.
+        self.mapped(self.stored(scan, env, true), |(_, row)| Ok(Some((row, 0))))
     }
 
     /// The scan that an operator may read row by row, without a batch of decoded rows between them.

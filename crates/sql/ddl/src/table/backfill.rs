@@ -1,22 +1,22 @@
 //! Brings the rows and index entries of a table in line with its new descriptor.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_executor::{
     Acting, BATCH, BATCH_BYTES, Entry, ExecutionContext, KeySet, RowPacker, Writer, append_entries,
-    check_entry, deferrable_prefix, index_entries, not_unique, pace, rest_of_key, row_key,
+    check_entry, deferrable_prefix, index_entries, not_unique, pace, rest_of_key, rewritten_row, row_key,
 };
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::expr::{Expr, Row, eval_all};
 use meridian_sql_ir::plan::{TableRules, TableScan};
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::size;
-use meridian_sql_types::types::order;
-use meridian_sql_types::{Datum, SqlResult};
 
-use super::validate::{Retyped, null_violation};
+use super::row_copier::RowCopier;
+use super::validate::{Retyped, contains_null};
 use crate::Ddl;
 
 /// Entries for more rows might not fit into the transaction.
@@ -50,10 +50,16 @@ impl IndexLoader<'_> {
         TableScan::using(Arc::new(self.table.clone()), &used)
     }
 
-    fn append(&self, row: &Row, packer: &mut RowPacker, new: &mut Vec<Entry>) -> SqlResult<()> {
+    fn append(
+        &self,
+        row: &Row,
+        stored: Option<Bytes>,
+        packer: &mut RowPacker,
+        new: &mut Vec<Entry>,
+    ) -> SqlResult<()> {
         let (table, rules, env) = (self.table, &self.rules, &self.env);
         let Some((primary, _)) = rules.indexes.first().filter(|_| self.first > 0) else {
-            return append_entries(table, rules, row, env, packer, new);
+            return append_entries(table, rules, row, stored, env, packer, new);
         };
         let rest = rest_of_key(&row_key(table, &eval_all(primary, row, env)?));
         for index in self.first..table.indexes.len() {
@@ -62,13 +68,14 @@ impl IndexLoader<'_> {
         Ok(())
     }
 
-    /// Writes the entries of rows.
-    async fn add(&mut self, run: &ExecutionContext, rows: &[Row]) -> SqlResult<()> {
+    /// Writes the entries of rows. `stored`: their new stored forms, in a rewrite.
+    async fn add(&mut self, run: &ExecutionContext, rows: &[Row], stored: Vec<Bytes>) -> SqlResult<()> {
+        let mut stored = stored.into_iter();
         let (mut asked, mut bytes) = (Vec::new(), 0);
         let (mut packer, mut entries) = (RowPacker::new(rows.len()), Vec::new());
         for row in rows {
             pace(1).await;
-            self.append(row, &mut packer, &mut entries)?;
+            self.append(row, stored.next(), &mut packer, &mut entries)?;
             for mut entry in entries.drain(..) {
                 if entry.index == 0 {
                     entry.value = run.store_row(self.table, entry.value, &self.env).await?;
@@ -211,7 +218,7 @@ impl Ddl<'_> {
             read += batch.len();
             for row in batch {
                 let mut entries = Vec::new();
-                loader.append(&row, &mut RowPacker::default(), &mut entries)?;
+                loader.append(&row, None, &mut RowPacker::default(), &mut entries)?;
                 for entry in entries {
                     count += 1;
                     bytes += entry.key.len() + entry.value.len();
@@ -244,7 +251,7 @@ impl Ddl<'_> {
         self.show_phase(table, "building index");
         while let Some(batch) = rows.try_next().await? {
             self.context.progress.advance(batch.len());
-            loader.add(self.run, &batch).await?;
+            loader.add(self.run, &batch, Vec::new()).await?;
         }
         Ok(())
     }
@@ -288,57 +295,45 @@ impl Ddl<'_> {
         let mut loader = self.index_loader(new, 0)?;
         let env = Acting::caller(self.env());
         let generator = self.generator(&old, &loader).await?;
-        let sources: Vec<_> = new
-            .columns
-            .iter()
-            .map(|column| (column.id, old.position(column.id), values.get(&column.id)))
-            .collect();
-        let (mut changed, mut null_error) = (BTreeSet::new(), None);
-        let (mut computed, mut spare) = (VecDeque::new(), Row::new());
+        let mut copier = RowCopier::new(&old, new, &loader.rules, values, &env.catalog);
+        // All batches use the memory of the same rows.
+        let (mut rows, mut null_error) = (Vec::<Row>::new(), None);
         let scan = TableScan::all(Arc::new(old));
-        let mut rows = self.run.scan(&scan, self.env(), true);
+        let mut batches = self.run.scan_to_rewrite(&scan, self.env());
         self.show_phase(new, "rewriting table");
-        while let Some(batch) = rows.try_next().await? {
+        while let Some(batch) = batches.try_next().await? {
             self.context.progress.advance(batch.len());
-            let (mut copies, mut bytes) = (Vec::with_capacity(batch.len()), 0);
-            for mut row in batch {
-                for (id, position, value) in &sources {
-                    let Some(value) = value else { continue };
-                    let value = self.run.eval_stored(value, &row, &env).await?;
-                    let before = position.and_then(|position| row.get(position));
-                    let order = order::compare(before.unwrap_or(&Datum::Null), &value);
-                    changed.extend(order.is_ne().then_some(*id));
-                    computed.push_back(value);
-                }
-                // The other values move, into the memory of the previous old row.
-                spare.extend(sources.iter().map(|(_, position, value)| {
-                    let found = match value {
-                        Some(_) => computed.pop_front(),
-                        None => position.and_then(|at| row.get_mut(at)).map(std::mem::take),
-                    };
-                    found.unwrap_or(Datum::Null)
-                }));
-                row.clear();
-                let mut copy = std::mem::replace(&mut spare, row);
-                generator.complete(&mut copy)?;
-                match null_violation(new, &copy, &env) {
-                    None => {
-                        bytes += copy.iter().map(size::heap).sum::<usize>();
-                        copies.push(copy);
-                    }
-                    // For a new key alone, PostgreSQL reports duplicates before NULLs.
-                    Some(error) if values.is_empty() => null_error = null_error.or(Some(error)),
-                    Some(error) => return Err(error),
-                }
+            rows.resize_with(rows.len().max(batch.len()), Row::new);
+            let mut packer = RowPacker::new(batch.len());
+            let mut batch = batch.into_iter();
+            while batch.len() > 0 {
+                let (mut copies, mut bytes) = (Vec::<Bytes>::with_capacity(batch.len()), 0);
                 // New values may be far larger than the old ones.
-                if bytes >= BATCH_BYTES {
-                    loader.add(self.run, &std::mem::take(&mut copies)).await?;
-                    bytes = 0;
+                while bytes < BATCH_BYTES
+                    && let Some(stored) = batch.next()
+                {
+                    let row = &mut rows[copies.len()];
+                    copier.copy(&stored, row, self.run, &env).await?;
+                    generator.complete(row)?;
+                    match rewritten_row(new, row, &copier.is_carried, &stored, &mut packer)? {
+                        Ok(copy) => {
+                            bytes += copy.len() + row.iter().map(size::heap).sum::<usize>();
+                            copies.push(copy);
+                        }
+                        // For a new key alone, PostgreSQL reports duplicates before NULLs.
+                        Err(column) if values.is_empty() => {
+                            null_error.get_or_insert_with(|| contains_null(new, column, &env));
+                            row.clear();
+                        }
+                        Err(column) => return Err(contains_null(new, column, &env)),
+                    }
                 }
+                let filled = &mut rows[..copies.len()];
+                loader.add(self.run, filled, copies).await?;
+                filled.iter_mut().for_each(Row::clear);
             }
-            loader.add(self.run, &copies).await?;
         }
-        null_error.map_or(Ok(changed), Err)
+        null_error.map_or(Ok(copier.changed), Err)
     }
 
     /// A writer that only computes hidden keys and new generated columns. It checks nothing, since

@@ -261,22 +261,26 @@ fn project(table: &Table, row: &Row, columns: &[u32]) -> Row {
 }
 
 /// The error for an existing row with NULL in a NOT NULL column.
-pub(super) fn null_violation(table: &Table, row: &Row, env: &Env) -> Option<SqlError> {
+fn null_violation(table: &Table, row: &Row, env: &Env) -> Option<SqlError> {
     let (column, _) = table
         .columns
         .iter()
         .zip(row)
         .find(|(column, value)| column.not_null && value.is_null())?;
+    Some(contains_null(table, column, env))
+}
+
+pub(super) fn contains_null(table: &Table, column: &Column, env: &Env) -> SqlError {
     let error = column_error(
         state::NOT_NULL_VIOLATION,
         table,
         &column.name,
         "contains null values",
     );
-    Some(error.names(ErrorNames {
+    error.names(ErrorNames {
         schema: Some(env.catalog.schema_name(table.schema).to_owned()),
         table: Some(table.name.clone()),
         column: Some(column.name.clone()),
         ..ErrorNames::default()
-    }))
+    })
 }

@@ -178,6 +178,12 @@ impl Builder {
         Self { row, previous: 0 }
     }
 
+    /// For a row without large values, which it appends to a buffer.
+    pub fn in_buffer(row: Vec<u8>) -> Self {
+        Self { row, previous: 0 }
+    }
+
+    #[inline]
     fn header(&mut self, column: u32, kind: u8) {
         let distance = column.wrapping_sub(std::mem::replace(&mut self.previous, column));
         append_unsigned(u64::from(distance) * KINDS + u64::from(kind), &mut self.row);
@@ -187,6 +193,32 @@ impl Builder {
     pub fn add(&mut self, cell: &Cell<'_>) {
         self.header(cell.column, cell.kind);
         self.row.extend_from_slice(cell.bytes);
+    }
+
+    /// Adds what another row has in this column, undecoded. `false`: that is NULL.
+    #[inline]
+    pub fn add_from(&mut self, column: u32, other: &mut Reader<'_>) -> SqlResult<bool> {
+        other.skip_to(column)?;
+        let Some((_, kind)) = other.next.filter(|(next, _)| *next == column) else {
+            return Ok(false);
+        };
+        let from = other.bytes;
+        other.bytes = after_value(kind, from).ok_or_else(damaged)?;
+        self.header(column, kind);
+        self.row
+            .extend_from_slice(&from[..from.len() - other.bytes.len()]);
+        other.advance(column).map(|()| true)
+    }
+
+    /// Adds a value. `false`: it is NULL.
+    #[inline]
+    pub fn add_value(&mut self, column: u32, value: &Datum) -> bool {
+        if value.is_null() {
+            return false;
+        }
+        self.header(column, super::kind(value));
+        super::append_value(value, &mut self.row);
+        true
     }
 
     /// Begins a large value, whose chunks must be appended to the result.

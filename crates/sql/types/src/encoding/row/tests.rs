@@ -136,3 +136,23 @@ fn a_value_is_located_without_its_header() {
     let found = [1, 2, 300, 301].map(|column| bytes_around(&bytes, column));
     assert_eq!(found, [Some((1, 9)), None, Some((7, 5)), Some((10, 0))]);
 }
+
+#[test]
+fn copied_and_new_values_make_the_same_row_as_encoding_all() {
+    let (number, text) = (Datum::Int4(-300), Datum::text("carried"));
+    let (mut old, mut expected) = (Vec::new(), Vec::new());
+    encode(
+        &[(0, &number), (1, &text), (2, &text), (4, &text), (90, &number)],
+        &mut old,
+    );
+    encode(&[(1, &text), (2, &number), (90, &number)], &mut expected);
+    let mut old = Reader::new(&old).unwrap();
+    let mut new = large::Builder::in_buffer(Vec::new());
+    assert!(new.add_from(1, &mut old).unwrap());
+    assert!(new.add_value(2, &number));
+    assert!(!new.add_from(3, &mut old).unwrap());
+    assert!(!new.add_value(4, &Datum::Null));
+    assert!(new.add_from(90, &mut old).unwrap());
+    assert!(!new.add_from(91, &mut old).unwrap());
+    assert_eq!(new.finish(), expected);
+}

@@ -83,6 +83,7 @@ pub struct Ddl<'a> {
     may_build: bool,
     /// The indexes that were.
     building: Vec<Oid>,
+    rewritten: Vec<Rewritten>,
     /// See [`Done::is_concurrent`].
     is_concurrent: bool,
     completed_job: Option<Oid>,
@@ -99,6 +100,16 @@ pub struct Ddl<'a> {
     roles: Option<Arc<Roles>>,
 }
 
+/// A rewrite that has changed no value.
+pub struct Rewritten {
+    /// The old storage id.
+    pub from: u32,
+    /// The new one.
+    pub to: u32,
+    /// How many rows it has copied.
+    pub rows: usize,
+}
+
 /// The result of a statement.
 pub struct Done {
     /// The command tag.
@@ -113,6 +124,8 @@ pub struct Done {
     pub temporary: Vec<(Oid, bool)>,
     /// Indexes that a job has to backfill after the commit.
     pub building: Vec<Oid>,
+    /// The tables whose statistics still describe them, although their storage is new.
+    pub rewritten: Vec<Rewritten>,
     /// Whether it has CONCURRENTLY, and can commit beside the open writers of its tables.
     pub is_concurrent: bool,
     /// A job that the statement has done itself, and whose number the client gets.
@@ -136,6 +149,7 @@ impl<'a> Ddl<'a> {
             temporary: Vec::new(),
             may_build: false,
             building: Vec::new(),
+            rewritten: Vec::new(),
             is_concurrent: false,
             completed_job: None,
             numbers,
@@ -192,6 +206,7 @@ impl<'a> Ddl<'a> {
             notices: ddl.notices,
             temporary: ddl.temporary,
             building: ddl.building,
+            rewritten: ddl.rewritten,
             is_concurrent: ddl.is_concurrent,
             completed_job: ddl.completed_job,
             roles: ddl.roles,

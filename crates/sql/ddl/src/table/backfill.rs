@@ -17,7 +17,7 @@ use meridian_sql_types::memory::size;
 
 use super::row_copier::RowCopier;
 use super::validate::{Retyped, contains_null};
-use crate::Ddl;
+use crate::{Ddl, Rewritten};
 
 /// Entries for more rows might not fit into the transaction.
 const MANY_ROWS: usize = 2_000;
@@ -281,7 +281,11 @@ impl Ddl<'_> {
             column.missing = None;
         }
         self.renew_indexes(new)?;
-        let changed = self.copy_rows(source, new, values).await?;
+        let (rows, changed) = self.copy_rows(source, new, values).await?;
+        if values.is_empty() {
+            let (from, to) = (old.storage, new.storage);
+            self.rewritten.push(Rewritten { from, to, rows });
+        }
         self.discard(old.storage).await?;
         // Nobody knows the new storage yet, but the key must exist for those who will check it.
         self.run
@@ -291,18 +295,25 @@ impl Ddl<'_> {
         Ok(changed)
     }
 
-    async fn copy_rows(&self, old: Table, new: &Table, values: &NewValues) -> SqlResult<BTreeSet<u32>> {
+    /// Returns their number, and the columns in which a value has changed.
+    async fn copy_rows(
+        &self,
+        old: Table,
+        new: &Table,
+        values: &NewValues,
+    ) -> SqlResult<(usize, BTreeSet<u32>)> {
         let mut loader = self.index_loader(new, 0)?;
         let env = Acting::caller(self.env());
         let generator = self.generator(&old, &loader).await?;
         let mut copier = RowCopier::new(&old, new, &loader.rules, values, &env.catalog);
         // All batches use the memory of the same rows.
-        let (mut rows, mut null_error) = (Vec::<Row>::new(), None);
+        let (mut rows, mut count, mut null_error) = (Vec::<Row>::new(), 0, None);
         let scan = TableScan::all(Arc::new(old));
         let mut batches = self.run.scan_to_rewrite(&scan, self.env());
         self.show_phase(new, "rewriting table");
         while let Some(batch) = batches.try_next().await? {
             self.context.progress.advance(batch.len());
+            count += batch.len();
             rows.resize_with(rows.len().max(batch.len()), Row::new);
             let mut packer = RowPacker::new(batch.len());
             let mut batch = batch.into_iter();
@@ -333,7 +344,7 @@ impl Ddl<'_> {
                 filled.iter_mut().for_each(Row::clear);
             }
         }
-        null_error.map_or(Ok(copier.changed), Err)
+        null_error.map_or(Ok((count, copier.changed)), Err)
     }
 
     /// A writer that only computes hidden keys and new generated columns. It checks nothing, since

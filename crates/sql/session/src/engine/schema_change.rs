@@ -247,6 +247,7 @@ impl TransactionState {
         ))
         .await?;
         drop(changing);
+        frame.statistics.follow_rewrites(&done, frame).await;
         if done.has_changed {
             self.changes.push(syntax::redacted(statement));
         }

@@ -19,8 +19,9 @@
 //! | `sizes`, `size_cache` | measures ranges of keys; bounds what that costs |
 //! | `monitored` | shows all this to the monitor |
 //!
-//! Statistics belong to the storage id of a table, so TRUNCATE and rewrites leave them behind. They
-//! are read and written in transactions of their own, which no other one conflicts with.
+//! Statistics belong to the storage id of a table, so TRUNCATE leaves them behind. A rewrite that
+//! changes no value copies them. They are read and written in transactions of their own, which no
+//! other one conflicts with.
 //!
 //! Invariant: no other transaction sees a sample of rows or definitions that are not committed.
 

@@ -182,3 +182,19 @@ async fn an_unreadable_record_is_ignored_and_replaced() {
             .await;
     }
 }
+
+#[tokio::test]
+async fn a_new_primary_key_keeps_statistics_unless_they_are_stale() {
+    let mut cluster = with_table().await;
+    cluster
+        .run(
+            "a: ANALYZE t
+             b: INSERT INTO t VALUES (101)
+             a: ALTER TABLE t DROP CONSTRAINT t_pkey
+             b: TABLE size; TABLE columns => 101 id kind n
+             b: INSERT INTO t SELECT generate_series(201, 400)
+             a: ALTER TABLE t ADD PRIMARY KEY (id)
+             a: TABLE size; TABLE columns => -1",
+        )
+        .await;
+}

@@ -122,6 +122,7 @@ impl<'a> RoutineStatement<'a> {
         let changing = host.begin_change();
         let done = Ddl::run(frame, &host.numbers, statement, tree, name, false).await?;
         drop(changing);
+        frame.statistics.follow_rewrites(&done, frame).await;
         let cursors = &host.cursors;
         if let Err(error) = cursors.check_tables(tree, &frame.env.catalog, &done.catalog, name) {
             // A handler may catch the error, which a replay without the cursor would not raise.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_sql_ddl::{Done, Rewritten};
 use meridian_sql_executor::TransactionScope;
 use meridian_sql_ir::catalog::{Catalog, Table};
 use meridian_sql_ir::statistics::{Changes, TableStatistics};
@@ -247,6 +248,54 @@ impl TransactionStatistics {
             analyzed: Some((sampled, seen)),
         };
         self.own.lock().0.insert(table.storage, own);
+        Ok(())
+    }
+
+    /// Spares the tables that a statement has rewritten a new sample.
+    pub(in crate::engine) async fn follow_rewrites(&self, done: &Done, frame: &Frame) {
+        for rewritten in &done.rewritten {
+            // Without them, the table is sampled when a plan needs it.
+            if let Err(error) = Box::pin(self.inherit(rewritten, &done.catalog, frame)).await {
+                tracing::debug!(sqlstate = error.code, "statistics cannot be read");
+            }
+        }
+    }
+
+    /// Takes the stored sample of the old rows for one of the new ones, unless it is stale.
+    async fn inherit(&self, rewritten: &Rewritten, catalog: &Catalog, frame: &Frame) -> SqlResult<()> {
+        let Some(old) = frame.env.catalog.table_stored_at(rewritten.from) else {
+            return Ok(());
+        };
+        let snapshot = self.shared.snapshot().await?;
+        let Some(summary) = summaries(&*snapshot, &[old]).await?.pop().flatten() else {
+            return Ok(());
+        };
+        let unreported = self.shared.cache().entry(old).unreported();
+        let since = summary.since + unreported + frame.run.transaction.changes.of(old);
+        let rows = rewritten.rows as f64;
+        // Other processes may not have reported their changes yet.
+        let is_stale = since.changed as f64 > policy::threshold(old, summary.rows)
+            || policy::has_outgrown(summary.rows, rows);
+        if is_stale {
+            return Ok(());
+        }
+        let Some(mut sample) = distributions(&*snapshot, old, &summary, catalog).await? else {
+            return Ok(());
+        };
+        // The rewrite has computed the expressions of indexes again, perhaps with other types.
+        sample.indexes.retain(|_, index| index.expressions.is_empty());
+        let mut sample = Known::new(Arc::new(sample), 0).scaled(rows);
+        Arc::make_mut(&mut sample).rows = rows;
+        let sampled = Sampled {
+            statistics: sample.clone(),
+            time: summary.time,
+            changed: since.changed,
+        };
+        let own = OwnSample {
+            known: Known::new(sample, 0),
+            analyzed: Some((sampled, Changes::default())),
+        };
+        self.own.lock().0.insert(rewritten.to, own);
         Ok(())
     }
 

@@ -3,8 +3,13 @@
 
 use std::time::Duration;
 
-/// Longest key, in bytes. The shortest has one byte.
-pub const MAX_KEY_BYTES: usize = 4_096;
+/// Longest key, in bytes. The shortest has one byte. Escaping can double a key in the storage
+/// engine, which takes less than 64 KiB.
+pub const MAX_KEY_BYTES: usize = 16 << 10;
+/// Longest key that can be written or locked before cluster version 15.
+pub const OLD_MAX_KEY_BYTES: usize = 4_096;
+/// Longest key with which a range or a shard can begin. Every node holds all of these.
+pub const MAX_SPLIT_KEY_BYTES: usize = 4_096;
 /// Longest value, in bytes.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 /// Limit on bytes (keys and values) that a transaction may write.

@@ -118,12 +118,12 @@ async fn the_error_of_a_pipelined_write_is_returned_by_the_commit() {
 async fn errors_name_the_limit() {
     let client = FakeCluster::new().client();
     let txn = client.begin(TxnOptions::default()).await.unwrap();
-    let long = "k".repeat(4_097);
-    assert!(txn.put(&long[..4_096], vec![0; 1 << 20]).await.is_ok());
+    let long = "k".repeat(16_385);
+    assert!(txn.put(&long[..16_384], vec![0; 1 << 20]).await.is_ok());
     let error = txn.put(long.as_str(), "v").await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "key length in bytes is 4097, the limit is 4096"
+        "key length in bytes is 16385, the limit is 16384"
     );
     let error = txn.put("k", vec![0; (1 << 20) + 1]).await.unwrap_err();
     assert_eq!(

@@ -14,7 +14,7 @@ use meridian_client::{Client, Key, KeyRange, TxnOptions};
 use meridian_health::doctor::{Finding, Findings, Severity};
 use meridian_health::ranges::{self, META};
 use meridian_types::is_table_key;
-use meridian_types::limits::MAX_KEY_BYTES;
+use meridian_types::limits::OLD_MAX_KEY_BYTES;
 use tokio::time::Instant;
 
 use crate::text::escape;
@@ -108,7 +108,7 @@ pub fn unused_key(range: &OwnedRangeStatus) -> Option<Key> {
         end,
     };
     let unused = Key::from([&range.start, SUFFIX].concat());
-    let fits = |key: &Key| (1..=MAX_KEY_BYTES).contains(&key.0.len()) && keys.contains(key.as_ref());
+    let fits = |key: &Key| (1..=OLD_MAX_KEY_BYTES).contains(&key.0.len()) && keys.contains(key.as_ref());
     // If that key is outside the range, use the first key of the range.
     [unused, keys.start.clone()].into_iter().find(fits)
 }

@@ -123,10 +123,10 @@ async fn usage_is_2() {
 #[tokio::test]
 async fn refused_is_1_and_names_the_limit() {
     let server = Server::start().await;
-    let run = server.run(&["put", &"k".repeat(4_097), "v"]).await;
+    let run = server.run(&["put", &"k".repeat(16_385), "v"]).await;
     assert_eq!(
         run.expect(1, ""),
-        "error: key length in bytes is 4097, the limit is 4096\n"
+        "error: key length in bytes is 16385, the limit is 16384\n"
     );
 }
 

@@ -11,7 +11,7 @@ use kv_cli::status::shards::{copy_rows, node_rows};
 use kv_cli::trace::row;
 use meridian_client::proto::{NodeStatus, OwnedRangeStatus, ReplicaStatus, ServiceStatus};
 use meridian_client::{Hop, HopKind};
-use meridian_types::limits::MAX_KEY_BYTES;
+use meridian_types::limits::OLD_MAX_KEY_BYTES;
 
 fn range(start: &str, end: &str) -> OwnedRangeStatus {
     OwnedRangeStatus {
@@ -29,7 +29,7 @@ fn a_probe_uses_a_key_of_its_range() {
     assert_eq!(key("m", "n").as_deref(), Some("m\\x00meridian-doctor"));
     assert_eq!(key("m", "m\0").as_deref(), Some("m"), "the range's only key");
     assert_eq!(key("", "\0"), None, "no key is empty");
-    let long = "m".repeat(MAX_KEY_BYTES);
+    let long = "m".repeat(OLD_MAX_KEY_BYTES);
     assert_eq!(key(&long, ""), Some(long.clone()));
 }
 

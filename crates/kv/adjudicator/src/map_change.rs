@@ -86,9 +86,9 @@ impl Change {
     pub(crate) fn from_wire(request: ChangeRequest) -> Result<Self, KvError> {
         let key = |bytes: bytes::Bytes| match bytes.len() {
             0 => Err(KvError::invalid("a range cannot begin with the empty key")),
-            got if got > limits::MAX_KEY_BYTES => Err(KvError::invalid(format!(
-                "a key has {got} bytes, the limit is {}",
-                limits::MAX_KEY_BYTES
+            got if got > limits::MAX_SPLIT_KEY_BYTES => Err(KvError::invalid(format!(
+                "a key has {got} bytes, the limit is {} for the first key of a range",
+                limits::MAX_SPLIT_KEY_BYTES
             ))),
             _ => Ok(Key(bytes)),
         };

@@ -12,8 +12,8 @@ use crate::read_set::ReadSet;
 
 /// Each is either written or checked, so the commit could not have more.
 const MAX_CHECKS: usize = limits::MAX_TXN_KEYS + limits::MAX_TXN_READS;
-/// Even with the longest keys, so many fill only about an eighth of a read set.
-const FEW_CHECKS: usize = limits::MAX_TXN_READ_BYTES / (16 * limits::MAX_KEY_BYTES);
+/// Even with the longest keys, so many fill only about half of a read set.
+const FEW_CHECKS: usize = limits::MAX_TXN_READ_BYTES / (4 * limits::MAX_KEY_BYTES);
 
 /// Keys and ranges, each with the earliest snapshot that was named for it.
 #[derive(Debug, Default)]

@@ -89,7 +89,7 @@ impl Members {
     fn take(&mut self, step: &PlacementStep) -> Result<(), ChangeRefused> {
         match step {
             PlacementStep::Split(key) => {
-                if key.0.is_empty() || key.0.len() > limits::MAX_KEY_BYTES {
+                if key.0.is_empty() || key.0.len() > limits::MAX_SPLIT_KEY_BYTES {
                     return refused(format!("no shard can begin with a key of {} bytes", key.0.len()));
                 }
                 self.placement.borders.insert(key.clone());

@@ -66,7 +66,7 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     };
     let range = known.own;
     let participants = participants(&map, attempt.home, request.participants)?;
-    check_sizes(&set.writes)?;
+    check_sizes(&set.writes, map.cluster_version)?;
     let (earlier, earlier_bytes) = extras::earlier(&known, request.earlier)?;
     let addition_bytes: usize = request
         .addition_reads
@@ -80,7 +80,7 @@ pub(super) fn check_decide(ctx: &Context, request: DecideRequest) -> Result<(Str
     let mut elsewhere: Vec<Key> = written
         .extract_if(.., |key| !range.contains(key.as_ref()))
         .collect();
-    let all_deleted = deleted_ranges(deleted)?;
+    let all_deleted = deleted_ranges(deleted, map.cluster_version)?;
     let here = all_deleted
         .iter()
         .filter_map(|deleted| range.intersection(deleted));
@@ -177,7 +177,7 @@ pub(super) fn check_prepare(
     };
     let mut bytes = 0;
     for key in &request.keys {
-        check_key(key)?;
+        check_key(key, map.cluster_version)?;
         if !known.contains(key) {
             return Err(invalid(format!(
                 "a written key is not in the range of stream {stream}"
@@ -185,7 +185,7 @@ pub(super) fn check_prepare(
         }
         bytes += key.len() + KEY_OVERHEAD_BYTES;
     }
-    let deleted = deleted_ranges(deleted)?;
+    let deleted = deleted_ranges(deleted, map.cluster_version)?;
     let is_mirrored = |deleted: &KeyRange| {
         let deleted = std::slice::from_ref(deleted);
         known
@@ -225,7 +225,7 @@ pub(super) fn check_prepare(
 }
 
 /// The deleted ranges of a request.
-fn deleted_ranges(deleted: Vec<DeletedRange>) -> Result<Vec<KeyRange>, Refused> {
+fn deleted_ranges(deleted: Vec<DeletedRange>, version: ClusterVersion) -> Result<Vec<KeyRange>, Refused> {
     if deleted.len() > limits::MAX_TXN_DELETED_RANGES {
         let (got, limit) = (deleted.len(), limits::MAX_TXN_DELETED_RANGES);
         return Err(invalid(format!("{got} ranges deleted, the limit is {limit}")));
@@ -233,7 +233,7 @@ fn deleted_ranges(deleted: Vec<DeletedRange>) -> Result<Vec<KeyRange>, Refused> 
     let deleted: Vec<KeyRange> = deleted.into_iter().map(KeyRange::from).collect();
     let is_valid = |range: &KeyRange| {
         let mut bounds = std::iter::once(&range.start).chain(&range.end);
-        !range.is_empty() && bounds.all(|bound| bound.0.len() <= limits::MAX_KEY_BYTES + 1)
+        !range.is_empty() && bounds.all(|bound| bound.0.len() <= max_key_bytes(version) + 1)
     };
     match deleted.iter().all(is_valid) {
         true => Ok(deleted),
@@ -269,19 +269,34 @@ fn check_count(keys: usize) -> Result<(), Refused> {
     Ok(())
 }
 
-fn check_key(key: &Bytes) -> Result<(), Refused> {
-    if key.is_empty() || key.len() > limits::MAX_KEY_BYTES {
-        let (got, limit) = (key.len(), limits::MAX_KEY_BYTES);
-        return Err(invalid(format!("a key has {got} bytes, the limit is {limit}")));
+/// An older node would take a longer key in a checkpoint or a handover for damage.
+fn max_key_bytes(version: ClusterVersion) -> usize {
+    if version >= ClusterVersion::WIDER_LIMITS {
+        limits::MAX_KEY_BYTES
+    } else {
+        limits::OLD_MAX_KEY_BYTES
     }
-    Ok(())
 }
 
-fn check_sizes(writes: &[WriteRecord]) -> Result<(), Refused> {
+fn check_key(key: &Bytes, version: ClusterVersion) -> Result<(), Refused> {
+    let (got, limit) = (key.len(), max_key_bytes(version));
+    if (1..=limit).contains(&got) {
+        return Ok(());
+    }
+    let advice = match got {
+        1..=limits::MAX_KEY_BYTES => " before cluster version 15: upgrade all nodes, then raise the version",
+        _ => "",
+    };
+    Err(invalid(format!(
+        "a key has {got} bytes, the limit is {limit}{advice}"
+    )))
+}
+
+fn check_sizes(writes: &[WriteRecord], version: ClusterVersion) -> Result<(), Refused> {
     check_count(writes.len())?;
     let mut size = 0usize;
     for write in writes {
-        check_key(&write.key)?;
+        check_key(&write.key, version)?;
         size += write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
     }
     if size > limits::MAX_TXN_BYTES {

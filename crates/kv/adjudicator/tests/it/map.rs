@@ -443,3 +443,26 @@ async fn a_slow_node_leaves_the_ranges_of_a_split_to_the_next_candidate() {
         .await;
     assert_eq!(cluster.locate_stream("a2", 2).await, ("a2".to_owned(), 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn long_keys_are_written_only_from_cluster_version_15() {
+    let (mut cluster, _journal) = cluster(&["a1"]).await;
+    let mut owner = cluster.decider("a1").await;
+    let key: &str = "k".repeat(16_385).leak();
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), &key[..4_097]);
+    let (_, refused) = owner.refusal(&txn).await;
+    assert!(
+        refused.message.contains("before cluster version 15"),
+        "{refused:?}"
+    );
+    cluster
+        .change("a1", Change::RaiseVersion(ClusterVersion::WIDER_LIMITS.0))
+        .await;
+    // The owner learns the version from the range map.
+    sleep(std::time::Duration::from_secs(2)).await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), &key[1..]);
+    owner.commit(&txn).await;
+    let txn = Txn::writing(cluster.new_txn(), cluster.now(), key);
+    let (_, refused) = owner.refusal(&txn).await;
+    assert!(refused.message.contains("the limit is 16384"), "{refused:?}");
+}

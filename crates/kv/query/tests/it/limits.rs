@@ -35,9 +35,9 @@ async fn limits_are_named() {
     let cluster = Cluster::start().await;
     let mut txn = cluster.begin().await;
     assert!(matches!(put(&mut txn, 0, 1).await, Err(KvError::Invalid { .. })));
-    put(&mut txn, 4_096, 1 << 20).await.unwrap();
-    let error = put(&mut txn, 4_097, 1).await.unwrap_err();
-    assert_eq!(limit(&error), ("key length in bytes", 4_096, 4_097));
+    put(&mut txn, 16_384, 1 << 20).await.unwrap();
+    let error = put(&mut txn, 16_385, 1).await.unwrap_err();
+    assert_eq!(limit(&error), ("key length in bytes", 16_384, 16_385));
     let error = put(&mut txn, 1, (1 << 20) + 1).await.unwrap_err();
     assert_eq!(limit(&error), ("value length in bytes", 1 << 20, (1 << 20) + 1));
     for key in 10..18 {

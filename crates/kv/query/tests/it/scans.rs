@@ -201,7 +201,7 @@ async fn bad_scans_are_refused() {
         .await
         .is_err()
     );
-    let long = vec![b'k'; 5_000];
+    let long = vec![b'k'; 20_000];
     assert!(
         txn.scan(ScanRequest {
             start: long.into(),

@@ -145,11 +145,13 @@ impl Planner<'_> {
             .min(keys.len() + 1);
         let chosen = (1..parts).filter_map(|part| keys.get(part * (keys.len() + 1) / parts - 1));
         let inside = |key: &Key| *key > shard.keys.start && shard.keys.contains(key.as_ref());
-        // A scan may begin at the successor of a longest key, which the owner refuses as a split
-        // point.
-        let chosen = chosen.filter(|key| key.len() <= limits::MAX_KEY_BYTES);
-        let chosen = chosen.map(|key| Key(key.clone())).filter(inside);
-        chosen.filter(|key| !self.strands_a_node(key)).collect()
+        let chosen = chosen.map(|key| Key(key.slice(..key.len().min(limits::MAX_SPLIT_KEY_BYTES))));
+        let mut borders: Vec<Key> = chosen
+            .filter(|key| inside(key) && !self.strands_a_node(key))
+            .collect();
+        // Long keys may begin alike.
+        borders.dedup();
+        borders
     }
 
     /// Whether a split point here would leave a node whose keys were set by hand without a replica

@@ -451,16 +451,18 @@ fn a_shard_is_split_at_a_sixteenth_of_the_largest_node_while_its_copies_fit() {
 }
 
 #[test]
-fn no_border_is_longer_than_a_key() {
+fn a_long_key_is_cut_to_become_a_border() {
     let mut world = World::new(&["a1"]);
     world.settings.max_shard_bytes = KEYS / 2;
-    let splits = |bytes: usize| {
+    let steps = |bytes: usize| {
         let mut survey = world.survey();
         let node = survey.nodes.get_mut(&"a1".into()).unwrap();
         node.replicas[0].split_by_size = vec![vec![1_u8; bytes].into()];
-        !decide(&world.members, &survey, &world.settings).steps.is_empty()
+        decide(&world.members, &survey, &world.settings).steps
     };
-    assert!(splits(limits::MAX_KEY_BYTES) && !splits(limits::MAX_KEY_BYTES + 1));
+    let longest = steps(limits::MAX_SPLIT_KEY_BYTES);
+    assert!(!longest.is_empty());
+    assert_eq!(steps(limits::MAX_KEY_BYTES + 1), longest);
 }
 
 #[test]

@@ -373,14 +373,14 @@ async fn invalid_reads_are_refused() {
         Err(KvError::LimitExceeded { .. })
     ));
     assert!(matches!(
-        reader.one(keys(1, 4_097)).await,
+        reader.one(keys(1, 16_385)).await,
         Err(KvError::LimitExceeded { .. })
     ));
     assert_eq!(
         got(reader.one(keys(10_000, 5)).await.unwrap()).values.len(),
         10_000
     );
-    assert_eq!(got(reader.one(keys(1, 4_096)).await.unwrap()).values.len(), 1);
+    assert_eq!(got(reader.one(keys(1, 16_384)).await.unwrap()).values.len(), 1);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use meridian_rpc::internal::{RangeLockRequest, Refused};
 use meridian_types::{KeyRange, LOCK_LEASE, StreamId, limits};
 use tokio::time::Instant;
 
-use super::{KEY_OVERHEAD_BYTES, check_span, invalid};
+use super::{KEY_OVERHEAD_BYTES, check_key, check_span, invalid};
 use crate::context::Context;
 use crate::lock_messages;
 use crate::request::{LockCall, LockQuestion, wrong_epoch};
@@ -57,6 +57,9 @@ pub(in crate::connection) fn check_locks(
     // R36: only the key's own owner has a queue.
     let may_be_mirror = !matches!(request.action, LockAction::Take(_));
     for lock in &request.locks {
+        if matches!(request.action, LockAction::Take(_)) {
+            check_key(&lock.key.0, map.cluster_version)?;
+        }
         let key = lock.key.as_ref();
         if !(known.own.contains(key) || may_be_mirror && known.mirrors(key)) {
             return Err(invalid(format!(

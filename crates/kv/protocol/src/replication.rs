@@ -351,11 +351,7 @@ impl Replication {
     /// Whether all entries are on their way to the replica, so that an append could only announce
     /// commits.
     pub fn has_sent_all(&self, replica: usize) -> bool {
-        self.has_sent(replica, self.last().lsn)
-    }
-
-    /// Whether the entries up to `lsn` are on their way to the replica.
-    pub fn has_sent(&self, replica: usize, lsn: Lsn) -> bool {
+        let lsn = self.last().lsn;
         let has_all = |peer: &Replica| peer.state == ReplicaState::Streaming && peer.next > lsn;
         self.replicas.get(replica).is_some_and(has_all)
     }

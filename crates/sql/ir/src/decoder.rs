@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use meridian_sql_types::encoding::{key, row};
+use meridian_sql_types::memory::size::UNCOPIED_BYTES;
 use meridian_sql_types::types::numeric::{apply_modifier, precision_and_scale};
 use meridian_sql_types::value::EnumValue;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -44,6 +45,9 @@ struct StoredColumn {
     id: u32,
     /// The value of rows that are older than the column.
     missing: Option<Vec<u8>>,
+    /// See [`TableScan::undecoded`].
+    #[serde(skip)]
+    is_undecoded: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,7 +66,13 @@ impl RowDecoder {
     /// For what a scan reads: rows, or with `is_index_only` the entries of its index.
     pub fn new(scan: &TableScan, catalog: &Catalog) -> Self {
         let index = if scan.is_index_only { scan.index } else { 0 };
-        Self::of_index(&scan.table, index, scan.projection.as_deref(), catalog)
+        let mut decoder = Self::of_index(&scan.table, index, scan.projection.as_deref(), catalog);
+        if !scan.undecoded.is_empty() {
+            for column in &mut decoder.stored {
+                column.is_undecoded = scan.undecoded.contains(&column.position);
+            }
+        }
+        decoder
     }
 
     /// The same, once for all executions of a plan. A table with a user-defined type needs a new
@@ -102,6 +112,7 @@ impl RowDecoder {
                     position,
                     id: column.id,
                     missing: column.missing.clone(),
+                    is_undecoded: false,
                 }));
             return decoder;
         }
@@ -113,6 +124,7 @@ impl RowDecoder {
                     position,
                     id: column.id,
                     missing: None,
+                    is_undecoded: false,
                 }),
                 false => left.push(position),
             }
@@ -176,7 +188,10 @@ impl RowDecoder {
             false => (value, value),
         };
         if !self.stored.is_empty() {
-            self.decode_stored(stored, row)?;
+            match stored.len() < UNCOPIED_BYTES {
+                true => self.decode_stored::<false>(stored, row)?,
+                false => self.decode_long(stored, row)?,
+            }
         }
         if !self.indexed.is_empty() {
             decode_key(&self.indexed, keys::after_index(key), row)?;
@@ -190,8 +205,14 @@ impl RowDecoder {
         Ok(())
     }
 
+    /// Apart, so that short rows need no further test for each column.
+    #[cold]
+    fn decode_long(&self, bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+        self.decode_stored::<true>(bytes, row)
+    }
+
     #[inline]
-    fn decode_stored(&self, mut bytes: &[u8], row: &mut Row) -> SqlResult<()> {
+    fn decode_stored<const IS_LONG: bool>(&self, mut bytes: &[u8], row: &mut Row) -> SqlResult<()> {
         if row::large::has_references(bytes) {
             bytes = row::large::small_values(bytes, |id| self.stored.iter().any(|column| column.id == id))?;
         }
@@ -207,7 +228,10 @@ impl RowDecoder {
             reader.skip_to(column.id)?;
             let value = slot(row, column.position)?;
             match &column.missing {
-                _ if reader.column() == Some(column.id) => reader.take_into(value)?,
+                _ if reader.column() == Some(column.id) => match IS_LONG && column.is_undecoded {
+                    true => *value = reader.take_undecoded()?,
+                    false => reader.take_into(value)?,
+                },
                 // The row is older than the column.
                 Some(missing) if i64::from(column.id) >= known => {
                     row::Reader::new(missing)?.take_into(value)?;

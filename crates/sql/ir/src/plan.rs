@@ -6,6 +6,7 @@
 mod bounds;
 mod modify;
 mod pushdown;
+mod returned;
 mod subplan;
 mod system;
 mod walk;
@@ -160,6 +161,8 @@ pub struct TableScan {
     /// The positions of decoded columns of which only matters whether they are NULL. Their large
     /// values are not read.
     pub unread: Vec<usize>,
+    /// The positions of columns that only go to the client, so that long values stay undecoded.
+    pub undecoded: Vec<usize>,
     /// Index-only scan: a secondary index covers all decoded columns, so that no row is read.
     pub is_index_only: bool,
     /// What is pushed down to storage nodes.
@@ -189,6 +192,7 @@ impl TableScan {
             offset: None,
             projection: None,
             unread: Vec::new(),
+            undecoded: Vec::new(),
             is_index_only: false,
             pushdown: None,
             entries: 0.0,

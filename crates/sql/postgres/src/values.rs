@@ -1,16 +1,16 @@
 //! Values in the formats that the client chose.
 
 use std::mem::take;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::session::{Prepared, ResultColumn};
+use meridian_sql_types::types::long::{self, Long, Part};
 use meridian_sql_types::types::{binary, text};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult, Type, interrupt};
 
-use crate::wire::long::{LONG_VALUE_BYTES, Part};
+use crate::wire::long::LONG_VALUE_BYTES;
 use crate::wire::request::Bind;
 use crate::wire::response::{Responses, put_null, put_value};
 use crate::wire::violation;
@@ -181,29 +181,16 @@ impl RowWriter {
         context: &Context,
         out: &mut BytesMut,
     ) -> SqlResult<()> {
+        if let Some(value) = Long::of(value) {
+            return self.long_value(value, format, context, out);
+        }
         let charset = context.client_encoding;
         match (value, format) {
             (Datum::Null, _) => {
                 put_null(out);
                 Ok(())
             }
-            (Datum::Text(text) | Datum::Json(text), _)
-                if text.len() >= LONG_VALUE_BYTES && charset.is_plain() =>
-            {
-                let shared = Bytes::from_owner(Arc::<[u8]>::from(text.clone()));
-                self.put_long(b"", Part::Plain(shared), out)
-            }
             (Datum::Text(text), _) if is_plain(ty.oid) => put_text(out, text, charset),
-            (Datum::Bytea(bytes), Format::Binary)
-                if bytes.len() >= LONG_VALUE_BYTES && charset.is_plain() =>
-            {
-                self.put_long(b"", Part::Plain(bytes.clone()), out)
-            }
-            (Datum::Bytea(bytes), Format::Text)
-                if bytes.len() >= LONG_VALUE_BYTES && !context.bytea_escape =>
-            {
-                self.put_long(b"\\x", Part::Hexadecimal(bytes.clone()), out)
-            }
             (_, Format::Text) => {
                 self.text.clear();
                 if matches!(value, Datum::Jsonb(_)) && size::heap(value) > KEPT_BYTES {
@@ -216,7 +203,7 @@ impl RowWriter {
                     return put_text(out, &self.text, charset);
                 }
                 let part = Part::Plain(take(&mut self.text).into());
-                self.put_long(b"", part, out)
+                self.put_long(vec![part], out)
             }
             (_, Format::Binary) => {
                 self.binary.clear();
@@ -225,19 +212,32 @@ impl RowWriter {
                     return put_value(out, &self.binary);
                 }
                 let part = Part::Plain(take(&mut self.binary).into());
-                self.put_long(b"", part, out)
+                self.put_long(vec![part], out)
             }
         }
     }
 
-    /// Appends the length and the beginning of a value, and keeps its rest apart.
     #[cold]
-    fn put_long(&mut self, head: &[u8], rest: Part, out: &mut BytesMut) -> SqlResult<()> {
-        let length = i32::try_from(head.len() + rest.sent_bytes())
-            .map_err(|_| SqlError::over_limit("the value is too long for a message"))?;
-        out.extend_from_slice(&length.to_be_bytes());
-        out.extend_from_slice(head);
-        self.long.push((out.len(), rest));
+    fn long_value(
+        &mut self,
+        value: Long<'_>,
+        format: Format,
+        context: &Context,
+        out: &mut BytesMut,
+    ) -> SqlResult<()> {
+        let (charset, held) = (context.client_encoding, context.memory.reserve(0)?);
+        let parts = match format {
+            Format::Text => value.text(charset, context, held)?,
+            Format::Binary => value.binary(charset, context, held)?,
+        };
+        self.put_long(parts, out)
+    }
+
+    /// Appends the length of a value, and keeps its parts apart.
+    #[cold]
+    fn put_long(&mut self, parts: Vec<Part>, out: &mut BytesMut) -> SqlResult<()> {
+        out.extend_from_slice(&long::length(&parts)?.to_be_bytes());
+        self.long.extend(parts.into_iter().map(|part| (out.len(), part)));
         Ok(())
     }
 }
@@ -252,6 +252,8 @@ fn put_text(out: &mut BytesMut, text: &str, charset: Charset) -> SqlResult<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use meridian_sql_types::session::Statement;
 
     use super::*;

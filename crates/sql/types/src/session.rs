@@ -25,6 +25,7 @@ pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, Wal
 pub use self::upcoming::{Given, Invocation, Upcoming};
 use crate::error::ErrorNames;
 use crate::memory::Held;
+use crate::types::long::Part;
 use crate::{Context, Datum, Oid, SqlError, SqlResult, Type};
 
 /// A parsed statement. Only the session that has parsed it knows the type of its syntax tree.
@@ -174,10 +175,10 @@ pub struct CopyFormat {
 /// A message of COPY … TO STDOUT.
 #[derive(Debug)]
 pub struct CopyRow {
-    /// Its content, without the digits of long values.
+    /// Its content, without long values.
     pub bytes: Bytes,
-    /// Those values, at ascending positions of `bytes`. Each of their bytes is sent as two digits.
-    pub hexadecimal: Vec<(usize, Bytes)>,
+    /// The parts of those, at ascending positions of `bytes`.
+    pub long: Vec<(usize, Part)>,
 }
 
 impl CopyRow {
@@ -185,14 +186,14 @@ impl CopyRow {
     pub fn plain(bytes: impl Into<Bytes>) -> Self {
         Self {
             bytes: bytes.into(),
-            hexadecimal: Vec::new(),
+            long: Vec::new(),
         }
     }
 
     /// The length of what the client gets.
     pub fn sent_bytes(&self) -> usize {
-        let digits = self.hexadecimal.iter().map(|(_, value)| 2 * value.len());
-        self.bytes.len() + digits.sum::<usize>()
+        let long = self.long.iter().map(|(_, part)| part.sent_bytes());
+        self.bytes.len() + long.sum::<usize>()
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`text`] | the text form of values: input and output |
 //! | [`binary`] | the binary form in PostgreSQL's protocol |
+//! | [`long`] | both forms of long values, in parts |
 //! | [`cast`] | casts between types |
 //! | [`order`] | comparison and hashing |
 //! | [`numeric`], [`float`], [`mod@array`] | numbers, arrays and records |
@@ -28,6 +29,7 @@ pub mod hstore;
 pub mod inet;
 pub mod json;
 pub mod jsonpath;
+pub mod long;
 pub mod numeric;
 pub mod opaque;
 pub mod order;

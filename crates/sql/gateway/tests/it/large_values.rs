@@ -378,9 +378,10 @@ async fn additions_commute_beside_unchanged_long_values() {
     run(&a, "SELECT views, left(body, 2) FROM t WHERE id = 1 => 2|ba").await;
 }
 
-#[tokio::test]
-async fn returning_one_counts_less_than_three_times_its_size() {
-    const BYTES: usize = 1 << 20;
+const BYTES: usize = 1 << 20;
+
+/// Two servers of one cluster. A statement of the second may use three times [`BYTES`].
+async fn roomy_and_tight() -> (Server, Server) {
     let options = Options {
         memory: 3 * BYTES,
         ..Options::default()
@@ -390,7 +391,21 @@ async fn returning_one_counts_less_than_three_times_its_size() {
         let store = Arc::new(ClientStore::new(cluster.store()));
         Server::of_engine(cluster.clone(), Engine::new(store, Arc::new(|| 0), options))
     };
-    let (roomy, tight) = (serve(Options::default()).await, serve(options).await);
+    (serve(Options::default()).await, serve(options).await)
+}
+
+/// The data of a COPY, or the code of its error.
+async fn copy_data(client: &Client, copy: &str) -> Result<Vec<u8>, String> {
+    let messages = client.copy_out(copy).await.unwrap();
+    match messages.try_collect::<Vec<Bytes>>().await {
+        Ok(messages) => Ok(messages.concat()),
+        Err(error) => Err(error.code().unwrap().code().to_owned()),
+    }
+}
+
+#[tokio::test]
+async fn returning_one_counts_less_than_three_times_its_size() {
+    let (roomy, tight) = roomy_and_tight().await;
     let create = format!("CREATE TABLE t AS SELECT v body, v::bytea AS data FROM repeat('a', {BYTES}) v");
     rows(&roomy.connect().await, &create).await;
     let (client, body) = (tight.connect().await, "a".repeat(BYTES));
@@ -407,6 +422,84 @@ async fn returning_one_counts_less_than_three_times_its_size() {
     let copy = "COPY t (data) TO STDOUT (ENCODING 'LATIN1')";
     let encoded = client.copy_out(copy).await.unwrap();
     assert!(encoded.try_collect::<Vec<Bytes>>().await.unwrap().concat() == copied);
+    run(
+        &client,
+        "SET bytea_output = 'escape'; SET client_encoding = 'LATIN1'",
+    )
+    .await;
+    for query in ["SELECT data FROM t", "SELECT body FROM t"] {
+        assert!(rows(&client, query).await == [body.as_str()], "{query}");
+    }
+}
+
+#[tokio::test]
+async fn what_copy_converts_counts_for_its_statement() {
+    let (roomy, tight) = roomy_and_tight().await;
+    let create = format!("CREATE TABLE t AS SELECT v body, v::bytea AS data FROM repeat('w', {BYTES}) v");
+    rows(&roomy.connect().await, &create).await;
+    let client = tight.connect().await;
+    for (columns, options, fits) in [
+        ("data", "FORMAT csv, QUOTE '7'", true),
+        ("data, data, data", "FORMAT csv, QUOTE '7'", false),
+        ("body", "FORMAT binary, ENCODING 'LATIN1'", true),
+        ("body, body, body", "FORMAT binary, ENCODING 'LATIN1'", false),
+        // Only the escapes are too much.
+        ("body", "FORMAT csv, QUOTE 'w'", false),
+    ] {
+        let copy = format!("COPY (SELECT {columns} FROM t) TO STDOUT ({options})");
+        let code = copy_data(&client, &copy).await.err();
+        assert_eq!(code.as_deref(), (!fits).then_some("53200"), "{copy}");
+    }
+}
+
+#[tokio::test]
+async fn jsonb_and_arrays_are_returned_without_being_decoded() {
+    let (roomy, tight) = roomy_and_tight().await;
+    // Their texts are below `BYTES`, and their decoded forms beyond the limit.
+    let create = "CREATE TABLE t (id int PRIMARY KEY, doc jsonb, list text[]);
+        INSERT INTO t SELECT 1, to_jsonb(a), a FROM array_fill('ab'::text, ARRAY[60000]) a";
+    rows(&roomy.connect().await, create).await;
+    let client = tight.connect().await;
+    let doc = format!("[{}\"ab\"]", "\"ab\", ".repeat(59_999));
+    let list = format!("{{{}ab}}", "ab,".repeat(59_999));
+    for (query, expected) in [
+        ("SELECT doc FROM t WHERE id = 1", &doc),
+        (
+            "SELECT list FROM t, generate_series(1, 2) g WHERE g = id ORDER BY -g LIMIT 1",
+            &list,
+        ),
+    ] {
+        assert!(rows(&client, query).await == [expected.as_str()], "{query}");
+    }
+    let row = client.query_one("SELECT list FROM t", &[]).await.unwrap();
+    assert!(row.get::<_, Vec<&str>>(0) == vec!["ab"; 60_000]);
+    let csv = copy_data(&client, "COPY t (list) TO STDOUT CSV").await.unwrap();
+    assert!(csv == format!("\"{list}\"\n").into_bytes());
+    let binary = copy_data(&client, "COPY t (doc) TO STDOUT (FORMAT binary)").await;
+    assert!(binary.unwrap()[26..].starts_with(doc.as_bytes()));
+}
+
+#[tokio::test]
+async fn a_returned_array_is_decoded_for_the_operators_that_use_it() {
+    let server = Server::open().await;
+    let (client, long) = (server.connect().await, "x".repeat(140_000));
+    let create =
+        "CREATE TABLE t AS SELECT g id, ARRAY[g::text, repeat('x', 140000)] a FROM generate_series(1, 2) g";
+    rows(&client, create).await;
+    for query in [
+        "SELECT a[1], a FROM t WHERE id = 2",
+        "SELECT id, a FROM t WHERE a[1] = '2'",
+        "SELECT id, a FROM t ORDER BY a[1] DESC LIMIT 1",
+        "SELECT id, a FROM t JOIN generate_series(2, 3) g ON g::text = a[1]",
+        "SELECT id, a FROM t JOIN generate_series(1, 1) g ON g::text < a[1]",
+        "SELECT (SELECT min(e) FROM unnest(a) e), a FROM t WHERE id = 2",
+        "SELECT id, a FROM t EXCEPT SELECT 1, ARRAY['1', repeat('x', 140000)]",
+    ] {
+        assert!(
+            rows(&client, query).await == [format!("2|{{2,{long}}}")],
+            "{query}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -429,6 +522,7 @@ async fn copy_writes_long_bytea_like_its_text() {
         "CSV FORCE QUOTE *",
         r"CSV NULL '\x'",
         "CSV QUOTE '6'",
+        "CSV ESCAPE '6'",
         "ENCODING 'LATIN1'",
     ] {
         let mut lines = Vec::new();

@@ -2,28 +2,11 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
+use meridian_sql_types::types::long::Part;
 
 /// A shorter value is copied into its message, which saves a write.
 pub(crate) const LONG_VALUE_BYTES: usize = meridian_sql_types::memory::size::UNCOPIED_BYTES;
-/// How many bytes become hexadecimal digits at once.
-const PIECE_BYTES: usize = 32 << 10;
-
-/// A part of a message.
-pub(crate) enum Part {
-    Plain(Bytes),
-    /// Each byte is sent as two digits.
-    Hexadecimal(Bytes),
-}
-
-impl Part {
-    pub(crate) fn sent_bytes(&self) -> usize {
-        match self {
-            Self::Plain(bytes) => bytes.len(),
-            Self::Hexadecimal(bytes) => 2 * bytes.len(),
-        }
-    }
-}
 
 /// Parts that the socket has not taken yet. None of them is empty.
 #[derive(Default)]
@@ -42,17 +25,17 @@ impl Parts {
 
     /// The next bytes for the socket.
     pub(crate) fn front(&mut self) -> Option<&[u8]> {
-        if let Part::Hexadecimal(rest) = self.0.front_mut()? {
-            let piece = rest.split_to(rest.len().min(PIECE_BYTES));
-            if rest.is_empty() {
+        if let Part::Spelled(rest) = self.0.front_mut()? {
+            let piece = rest.take_piece();
+            if self.0.front()?.sent_bytes() == 0 {
                 self.0.pop_front();
             }
-            let halves = piece.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-            let digits = halves.map(|half| b"0123456789abcdef"[usize::from(half)]);
-            self.0.push_front(Part::Plain(digits.collect()));
+            self.0.push_front(Part::Plain(piece));
         }
-        let (Part::Plain(bytes) | Part::Hexadecimal(bytes)) = self.0.front()?;
-        Some(&bytes[..])
+        match self.0.front()? {
+            Part::Plain(bytes) => Some(&bytes[..]),
+            Part::Spelled(_) => None,
+        }
     }
 
     /// Drops so many bytes of [`Self::front`].
@@ -68,13 +51,20 @@ impl Parts {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use meridian_sql_types::Context;
+    use meridian_sql_types::charset::Charset;
+    use meridian_sql_types::memory::Memory;
+    use meridian_sql_types::types::long::{Long, PIECE_BYTES};
+
     use super::*;
 
     #[test]
     fn no_more_than_a_piece_is_copied() {
         let (value, mut parts) = (Bytes::from(vec![0x1f; 2 * PIECE_BYTES + 1]), Parts::default());
         parts.push(Part::Plain(value.clone()));
-        parts.push(Part::Hexadecimal(value.clone()));
+        let text = Long::Bytea(&value).text(Charset::UTF8, &Context::default(), Memory::new(0).hold());
+        parts.push(text.unwrap().pop().unwrap());
         assert_eq!(parts.front().unwrap().as_ptr(), value.as_ptr());
         parts.advance(value.len());
         let mut sent = Vec::new();

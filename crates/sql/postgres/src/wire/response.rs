@@ -6,6 +6,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{
     CopyFormat, CopyRow, Notice, Notification, ResultColumn, TransactionStatus,
 };
+use meridian_sql_types::types::long::Part;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyBothResponse, CopyData, CopyDone, CopyInResponse, CopyOutResponse};
@@ -19,7 +20,7 @@ use pgwire::messages::startup::{
     Authentication, BackendKeyData, NegotiateProtocolVersion, ParameterStatus, SecretKey, Startup,
 };
 
-use super::long::{LONG_VALUE_BYTES, Part, Parts};
+use super::long::{LONG_VALUE_BYTES, Parts};
 use crate::values::Format;
 
 /// Beyond this size, buffers are freed after a large message.
@@ -286,15 +287,15 @@ impl Responses {
     }
 
     pub(crate) fn copy_row(&mut self, row: CopyRow) -> SqlResult<()> {
-        if row.hexadecimal.is_empty() {
+        if row.long.is_empty() {
             return self.copy_data(row.bytes);
         }
         let start = self.bytes.len();
         self.put(&CopyData::new(Bytes::new()))?;
         let (end, mut parts, mut taken) = (self.bytes.len(), Vec::new(), 0);
-        for (position, value) in row.hexadecimal {
+        for (position, part) in row.long {
             parts.push((end, Part::Plain(row.bytes.slice(taken..position))));
-            parts.push((end, Part::Hexadecimal(value)));
+            parts.push((end, part));
             taken = position;
         }
         parts.push((end, Part::Plain(row.bytes.slice(taken..))));

@@ -264,7 +264,7 @@ impl EngineSession {
                 rows,
                 count: 0,
                 has_begun: false,
-                extra: None,
+                memory: frame.run.memory.clone(),
                 _shown: show(frame, "COPY TO", table, "sending"),
             },
         );

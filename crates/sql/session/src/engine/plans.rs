@@ -328,7 +328,7 @@ impl Frame {
         let assumptions = Assumptions::new(tables, self);
         let metadata = StatementMetadata::new(self);
         let unfolded = (has_inlined && !self.env.params.is_empty()).then(|| query.clone());
-        let (plan, parameters) = match (optimize_in(mode, query, &self.env, &metadata), unfolded) {
+        let (mut plan, parameters) = match (optimize_in(mode, query, &self.env, &metadata), unfolded) {
             // Folding a parameter can fail in a branch that the inlined function does not take.
             (Err(error), Some(query)) => {
                 tracing::debug!(
@@ -341,6 +341,14 @@ impl Frame {
             }
             (optimized, _) => optimized?,
         };
+        // Routines can fetch from a client's cursor. A statement that writes must know the memory
+        // for its result before it commits.
+        if matches!(to, Destination::Client | Destination::Copy { .. })
+            && properties.cursor.is_none()
+            && !properties.writes
+        {
+            plan.return_undecoded(&columns);
+        }
         Ok(StatementPlan {
             plan: Arc::new(plan),
             point: OnceLock::new(),

@@ -279,6 +279,7 @@ impl Checksum {
                 }
                 match value {
                     Datum::Null => self.hasher.write_u8(0),
+                    Datum::Opaque(ty, bytes) => (2_u8, ty, bytes).hash(&mut self.hasher),
                     // Equal values of these types can look different, like 1.0 and 1.00.
                     Datum::Numeric(_)
                     | Datum::Interval(_)
@@ -288,7 +289,6 @@ impl Checksum {
                     | Datum::Jsonb(_)
                     | Datum::Array(_)
                     | Datum::Range(_)
-                    | Datum::Opaque(..)
                     | Datum::Record(_) => {
                         // It cannot fail.
                         let _ = write!(self, "{value:?};");

@@ -39,6 +39,7 @@
 mod integer;
 mod json;
 pub mod large;
+pub mod undecoded;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -492,14 +493,18 @@ fn take_value(kind: u8, bytes: &mut &[u8]) -> SqlResult<Datum> {
 
 fn take_array(mut part: &[u8]) -> SqlResult<Array> {
     let element = take_oid(&mut part)?;
-    let dimensions = (0..take_unsigned(&mut part)?)
-        .map(|_| Ok((take_number(&mut part)?, take_unsigned(&mut part)? as usize)))
-        .collect::<SqlResult<Vec<_>>>()?;
+    let dimensions = take_dimensions(&mut part)?;
     Ok(Array {
         element,
         dimensions,
         values: take_elements(part)?,
     })
+}
+
+fn take_dimensions(stored: &mut &[u8]) -> SqlResult<Vec<(i32, usize)>> {
+    (0..take_unsigned(stored)?)
+        .map(|_| Ok((take_number(stored)?, take_unsigned(stored)? as usize)))
+        .collect()
 }
 
 fn take_range(mut part: &[u8]) -> SqlResult<Range> {

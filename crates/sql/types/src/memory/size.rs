@@ -6,6 +6,7 @@ use bigdecimal::BigDecimal;
 
 use crate::interrupt::{Pace, tick};
 use crate::types::json::keys::MAX_INTERNED_BYTES;
+use crate::types::long::Long;
 use crate::value::{Json, Numeric};
 use crate::{Context, Datum, Oid};
 
@@ -55,6 +56,7 @@ pub fn shared_address(value: &Datum) -> Option<usize> {
         Datum::Bytea(bytes) if bytes.len() >= super::SHARED_VALUE && !bytes.is_unique() => {
             Some(bytes.as_ptr().addr())
         }
+        Datum::Opaque(Oid::JSONB | Oid::ANYARRAY, stored) => shared(stored),
         Datum::Jsonb(json) => shared(json),
         Datum::Array(array) => shared(array),
         Datum::Record(fields) => shared(&fields.values),
@@ -103,7 +105,7 @@ pub fn written(value: &Datum, quotings: u32) -> usize {
         | Datum::Jsonb(_)
         | Datum::Array(_)
         | Datum::Range(_)
-        | Datum::Opaque(Oid::CITEXT, _)
+        | Datum::Opaque(Oid::CITEXT | Oid::JSONB | Oid::ANYARRAY, _)
         | Datum::Record(_) => Walk::of(value, Some(quotings)),
         _ => size_of::<Datum>(),
     }
@@ -116,39 +118,29 @@ pub fn written_row(row: &[Datum]) -> usize {
         .fold(0, usize::saturating_add)
 }
 
-/// The memory for sending a row to a client. A value that is not copied counts once, because it
-/// may outlive its statement. `context`: the client's, if it is known.
+/// The memory for sending a row to a client. A [`Long`] value counts once: it is converted, or may
+/// outlive its statement. `context`: the client's, if it is known.
 pub fn sent_row(row: &[Datum], context: Option<&Context>) -> usize {
-    let sent = |value: &Datum| match value {
-        _ if context.is_some_and(|context| is_converted(value, context)) => {
-            written(value, 0).saturating_mul(COPIES)
-        }
-        Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => text.len(),
-        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => bytes.len(),
+    let is_plain = context.is_none_or(|context| context.client_encoding.is_plain());
+    let sent = |value: &Datum| match (Long::of(value), value) {
+        (Some(long), _) => long.bytes(),
         // Its text grows by doubling, and is sent from there.
-        Datum::Jsonb(_) => flattened(value, written(value, 0)).saturating_mul(2),
-        _ => written(value, 0).saturating_mul(COPIES),
+        (None, Datum::Jsonb(_)) if is_plain => flattened(value, written(value, 0)).saturating_mul(2),
+        (None, _) => written(value, 0).saturating_mul(COPIES),
     };
     row.iter().map(sent).fold(0, usize::saturating_add)
 }
 
-/// The memory for a row's line in COPY TO, into which long texts are written directly. A long
-/// `bytea` becomes digits only while it is sent.
+/// The same for a row of COPY TO.
 pub fn copied_row(row: &[Datum], context: &Context) -> usize {
-    let copied = |value: &Datum| match value {
-        _ if is_converted(value, context) => written(value, 0).saturating_mul(COPIES),
-        Datum::Text(text) | Datum::Json(text) if text.len() >= UNCOPIED_BYTES => {
-            written(value, 1).min(2 * text.len())
+    let copied = |value: &Datum| match Long::of(value) {
+        Some(long) => long.bytes(),
+        None if context.client_encoding.is_plain() => {
+            flattened(value, written(value, 0)).saturating_mul(COPIES)
         }
-        Datum::Bytea(bytes) if bytes.len() >= UNCOPIED_BYTES => bytes.len(),
-        _ => flattened(value, written(value, 0)).saturating_mul(COPIES),
+        None => written(value, 0).saturating_mul(COPIES),
     };
     row.iter().map(copied).fold(0, usize::saturating_add)
-}
-
-/// Whether the client's settings ask for a form that needs buffers of its own.
-fn is_converted(value: &Datum, context: &Context) -> bool {
-    !context.client_encoding.is_plain() || context.bytea_escape && matches!(value, Datum::Bytea(_))
 }
 
 /// An approximate upper bound on what a row takes in a table, where binary values are not longer

@@ -267,14 +267,19 @@ pub fn write(array: &Array, context: &Context, out: &mut String) {
         out.push_str("{}");
         return;
     }
-    if array.dimensions.iter().any(|(lower, _)| *lower != 1) {
-        for (lower, length) in &array.dimensions {
+    write_bounds(&array.dimensions, out);
+    write_dimension(array, &array.dimensions, &array.values, context, out);
+}
+
+/// Appends the bounds, unless all dimensions begin at 1.
+pub(crate) fn write_bounds(dimensions: &[(i32, usize)], out: &mut String) {
+    if dimensions.iter().any(|(lower, _)| *lower != 1) {
+        for (lower, length) in dimensions {
             let upper = i64::from(*lower) + i64::try_from(*length).unwrap_or(0) - 1;
             out.push_str(&format!("[{lower}:{upper}]"));
         }
         out.push('=');
     }
-    write_dimension(array, &array.dimensions, &array.values, context, out);
 }
 
 fn write_dimension(
@@ -302,28 +307,48 @@ fn write_dimension(
                 if index > 0 {
                     out.push(delimiter);
                 }
-                if value.is_null() {
-                    out.push_str("NULL");
-                    continue;
-                }
-                element.clear();
-                text::write(value, array.element.into(), context, &mut element);
-                let is_special = |c| matches!(c, '"' | '\\' | '{' | '}') || c == delimiter || is_space(c);
-                if element.is_empty() || element.eq_ignore_ascii_case("null") || element.contains(is_special)
-                {
-                    write_quoted(&element, "\\", out);
-                } else {
-                    out.push_str(&element);
-                }
+                write_element(value, array.element, context, &mut element, out);
             }
         }
     }
     out.push('}');
 }
 
+/// Appends an element. `buffer` is for its unquoted text.
+#[inline]
+pub(crate) fn write_element(
+    value: &Datum,
+    ty: Oid,
+    context: &Context,
+    buffer: &mut String,
+    out: &mut String,
+) {
+    if value.is_null() {
+        return out.push_str("NULL");
+    }
+    buffer.clear();
+    text::write(value, ty.into(), context, buffer);
+    if buffer.is_empty() || buffer.eq_ignore_ascii_case("null") || has_special(buffer, ty.delimiter()) {
+        write_quoted(buffer, "\\", out);
+    } else {
+        out.push_str(buffer);
+    }
+}
+
+/// Whether a text has a character for which an element is quoted.
+pub(crate) fn has_special(text: &str, delimiter: char) -> bool {
+    text.contains(|c| matches!(c, '"' | '\\' | '{' | '}') || c == delimiter || is_space(c))
+}
+
 /// Appends a text in quotes. A quote within it is preceded by `quote_escape`.
 pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
     out.push('"');
+    write_escaped(text, quote_escape, out);
+    out.push('"');
+}
+
+/// The same without the quotes.
+pub(crate) fn write_escaped(text: &str, quote_escape: &str, out: &mut String) {
     for c in text.chars().paced() {
         match c {
             '"' => out.push_str(quote_escape),
@@ -332,7 +357,6 @@ pub(super) fn write_quoted(text: &str, quote_escape: &str, out: &mut String) {
         }
         out.push(c);
     }
-    out.push('"');
 }
 
 /// Appends a row. A NULL is an empty field.

@@ -11,7 +11,7 @@ use crate::value::Interval;
 use crate::{Datum, Oid, SqlError, SqlResult, Type};
 
 /// The version of jsonb's format.
-const JSONB_VERSION: u8 = 1;
+pub(crate) const JSONB_VERSION: u8 = 1;
 
 /// Reads a value as PostgreSQL's receive function of the type does.
 pub fn parse(bytes: &[u8], ty: Type) -> SqlResult<Datum> {
@@ -293,13 +293,7 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
         Datum::Enum(value) => out.extend(value.label.as_bytes()),
         Datum::Array(array) => {
             let has_nulls = array.values.iter().any(Datum::is_null);
-            write_count(array.dimensions.len(), out)?;
-            out.extend(i32::from(has_nulls).to_be_bytes());
-            out.extend(array.element.0.to_be_bytes());
-            for (lower, length) in &array.dimensions {
-                write_count(*length, out)?;
-                out.extend(lower.to_be_bytes());
-            }
+            write_array_header(array.element, &array.dimensions, has_nulls, out)?;
             for value in &array.values {
                 write_part(value, array.element.into(), out)?;
             }
@@ -317,7 +311,23 @@ pub fn write(value: &Datum, ty: Type, out: &mut Vec<u8>) -> SqlResult<()> {
     Ok(())
 }
 
-pub(super) fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
+pub(crate) fn write_array_header(
+    element: Oid,
+    dimensions: &[(i32, usize)],
+    has_nulls: bool,
+    out: &mut Vec<u8>,
+) -> SqlResult<()> {
+    write_count(dimensions.len(), out)?;
+    out.extend(i32::from(has_nulls).to_be_bytes());
+    out.extend(element.0.to_be_bytes());
+    for (lower, length) in dimensions {
+        write_count(*length, out)?;
+        out.extend(lower.to_be_bytes());
+    }
+    Ok(())
+}
+
+pub(crate) fn write_count(count: usize, out: &mut Vec<u8>) -> SqlResult<()> {
     let count =
         i32::try_from(count).map_err(|_| SqlError::over_limit("a value is too large for the protocol"))?;
     out.extend(count.to_be_bytes());

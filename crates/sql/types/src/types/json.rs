@@ -156,6 +156,13 @@ fn too_deep() -> SqlError {
 /// Appends a string in quotes, with the escapes that PostgreSQL uses.
 pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
+    write_escaped(text, out);
+    out.push('"');
+}
+
+/// The same without the quotes.
+#[inline]
+pub(crate) fn write_escaped(text: &str, out: &mut String) {
     let mut rest = 0;
     for (at, byte) in text.bytes().paced().enumerate() {
         let escape = match byte {
@@ -178,7 +185,6 @@ pub fn write_string(text: &str, out: &mut String) {
         rest = at + 1;
     }
     out.push_str(text.get(rest..).unwrap_or_default());
-    out.push('"');
 }
 
 /// Appends a value of jsonb as PostgreSQL prints it.

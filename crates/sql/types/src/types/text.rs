@@ -13,6 +13,7 @@ pub use string::{MAX_NAME_BYTES, char_byte, char_of, fit_char, fit_varchar, trun
 
 use super::text_search::configurations;
 use super::{array, bits, datetime, float, geometry, inet, json, numeric, opaque, range};
+use crate::encoding::row::undecoded;
 use crate::error::state;
 use crate::interrupt::{self, tick};
 use crate::settings::boolean;
@@ -181,6 +182,13 @@ pub fn write(value: &Datum, ty: Type, context: &Context, out: &mut String) {
         | Datum::Timestamp(_)
         | Datum::TimestampTz(_)
         | Datum::Interval(_) => datetime::write(value, context, out),
+        Datum::Opaque(ty @ (Oid::JSONB | Oid::ANYARRAY), stored) => {
+            // It fails only for a damaged value, which its checksum has ruled out.
+            let _ = undecoded::write_text(*ty, stored, context, &mut |piece: &str| {
+                out.push_str(piece);
+                Ok(())
+            });
+        }
         Datum::Opaque(ty, bytes) if ty.is_geometric() => {
             geometry::write(*ty, bytes, context.extra_float_digits, out);
         }

@@ -6,7 +6,11 @@ use super::integer::{append_unsigned, take_unsigned};
 use super::{append_bytes, append_decimal, append_part, take_decimal, take_fixed, take_part, take_text};
 use crate::SqlResult;
 use crate::encoding::corrupt;
+use crate::interrupt::tick;
 use crate::types::json::keys::Keys;
+use crate::types::json::write_escaped;
+use crate::types::long::{Printer, pieces};
+use crate::types::numeric::write_decimal;
 use crate::value::Json;
 
 /// A damaged length reserves room for at most so many elements.
@@ -74,6 +78,48 @@ fn take_list<T>(
     }
     list.shrink_to_fit();
     Ok(list)
+}
+
+/// Takes a value, and prints it without building its tree.
+pub(super) fn print(bytes: &mut &[u8], out: &mut Printer<'_>) -> SqlResult<()> {
+    tick(8);
+    let [kind] = take_fixed(bytes)?;
+    if !matches!(kind, 5 | 6) {
+        return print_scalar(kind, bytes, out);
+    }
+    let is_object = kind == 6;
+    out.text.push(if is_object { '{' } else { '[' });
+    for at in 0..take_unsigned(bytes)? {
+        if at > 0 {
+            out.text.push_str(", ");
+        }
+        if is_object {
+            print_scalar(4, bytes, out)?;
+            out.text.push_str(": ");
+        }
+        print(bytes, out)?;
+    }
+    out.text.push(if is_object { '}' } else { ']' });
+    out.flush_if_full()
+}
+
+fn print_scalar(kind: u8, bytes: &mut &[u8], out: &mut Printer<'_>) -> SqlResult<()> {
+    match kind {
+        0 => out.text.push_str("null"),
+        1 => out.text.push_str("false"),
+        2 => out.text.push_str("true"),
+        3 => write_decimal(&take_decimal(take_part(bytes)?)?, &mut out.text),
+        4 => {
+            out.text.push('"');
+            for piece in pieces(take_text(bytes)?) {
+                write_escaped(piece, &mut out.text);
+                out.flush_if_full()?;
+            }
+            out.text.push('"');
+        }
+        _ => return Err(corrupt("the kind of a value in jsonb")),
+    }
+    out.flush_if_full()
 }
 
 #[cfg(test)]

@@ -73,8 +73,18 @@ pub fn parse_escaped(mut text: &[u8]) -> SqlResult<Vec<u8>> {
 
 /// Appends bytes in the hexadecimal format, or in the escape format.
 pub(super) fn write_bytea(bytes: &[u8], is_escaped: bool, out: &mut String) {
+    out.push_str(prefix(is_escaped));
+    write_bytes(bytes, is_escaped, out);
+}
+
+/// What the text of a `bytea` begins with.
+pub(crate) fn prefix(is_escaped: bool) -> &'static str {
+    if is_escaped { "" } else { "\\x" }
+}
+
+/// Appends what follows the [`prefix`].
+pub(crate) fn write_bytes(bytes: &[u8], is_escaped: bool, out: &mut String) {
     if !is_escaped {
-        out.push_str("\\x");
         return write_hexadecimal(bytes, out);
     }
     for &byte in bytes.iter().paced() {

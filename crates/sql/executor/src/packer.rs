@@ -1,12 +1,13 @@
 //! Lets the short keys and values of consecutive rows share their allocations.
 
 use bytes::{Bytes, BytesMut};
+use meridian_sql_types::memory::size::MAX_PACKED_BYTES;
 
 /// Fewer rows would leave much of their blocks empty.
 const MIN_ROWS: usize = 64;
 /// Blocks are small, because one slice keeps its whole block in memory.
-const KEY_BLOCK_BYTES: usize = 512;
-const VALUE_BLOCK_BYTES: usize = 2 << 10;
+const KEY_BLOCK_BYTES: usize = MAX_PACKED_BYTES;
+const VALUE_BLOCK_BYTES: usize = 4 * MAX_PACKED_BYTES;
 
 /// The memory for rows that are written together. Keys are apart, because they may be kept longer.
 /// By default nothing is shared.

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use meridian_sql_ir::store::pause;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::in_place::boxed;
+use meridian_sql_types::memory::size::MAX_PACKED_BYTES;
 use meridian_sql_types::memory::{Budget, Held};
 use meridian_types::Write;
 use parking_lot::{Mutex, MutexGuard};
@@ -33,6 +34,8 @@ const FAN_IN: usize = 16;
 const WIDE_FAN_IN: usize = 64;
 /// The memory of a version in a memtable, besides its key and value.
 const ENTRY_BYTES: usize = 160;
+/// A failed statement may have written only the beginning of a block of keys, and of one of rows.
+const UNWRITTEN_BYTES: usize = 5 * MAX_PACKED_BYTES;
 /// The memory is counted in steps of this size, so that small transactions do not count at all.
 pub(crate) const COUNTED_STEP_BYTES: usize = 256 << 10;
 /// Bloom filters have 16 bits for each key, as long as all of a transaction stay within the limit.
@@ -65,6 +68,8 @@ struct State {
     /// Cursors keep one that was replaced.
     memtable: Option<SharedMemtable>,
     memtable_bytes: usize,
+    /// Of dropped keys and values whose blocks the memtable may still keep, for their neighbours.
+    pinned_bytes: usize,
     /// No version in the memtable is older.
     memtable_epoch: u64,
     /// The oldest first. Invariant: their epochs are disjoint, and their levels descend.
@@ -116,6 +121,31 @@ impl Tier {
 }
 
 impl State {
+    fn memory_bytes(&self) -> usize {
+        self.memtable_bytes + self.pinned_bytes + self.run_bytes
+    }
+
+    /// Gives short keys and values allocations of their own, which frees the blocks that they were
+    /// packed into.
+    fn unpack(&mut self) {
+        self.pinned_bytes = 0;
+        let Some(memtable) = &self.memtable else { return };
+        let own = |bytes: Bytes| match bytes.len() <= MAX_PACKED_BYTES {
+            true => Bytes::copy_from_slice(&bytes),
+            false => bytes,
+        };
+        let mut memtable = memtable.lock();
+        let entries = std::mem::take(&mut *memtable)
+            .into_iter()
+            .map(|(key, mut versions)| {
+                for version in &mut versions {
+                    version.value = version.value.take().map(own);
+                }
+                (own(key), versions)
+            });
+        *memtable = entries.collect();
+    }
+
     fn count_runs(&mut self) {
         self.run_bytes = self.runs.iter().map(|tier| tier.memory_bytes).sum();
     }
@@ -175,14 +205,14 @@ impl Buffer {
         state.epochs.roll_back(mark.epoch);
         state.runs.retain(|tier| tier.first_epoch <= mark.epoch);
         if state.memtable_epoch > mark.epoch {
-            (state.memtable, state.memtable_bytes) = (None, 0);
+            (state.memtable, state.memtable_bytes, state.pinned_bytes) = (None, 0, 0);
+        } else if state.memtable.is_some() {
+            state.pinned_bytes += UNWRITTEN_BYTES;
         }
         state.count_runs();
+        let bytes = state.memory_bytes();
         if let Some(held) = &mut state.held {
-            held.release(
-                held.bytes()
-                    .saturating_sub(state.memtable_bytes + state.run_bytes),
-            );
+            held.release(held.bytes().saturating_sub(bytes));
         }
     }
 
@@ -209,21 +239,23 @@ impl Buffer {
                 true
             }
             Entry::Occupied(entry) => {
+                let pinned = |length: usize| if length <= MAX_PACKED_BYTES { length } else { 0 };
+                state.pinned_bytes += pinned(entry.key().len());
                 let versions = entry.into_mut();
                 let first = versions.len().saturating_sub(PRUNED_VERSIONS);
                 let was_aborted = state.epochs.visibility(None).newest(versions).is_none();
                 versions.push(version);
                 let kept = first + state.epochs.prune(&mut versions[first..]);
-                state.memtable_bytes -= versions
-                    .drain(kept..)
-                    .map(|version| bytes(&version))
-                    .sum::<usize>();
+                for version in versions.drain(kept..) {
+                    state.memtable_bytes -= bytes(&version);
+                    state.pinned_bytes += pinned(version.value_bytes());
+                }
                 was_aborted
             }
         };
         let counted = state.held.as_ref().map_or(0, Held::bytes);
         let is_full = state.memtable_bytes >= self.shared.resources.thresholds.buffer_bytes;
-        let has_grown = state.memtable_bytes + state.run_bytes > counted + COUNTED_STEP_BYTES;
+        let has_grown = state.memory_bytes() > counted + COUNTED_STEP_BYTES;
         (is_new, is_full || has_grown)
     }
 
@@ -263,7 +295,11 @@ impl Buffer {
             }
         }
         let state = &mut *self.state();
-        let mut bytes = state.memtable_bytes + state.run_bytes + other_bytes;
+        // So seldom that the copies cost no more than the writes that have caused them.
+        if state.pinned_bytes > state.memtable_bytes / 2 {
+            state.unpack();
+        }
+        let mut bytes = state.memory_bytes() + other_bytes;
         if !self.has_lookups {
             // Reserved ahead, because the merge of these many runs must not fail for lack of it.
             bytes += state.runs.iter().map(|tier| tier.cursor_bytes).sum::<usize>();
@@ -326,7 +362,7 @@ impl Buffer {
             .runs
             .push(Tier::new(writer.into_run(), 0, state.memtable_epoch));
         state.epochs.advance();
-        state.memtable_bytes = 0;
+        (state.memtable_bytes, state.pinned_bytes) = (0, 0);
         state.count_runs();
     }
 

@@ -5,6 +5,7 @@ mod concurrent;
 mod layers;
 mod liveness;
 mod loads;
+mod memory;
 mod model;
 mod passing;
 mod retry;

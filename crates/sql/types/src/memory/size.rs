@@ -20,6 +20,8 @@ const TOO_LARGE: usize = usize::MAX / 64;
 pub const COPIES: usize = 3;
 /// A value of this length is not copied on its way to the client.
 pub const UNCOPIED_BYTES: usize = 128 << 10;
+/// A written key or row of up to this length may be a slice of a block that it shares with others.
+pub const MAX_PACKED_BYTES: usize = 512;
 /// What one element takes when the text of an array or of JSON is parsed.
 const PARSED_ELEMENT: usize = 2 * size_of::<Json>() + 32;
 /// From this size of a tree of jsonb, a closer bound on its text is worth a second walk.

@@ -158,7 +158,11 @@ impl Execute {
         for (key, value) in &self.writes {
             check_key(key)?;
             let value_bytes = value.as_ref().map_or(0, Bytes::len);
-            check_limit("value length in bytes", value_bytes, limits::MAX_VALUE_BYTES)?;
+            check_limit(
+                "value length in bytes",
+                value_bytes,
+                limits::MAX_LARGE_VALUE_BYTES,
+            )?;
             bytes += key.0.len() + value_bytes;
         }
         check_limit("bytes written by a transaction", bytes, limits::MAX_TXN_BYTES)?;

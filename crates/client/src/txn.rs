@@ -119,7 +119,11 @@ impl Txn {
     fn check_write(&self, key: &Key, value_bytes: usize) -> Result<()> {
         self.check_writable()?;
         check_key(key)?;
-        check_limit("value length in bytes", value_bytes, limits::MAX_VALUE_BYTES)
+        check_limit(
+            "value length in bytes",
+            value_bytes,
+            limits::MAX_LARGE_VALUE_BYTES,
+        )
     }
 
     fn check_writable(&self) -> Result<()> {

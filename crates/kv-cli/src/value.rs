@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use meridian_types::limits::MAX_VALUE_BYTES;
+use meridian_types::limits::MAX_LARGE_VALUE_BYTES;
 use tokio::io::AsyncReadExt;
 
 use crate::failure::Failure;
@@ -32,7 +32,7 @@ impl Source {
 
     /// All bytes, a final line break included.
     pub(crate) async fn read(self) -> Result<Vec<u8>, Failure> {
-        let (mut value, limit) = (Vec::new(), MAX_VALUE_BYTES as u64 + 1);
+        let (mut value, limit) = (Vec::new(), MAX_LARGE_VALUE_BYTES as u64 + 1);
         let (name, read) = match self {
             Self::Given(value) => return Ok(value),
             Self::StandardInput => (
@@ -51,9 +51,9 @@ impl Source {
             }
         };
         match read {
-            Ok(..=MAX_VALUE_BYTES) => Ok(value),
+            Ok(..=MAX_LARGE_VALUE_BYTES) => Ok(value),
             Ok(_) => Err(Failure::failed(format!(
-                "{name} has more than {MAX_VALUE_BYTES} bytes, the limit of a value"
+                "{name} has more than {MAX_LARGE_VALUE_BYTES} bytes, the limit of a value"
             ))
             .advise("store it in parts, under several keys")),
             Err(error) => Err(

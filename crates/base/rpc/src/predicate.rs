@@ -24,7 +24,7 @@ fn check_one(predicate: &Predicate) -> KvResult<()> {
     check_limit(
         "length of a predicate's operand in bytes",
         predicate.operand.len(),
-        limits::MAX_VALUE_BYTES,
+        limits::MAX_LARGE_VALUE_BYTES,
     )?;
     match Op::try_from(predicate.op) {
         Ok(Op::Unspecified) | Err(_) => Err(KvError::invalid(format!(
@@ -121,8 +121,8 @@ mod tests {
             ..known.clone()
         };
         let too_many = vec![known.clone(); MAX_PREDICATES + 1];
-        let too_long = vec![long(limits::MAX_VALUE_BYTES + 1)];
-        let too_long_together = vec![long(limits::MAX_VALUE_BYTES); 5];
+        let too_long = vec![long(limits::MAX_LARGE_VALUE_BYTES + 1)];
+        let too_long_together = vec![long(limits::MAX_LARGE_VALUE_BYTES); 5];
         for predicates in [too_many, too_long, too_long_together] {
             let refused = check(&predicates);
             assert!(matches!(refused, Err(KvError::LimitExceeded { .. })));

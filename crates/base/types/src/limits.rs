@@ -10,8 +10,11 @@ pub const MAX_KEY_BYTES: usize = 16 << 10;
 pub const OLD_MAX_KEY_BYTES: usize = 4_096;
 /// Longest key with which a range or a shard can begin. Every node holds all of these.
 pub const MAX_SPLIT_KEY_BYTES: usize = 4_096;
-/// Longest value, in bytes.
+/// Longest value that every cluster version takes, in bytes. SQL writes no longer ones.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
+/// Longest value from cluster version 15, in bytes. A page of a scan or watch that ends with one
+/// stays below the 4 MiB that gRPC clients accept by default.
+pub const MAX_LARGE_VALUE_BYTES: usize = 2 << 20;
 /// Limit on bytes (keys and values) that a transaction may write.
 pub const MAX_TXN_BYTES: usize = 10 << 20;
 /// Limit on keys that a transaction may write.

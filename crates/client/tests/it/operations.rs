@@ -119,16 +119,16 @@ async fn errors_name_the_limit() {
     let client = FakeCluster::new().client();
     let txn = client.begin(TxnOptions::default()).await.unwrap();
     let long = "k".repeat(16_385);
-    assert!(txn.put(&long[..16_384], vec![0; 1 << 20]).await.is_ok());
+    assert!(txn.put(&long[..16_384], vec![0; 2 << 20]).await.is_ok());
     let error = txn.put(long.as_str(), "v").await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "key length in bytes is 16385, the limit is 16384"
     );
-    let error = txn.put("k", vec![0; (1 << 20) + 1]).await.unwrap_err();
+    let error = txn.put("k", vec![0; (2 << 20) + 1]).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "value length in bytes is 1048577, the limit is 1048576"
+        "value length in bytes is 2097153, the limit is 2097152"
     );
     assert!(matches!(
         txn.get("").await.unwrap_err().kv(),

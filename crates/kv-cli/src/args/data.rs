@@ -134,6 +134,6 @@ pub struct Bench {
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
     /// Bytes per value.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(0..=1_048_576))]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(0..=2_097_152))]
     pub value_bytes: u64,
 }

@@ -177,7 +177,7 @@ fn any_exported_bytes_are_read_back() {
         "日本".as_bytes(),
         &every,
     ];
-    let mut pairs = vec![(b" ".to_vec(), vec![]), (b"longest".to_vec(), vec![1; 1 << 20])];
+    let mut pairs = vec![(b" ".to_vec(), vec![]), (b"longest".to_vec(), vec![1; 2 << 20])];
     pairs.extend(
         texts
             .iter()

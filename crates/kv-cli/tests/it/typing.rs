@@ -18,7 +18,7 @@ async fn raw_values_pass_through_files_and_pipes_unchanged() {
         .run(&["get", "none", "--format", "raw"])
         .await
         .expect(1, "");
-    let run = server.run_with(&["put", "a", "-"], &vec![0; (1 << 20) + 1]).await;
+    let run = server.run_with(&["put", "a", "-"], &vec![0; (2 << 20) + 1]).await;
     assert!(run.expect(1, "").contains("the limit of a value"));
 }
 

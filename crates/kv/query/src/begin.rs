@@ -72,9 +72,20 @@ pub(crate) struct Options {
     pub(crate) may_have_copies: bool,
     /// If an SQL engine has used its id before: the earliest start of such a run (R22a).
     pub(crate) first_run: Option<Timestamp>,
+    /// It has begun at cluster version 15 or later.
+    pub(crate) has_wider_limits: bool,
 }
 
 impl Options {
+    /// The longest value that it may write. Older storage nodes take a checkpoint with a large one
+    /// for damaged.
+    pub(crate) fn max_value_bytes(&self) -> usize {
+        match self.has_wider_limits {
+            true => limits::MAX_LARGE_VALUE_BYTES,
+            false => limits::MAX_VALUE_BYTES,
+        }
+    }
+
     /// Reads the options of a request. `now`: the node's `now.latest`.
     pub(crate) fn new(request: &BeginRequest, config: &Config, now: Timestamp) -> KvResult<Self> {
         let min_start = Timestamp(request.min_start);
@@ -112,6 +123,7 @@ impl Options {
             changes_tables: request.changes_tables,
             may_have_copies: !request.txn_id.is_empty(),
             first_run: None,
+            has_wider_limits: false,
         })
     }
 }

@@ -87,10 +87,10 @@ pub(crate) fn size(key: &Key, value: &Buffered) -> usize {
 
 impl WriteBuffer {
     /// Refuses keys and values that exceed a limit.
-    pub(crate) fn check(key: &[u8], value: Option<&Bytes>) -> KvResult<()> {
+    pub(crate) fn check(key: &[u8], value: Option<&Bytes>, max_value_bytes: usize) -> KvResult<()> {
         check_key(key)?;
         let length = value.map_or(0, Bytes::len);
-        check_limit("value length in bytes", length, limits::MAX_VALUE_BYTES)
+        check_limit("value length in bytes", length, max_value_bytes)
     }
 
     /// Buffers a write. If it exceeds a limit of the transaction, nothing changes.
@@ -374,10 +374,10 @@ mod tests {
     #[test]
     fn values_at_a_limit_are_accepted_and_larger_ones_refused() {
         let value = |length| Some(Bytes::from(vec![0; length]));
-        assert!(WriteBuffer::check(b"", None).is_err());
+        assert!(WriteBuffer::check(b"", None, 0).is_err());
         for (length, fits) in [(1, true), (4_095, true), (4_096, true), (4_097, false)] {
             assert_eq!(
-                WriteBuffer::check(&vec![1; length], None).is_ok(),
+                WriteBuffer::check(&vec![1; length], None, 0).is_ok(),
                 fits,
                 "key of {length}"
             );
@@ -385,7 +385,7 @@ mod tests {
         let mebibyte = 1 << 20;
         for (length, fits) in [(mebibyte - 1, true), (mebibyte, true), (mebibyte + 1, false)] {
             assert_eq!(
-                WriteBuffer::check(b"k", value(length).as_ref()).is_ok(),
+                WriteBuffer::check(b"k", value(length).as_ref(), mebibyte).is_ok(),
                 fits,
                 "value of {length}"
             );

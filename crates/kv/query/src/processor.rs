@@ -1,7 +1,7 @@
 //! The shared state of a query processor.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::Extensions;
@@ -72,6 +72,8 @@ pub(crate) struct Processor {
     pub(crate) sessions: Arc<Semaphore>,
     pub(crate) feed: Arc<Feed>,
     pub(crate) disks: Disks,
+    /// Set once cluster version 15 is seen, so that a begin need not lock the range map.
+    has_wider_limits: AtomicBool,
 }
 
 impl Processor {
@@ -101,6 +103,7 @@ impl Processor {
             owners,
             storage,
             disks,
+            has_wider_limits: AtomicBool::new(false),
             adjudicators: Arc::new(Adjudicators::new(
                 network,
                 limits,
@@ -256,7 +259,8 @@ impl Processor {
     ) -> KvResult<(TxnId, Options, Timestamp)> {
         self.env.network.activity().note();
         let now = self.env.clock.now().latest;
-        let options = Options::new(request, &self.config, now)?;
+        let mut options = Options::new(request, &self.config, now)?;
+        options.has_wider_limits = self.has_wider_limits();
         if options.changes_tables {
             client.rights.change_tables()?;
         }
@@ -270,6 +274,17 @@ impl Processor {
             id
         };
         Ok((id, options, now))
+    }
+
+    fn has_wider_limits(&self) -> bool {
+        if self.has_wider_limits.load(Ordering::Relaxed) {
+            return true;
+        }
+        let is_raised = self.owners.map().cluster_version >= ClusterVersion::WIDER_LIMITS;
+        if is_raised {
+            self.has_wider_limits.store(true, Ordering::Relaxed);
+        }
+        is_raised
     }
 
     fn count_begin<T>(&self, begun: KvResult<T>) -> KvResult<T> {

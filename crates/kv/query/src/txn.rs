@@ -299,7 +299,7 @@ impl Txn {
     /// Like [`Self::write`], without a copy of the value: for a request that stays in memory until
     /// its writes are encoded. The key is copied, because a commit can outlive its request.
     pub(crate) fn write_shared(&self, key: Bytes, value: Option<Bytes>) -> KvResult<()> {
-        WriteBuffer::check(&key, value.as_ref())?;
+        WriteBuffer::check(&key, value.as_ref(), self.options.max_value_bytes())?;
         self.rights.write(&key)?;
         self.change(|state| state.write(Key(compact(key)), value))
     }
@@ -377,7 +377,7 @@ impl Txn {
         }
         let mut bytes = 0;
         for Write { key, value } in &writes {
-            WriteBuffer::check(&key.0, value.as_ref())?;
+            WriteBuffer::check(&key.0, value.as_ref(), self.options.max_value_bytes())?;
             self.rights.write(&key.0)?;
             bytes += size(key, value);
         }

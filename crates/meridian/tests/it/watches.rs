@@ -134,8 +134,8 @@ async fn every_way_to_begin_gives_whole_transactions_through_a_split_and_a_merge
     // A deletion of more than the watched keys, and values that need several messages.
     let large = client.transact(|txn| async move {
         txn.clear_range(KeyRange::new("a".into(), "p".into())).await?;
-        for number in 0..6 {
-            txn.put(format!("k/{number}"), vec![7; 1 << 20]).await?;
+        for number in 0..3 {
+            txn.put(format!("k/{number}"), vec![7; 2 << 20]).await?;
         }
         Ok(())
     });
@@ -144,7 +144,7 @@ async fn every_way_to_begin_gives_whole_transactions_through_a_split_and_a_merge
     from_snapshot.follow(&client, end).await;
     assert_eq!(
         (from_snapshot.rows.len(), from_snapshot.commits.len()),
-        (6, commits.len())
+        (3, commits.len())
     );
     drop((from_snapshot, from_zero, client));
     cluster.shutdown().await;

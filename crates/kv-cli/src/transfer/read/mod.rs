@@ -39,7 +39,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use meridian_client::Key;
-use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use meridian_types::limits::{MAX_KEY_BYTES, MAX_LARGE_VALUE_BYTES};
 
 pub(super) use dialect::{delimiter_name, parse_delimiter};
 pub use problem::{Place, Problem, Remedy};
@@ -64,8 +64,8 @@ impl Record {
             (size, _) if size > MAX_KEY_BYTES => {
                 Err(format!("the key has {size} bytes, the limit is {MAX_KEY_BYTES}"))
             }
-            (_, size) if size > MAX_VALUE_BYTES => Err(format!(
-                "the value has {size} bytes, the limit is {MAX_VALUE_BYTES}"
+            (_, size) if size > MAX_LARGE_VALUE_BYTES => Err(format!(
+                "the value has {size} bytes, the limit is {MAX_LARGE_VALUE_BYTES}"
             )),
             _ => Ok(Self {
                 key: Key(key.into()),

@@ -8,7 +8,7 @@ use meridian_clock::ManualClock;
 use meridian_query::Config;
 use meridian_rpc::KvError;
 use meridian_rpc::v1::{BeginRequest, ExecuteRequest, Mutation, PutRequest};
-use meridian_types::Timestamp;
+use meridian_types::{ClusterVersion, Timestamp};
 
 use crate::cluster::{Cluster, Txn, execute, outcome, test_config};
 
@@ -49,6 +49,18 @@ async fn limits_are_named() {
     txn.commit().await.unwrap();
     assert_eq!(cluster.world.core().versions.len(), 9);
     assert_eq!(cluster.figure("bytes_held"), 0);
+}
+
+#[tokio::test]
+async fn values_may_have_2_mib_from_cluster_version_15() {
+    let mut cluster = Cluster::start().await;
+    for (version, bytes) in [(14, 1 << 20), (15, 2 << 20)] {
+        cluster = cluster.with_version(ClusterVersion(version));
+        let mut txn = cluster.begin().await;
+        put(&mut txn, 1, bytes).await.unwrap();
+        let error = put(&mut txn, 1, bytes + 1).await.unwrap_err();
+        assert_eq!(limit(&error).1, bytes as u64);
+    }
 }
 
 /// gRPC clients accept 4 MiB in one message by default, and reads may return more. A client that

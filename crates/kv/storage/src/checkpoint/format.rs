@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use meridian_protocol::deletions::RangeDeletion;
-use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use meridian_types::limits::{MAX_KEY_BYTES, MAX_LARGE_VALUE_BYTES};
 use meridian_types::mutation::PATHS;
 use meridian_types::{ClusterId, ClusterVersion, Key, KeyRange, Position, StreamId, Timestamp};
 
@@ -521,9 +521,22 @@ impl<'a> Rest<'a> {
             timestamp: Timestamp(self.u64()?),
             value: match self.u8()? {
                 TOMBSTONE => None,
-                VALUE => Some(self.bytes(MAX_VALUE_BYTES)?),
+                VALUE => Some(self.bytes(MAX_LARGE_VALUE_BYTES)?),
                 _ => return None,
             },
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Rest;
+
+    #[test]
+    fn values_of_cluster_version_15_are_read() {
+        let mut body = b"\0\0\0\x01k\0\0\0\0\0\0\0\x07\x01\0\x20\0\0".to_vec();
+        body.extend_from_slice(&vec![9; 2 << 20]);
+        let version = Rest(&body).version().unwrap();
+        assert_eq!(version.value.map(<[u8]>::len), Some(2 << 20));
     }
 }

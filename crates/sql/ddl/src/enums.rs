@@ -92,11 +92,10 @@ impl Ddl<'_> {
 fn free_ordinal(found: &EnumType, index: usize) -> SqlResult<i64> {
     let at = |index: usize| found.labels.get(index).map(|(ordinal, _)| *ordinal);
     match (index.checked_sub(1).and_then(at), at(index)) {
-        (Some(before), Some(after)) if after - before < 2 => {
-            Err(SqlError::over_limit("no further label fits between these two")
-                .hint("Create a type with all labels, and convert the columns to it."))
-        }
-        (Some(before), Some(after)) => Ok(before.midpoint(after)),
+        (Some(before), Some(after)) => EnumType::ordinal_between(before, after).ok_or_else(|| {
+            SqlError::over_limit("no further label fits between these two")
+                .hint("Create a type with all labels, and convert the columns to it.")
+        }),
         (Some(before), None) => Ok(before + EnumType::GAP),
         (None, Some(after)) => Ok(after - EnumType::GAP),
         (None, None) => Ok(0),

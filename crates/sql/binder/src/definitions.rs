@@ -49,6 +49,8 @@ enum Source {
 pub(crate) struct State {
     source: Source,
     ranges: usize,
+    /// Whether nodes from before cluster version 15 may have to bind what is defined.
+    has_older_nodes: bool,
     /// Present while a definition is resolved.
     pub(crate) mentions: Option<Box<Mutex<Mentions>>>,
     /// While a view is defined: the columns of the views that have been expanded for it.
@@ -200,6 +202,17 @@ pub fn parse_stored(text: &str) -> SqlResult<ast::Expr> {
 }
 
 impl<'a> Binder<'a> {
+    /// The same binder for a cluster that may have nodes from before cluster version 15.
+    pub fn with_older_nodes(mut self, has_older_nodes: bool) -> Self {
+        self.definitions.has_older_nodes = has_older_nodes;
+        self
+    }
+
+    /// Whether a new definition is bound that has to stay within the limits of such nodes.
+    pub(crate) fn defines_for_older_nodes(&self) -> bool {
+        self.definitions.has_older_nodes && self.definitions.mentions.is_some() && !self.is_stored()
+    }
+
     /// Whether a definition is bound that was stored before the binder had all its checks.
     pub(crate) fn is_lenient(&self) -> bool {
         self.definitions.source == Source::Legacy

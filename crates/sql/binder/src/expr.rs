@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::{ColumnId, Expr, Kind};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_parser::ast::{self, ExprKind, IsTest, Location, Quantifier};
 use meridian_sql_types::collation::Collation;
 use meridian_sql_types::stack::with_stack;
@@ -19,18 +20,23 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 pub(crate) use properties::{Field, Properties};
 
 use crate::records::{has_no_null, has_only_nulls};
-use crate::{BOOL, Binder};
+use crate::{BOOL, Binder, too_deep};
 
 /// The operators of which programs write long chains.
 const CHAINING: [&str; 7] = ["+", "-", "*", "/", "||", "&", "|"];
-/// Dropping a tree cannot grow the stack, so this many levels must fit what [`with_stack`] leaves.
-const MAX_CHAINED: usize = 1_000;
+/// The limit on the weight of the enclosing nodes, where a link of a chain weighs 1. Dropping a
+/// tree cannot grow the stack, so it must fit what [`with_stack`] leaves.
+const MAX_WEIGHT: usize = 4_100;
+/// The weight of a call or a conditional expression, for which the binder may make several nodes.
+const CALL_WEIGHT: usize = 4;
+/// The operands of AND or OR that nodes before cluster version 15 parse.
+const MAX_PORTABLE_OPERANDS: usize = 10_000;
 
 /// What the binder remembers about the expressions of a statement.
 #[derive(Default)]
 pub(crate) struct State {
-    /// How many of the enclosing nodes are links of chains.
-    chained: usize,
+    /// The weight of the enclosing nodes that are exempt from the limit on nesting.
+    weight: usize,
     /// Where each string literal stands, for the errors of reading it once its type is known.
     literals: Vec<(Arc<str>, Location)>,
     /// The properties of those columns that have more than an implicit collation.
@@ -61,10 +67,13 @@ impl Binder<'_> {
         expr: &ast::Expr,
         bind: &mut dyn FnMut(&mut Self) -> SqlResult<Expr>,
     ) -> SqlResult<Expr> {
-        let bound = if self.extends_chain(expr) {
-            self.exprs.chained += 1;
-            let bound = with_stack(|| bind(self));
-            self.exprs.chained -= 1;
+        let bound = if let Some(weight) = self.exempt_weight(expr) {
+            self.exprs.weight += weight;
+            let bound = match weight {
+                CALL_WEIGHT => self.guarded(bind),
+                _ => with_stack(|| bind(self)),
+            };
+            self.exprs.weight -= weight;
             bound
         } else {
             self.nested(bind)
@@ -74,16 +83,33 @@ impl Binder<'_> {
             bound.ty = self.catalog.base_type(bound.ty);
         }
         self.check_collations(&bound)?;
-        self.mention_expression(expr, &bound);
+        self.mention_expression(expr, &mut bound);
         Ok(bound)
     }
 
-    /// Whether a node is exempt from the limit on nesting. Those of a definition are not, because a
-    /// copy of each subtree is kept for printing it.
-    fn extends_chain(&self, expr: &ast::Expr) -> bool {
-        self.definitions.mentions.is_none()
-            && self.exprs.chained < MAX_CHAINED
-            && matches!(&expr.kind, ExprKind::Binary { operator, .. } if CHAINING.contains(&operator.name.as_str()))
+    /// The weight of a node that is exempt from the limit on nesting. Every pass over such nodes
+    /// must use [`with_stack`].
+    fn exempt_weight(&self, expr: &ast::Expr) -> Option<usize> {
+        let weight = match &expr.kind {
+            ExprKind::Binary { operator, .. } if CHAINING.contains(&operator.name.as_str()) => 1,
+            ExprKind::Call(_)
+            | ExprKind::Case { .. }
+            | ExprKind::Cast { .. }
+            | ExprKind::Coalesce(_)
+            | ExprKind::Greatest(_)
+            | ExprKind::Least(_)
+            | ExprKind::NullIf(..) => CALL_WEIGHT,
+            _ => return None,
+        };
+        (self.exprs.weight + weight <= MAX_WEIGHT && !self.defines_for_older_nodes()).then_some(weight)
+    }
+
+    /// Refuses a user-defined operator far down a chain, because it takes as many nodes as a call.
+    pub(crate) fn check_user_operator_depth(&self) -> SqlResult<()> {
+        match self.exprs.weight > MAX_WEIGHT / 2 {
+            true => Err(too_deep()),
+            false => Ok(()),
+        }
     }
 
     pub(crate) fn exprs(&mut self, exprs: &[ast::Expr]) -> SqlResult<Vec<Expr>> {
@@ -183,6 +209,10 @@ impl Binder<'_> {
     }
 
     fn conditions(&mut self, operands: &[ast::Expr], construct: &str) -> SqlResult<Vec<Expr>> {
+        if operands.len() > MAX_PORTABLE_OPERANDS && self.defines_for_older_nodes() {
+            let what = format!("a definition with over {MAX_PORTABLE_OPERANDS} operands of {construct}");
+            return Err(Feature::WiderLimits.refusal(&what));
+        }
         operands
             .iter()
             .map(|operand| self.condition_of(operand, construct))

@@ -225,18 +225,21 @@ impl<'a> Binder<'a> {
     /// Runs one step of a recursion over the statement.
     fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         if self.depth >= MAX_DEPTH {
-            return Err(
-                SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
-                    .hint(format!("At most {MAX_DEPTH} levels are possible.")),
-            );
+            return Err(too_deep());
         }
         self.depth += 1;
-        let result = interrupt::catch(|| {
-            tick(NODE_STEPS);
-            with_stack(|| work(self))
-        });
+        let result = self.guarded(work);
         self.depth -= 1;
         result
+    }
+
+    /// Runs such a step without counting it.
+    #[inline]
+    fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
+        interrupt::catch(|| {
+            tick(NODE_STEPS);
+            with_stack(|| work(self))
+        })
     }
 
     /// Sets the type of a parameter if it is not known yet.
@@ -247,4 +250,12 @@ impl<'a> Binder<'a> {
             *known = ty;
         }
     }
+}
+
+#[cold]
+fn too_deep() -> SqlError {
+    SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").hint(format!(
+        "At most {MAX_DEPTH} levels are possible, besides 1,000 of calls and CASE or 4,000 operators \
+         in a row. Definitions can have those from cluster version 15."
+    ))
 }

@@ -22,6 +22,12 @@ pub(crate) type RangeColumn = (usize, usize);
 
 type ExprKey = (u32, Discriminant<ExprKind>);
 
+/// How many levels of each bound expression are kept. Whole copies would take quadratic memory.
+const KEPT_LEVELS: usize = 20;
+/// How many levels identify an operand within its parent. The others that are kept are for the
+/// nodes that the binder puts between the two.
+const COMPARED_LEVELS: usize = 8;
+
 #[derive(Default)]
 pub(crate) struct Mentions {
     exprs: HashMap<ExprKey, Expr>,
@@ -98,6 +104,42 @@ pub(crate) struct Item {
     pub(crate) using: Vec<(String, RangeColumn, RangeColumn)>,
 }
 
+fn visit_level(expr: &mut Expr, level: usize, visit: &mut dyn FnMut(&mut Expr)) {
+    match level {
+        0 => visit(expr),
+        _ => expr.for_each_child_mut(&mut |child| visit_level(child, level - 1, visit)),
+    }
+}
+
+/// Takes out what lies below so many levels. It may read columns, so a column stands in for it.
+fn cut(expr: &mut Expr, levels: usize) -> Vec<Expr> {
+    let mut below = Vec::new();
+    visit_level(expr, levels, &mut |node| {
+        let placeholder = Expr::column(usize::MAX, node.ty);
+        below.push(std::mem::replace(node, placeholder));
+    });
+    below
+}
+
+/// A copy of the levels that are kept. The expression ends up unchanged.
+fn upper_levels(expr: &mut Expr) -> Expr {
+    let mut below = cut(expr, KEPT_LEVELS).into_iter();
+    let copy = expr.clone();
+    visit_level(expr, KEPT_LEVELS, &mut |node| {
+        if let Some(original) = below.next() {
+            *node = original;
+        }
+    });
+    copy
+}
+
+/// What is equal in the record of an operand and in its place within the record of its parent.
+pub(crate) fn outline(recorded: &Expr) -> Expr {
+    let mut outline = recorded.clone();
+    cut(&mut outline, COMPARED_LEVELS);
+    outline
+}
+
 fn expr_key(expr: &ast::Expr) -> ExprKey {
     (expr.location.0, discriminant(&expr.kind))
 }
@@ -135,7 +177,7 @@ pub(crate) fn star_of(range: &Range) -> impl Iterator<Item = RangeColumn> {
 }
 
 impl Mentions {
-    /// The bound form of a node, before any implicit cast of its result.
+    /// The upper levels of the bound form of a node, before any implicit cast of its result.
     pub(crate) fn bound(&self, expr: &ast::Expr) -> Option<&Expr> {
         self.exprs.get(&expr_key(expr))
     }
@@ -293,7 +335,7 @@ impl Binder<'_> {
     }
 
     /// Records an expression, while the scope in which it was bound is still the current one.
-    pub(crate) fn mention_expression(&self, written: &ast::Expr, bound: &Expr) {
+    pub(crate) fn mention_expression(&self, written: &ast::Expr, bound: &mut Expr) {
         self.note(|mentions| {
             if written.location.0 == Location::NONE.0 {
                 return;
@@ -321,7 +363,7 @@ impl Binder<'_> {
                 self.bound_output_name(written)
                     .map(|name| (expr_key(written), name)),
             );
-            mentions.exprs.insert(expr_key(written), bound.clone());
+            mentions.exprs.insert(expr_key(written), upper_levels(bound));
         });
     }
 

@@ -100,6 +100,7 @@ impl Binder<'_> {
         if let (Operand::Value(left), Operand::Value(right)) = (&mut left, &mut right)
             && let Some(found) = self.written_operator(operator, location, &[&*left, &*right])?
         {
+            self.check_user_operator_depth()?;
             return self.apply_operator(&found, vec![left.take(), right.take()]);
         }
         if let ("#=", Operand::Value(base), Operand::Value(fields)) = (&*symbol, &mut left, &mut right)

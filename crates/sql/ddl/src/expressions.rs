@@ -4,6 +4,7 @@ use meridian_sql_binder::definitions::{Definition, parse_stored};
 use meridian_sql_binder::{Binder, Checks};
 use meridian_sql_ir::catalog::{Column, Table, is_legacy_definition};
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::{Implementation, Volatility};
 use meridian_sql_ir::privileges::{Privilege, require};
 use meridian_sql_parser::ast;
@@ -19,8 +20,12 @@ const MUTABLE_KEY: &str = "functions in index expression must be marked IMMUTABL
 const MUTABLE_PREDICATE: &str = "functions in index predicate must be marked IMMUTABLE";
 
 impl Ddl<'_> {
-    fn definer(&self) -> Binder<'_> {
-        self.binder().checking(Checks::Names)
+    /// The binder for a definition. Privileges are checked whenever that is used.
+    pub(crate) fn definer(&self) -> Binder<'_> {
+        let has_older_nodes = !Feature::WiderLimits.is_enabled(&*self.run.txn);
+        self.binder()
+            .checking(Checks::Names)
+            .with_older_nodes(has_older_nodes)
     }
 
     /// The default of a column; `None` for NULL, which is the default anyway.

@@ -1,6 +1,5 @@
 //! CREATE, ALTER, DROP and COMMENT ON POLICY.
 
-use meridian_sql_binder::Checks;
 use meridian_sql_ir::catalog::{Object, Policy, PolicyCommand, Table};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::privileges::PUBLIC;
@@ -114,7 +113,7 @@ impl Ddl<'_> {
     }
 
     fn stored_condition(&self, written: &ast::Expr, table: &Table) -> SqlResult<String> {
-        let mut binder = self.binder().checking(Checks::Names);
+        let mut binder = self.definer();
         // As in PostgreSQL, its errors have no position.
         binder.text = "";
         let text = binder.define_policy(written, table)?.stored();

@@ -7,7 +7,7 @@ mod signature;
 
 use std::sync::Arc;
 
-use meridian_sql_binder::{Checks, Inputs, is_polymorphic};
+use meridian_sql_binder::{Inputs, is_polymorphic};
 use meridian_sql_ir::catalog::routine::{Language, StandardBody};
 use meridian_sql_ir::catalog::{Object, Routine};
 use meridian_sql_ir::features::Feature;
@@ -221,7 +221,7 @@ impl Ddl<'_> {
             } else {
                 text.clone()
             };
-            let mut binder = self.binder().checking(Checks::Names);
+            let mut binder = self.definer();
             binder.text = "";
             let (definition, _) = binder.define_body(routine, &inputs, &text, *is_return)?;
             stored.push((definition.stored(), *is_return));

@@ -2,7 +2,6 @@
 
 mod clauses;
 
-use meridian_sql_binder::Checks;
 use meridian_sql_binder::definitions::parse_stored;
 use meridian_sql_ir::catalog::{
     Enabled, FIRST_OID, Object, Table, Timing, Trigger, TriggerConstraint, TriggerFunction,
@@ -163,7 +162,7 @@ impl Ddl<'_> {
     }
 
     fn trigger_condition(&self, when: &ast::Expr, trigger: &Trigger, table: &Table) -> SqlResult<String> {
-        let mut binder = self.binder().checking(Checks::Names);
+        let mut binder = self.definer();
         let (definition, value) = binder.define_condition(when, table)?;
         // `tableoid` is bound to a constant.
         let has_table_oid = definition.system_columns().iter().any(|name| name == "tableoid")

@@ -1,7 +1,7 @@
 //! CREATE VIEW and ALTER VIEW.
 
 use meridian_sql_binder::deparse::format_type;
-use meridian_sql_binder::{Checks, has_modifying_cte};
+use meridian_sql_binder::has_modifying_cte;
 use meridian_sql_ir::catalog::stored_name;
 use meridian_sql_ir::catalog::{Column, FIRST_OID, Object, View, is_legacy_definition};
 use meridian_sql_ir::logical::Query;
@@ -98,8 +98,7 @@ impl Ddl<'_> {
         if matches!(&query.body, ast::QueryBody::Select(select) if select.into.is_some()) {
             return Err(SqlError::no_feature("views must not contain SELECT INTO"));
         }
-        // The privileges for what it reads are checked whenever it is used.
-        let mut binder = self.binder().checking(Checks::Names);
+        let mut binder = self.definer();
         let (definition, bound) = binder.define_query(query)?;
         if has_modifying_cte(query) {
             return Err(SqlError::no_feature(

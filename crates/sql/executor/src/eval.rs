@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::function::Implementation;
 use meridian_sql_types::memory::{Scratch, size};
-use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::stack::{Nested, with_stack};
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::{ExecutionContext, waiting};
@@ -75,8 +75,12 @@ impl<'a> Evaluator<'a> {
         if !expr.can_wait() {
             return expr.eval_with_operand(self.row, self.env, self.operand);
         }
-        let mut value = with_stack(|| self.waiting(expr));
-        std::future::poll_fn(|context| with_stack(|| value.as_mut().poll(context))).await
+        let mut pending = Nested(None);
+        let future = pending.0.insert(with_stack(|| self.waiting(expr)));
+        let value = std::future::poll_fn(|context| with_stack(|| future.as_mut().poll(context))).await;
+        // Only a future that is cancelled still holds those of its children.
+        drop(pending.0.take());
+        value
     }
 
     pub(crate) async fn values(self, exprs: &'a [Expr]) -> SqlResult<Row> {

@@ -3,13 +3,17 @@
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-/// The maximum height of a tree. Parentheses and each operator of a chain count as one level.
+/// The maximum height of a tree. Dropping it cannot grow the stack.
 pub(crate) const MAX_DEPTH: usize = 1_100;
-/// Stored definitions have more parentheses and casts than their authors wrote.
+/// A level weighs as much as so many operators of a chain, whose nodes take little stack.
+pub(crate) const LEVEL_WEIGHT: usize = 4;
+/// The limit of open parentheses. They add no node, and dumps have a pair for each operator.
+pub(crate) const MAX_PARENTHESES: usize = 5_000;
+/// Stored definitions have more casts than their authors wrote.
 pub(crate) const MAX_STORED_DEPTH: usize = 4 * MAX_DEPTH;
 /// The levels that a query counts as, because every pass needs several frames for it.
 pub(crate) const QUERY_LEVELS: usize = 4;
-/// The limit of operands of one AND, OR or set operation.
+/// The limit of operands of one set operation.
 const MAX_OPERANDS: usize = 10_000;
 
 /// How long a text may be.
@@ -63,16 +67,15 @@ fn too_long(limit: usize, unit: &str) -> SqlError {
 
 pub(crate) fn check_operands(count: usize) -> SqlResult<()> {
     if count > MAX_OPERANDS {
-        let message = "an expression or a chain of queries is too long";
+        let message = "a chain of queries is too long";
         return Err(SqlError::new(state::STATEMENT_TOO_COMPLEX, message).hint(format!(
-            "At most {MAX_OPERANDS} operands can follow each other. For many values, use IN or = ANY (…)."
+            "At most {MAX_OPERANDS} operands can follow each other. For many values, use VALUES."
         )));
     }
     Ok(())
 }
 
 pub(crate) fn too_deep() -> SqlError {
-    SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply").hint(format!(
-        "At most {MAX_DEPTH} levels of operators and parentheses are possible."
-    ))
+    SqlError::new(state::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
+        .hint("Expressions can have about 1,000 levels, or 4,000 operators in a row.")
 }

@@ -59,11 +59,15 @@ pub(crate) struct Parser<'a> {
     /// The index of the furthest token at which a phrase stopped matching. An error is reported
     /// there, because the text could still have been valid up to it.
     furthest: usize,
-    /// The level of the node that is being parsed.
+    /// The weight of the levels down to the node that is being parsed.
     depth: usize,
-    /// The level of the deepest leaf below that node.
+    /// The same for the deepest leaf below that node.
     deepest: usize,
     max_depth: usize,
+    /// The weight of an operator in a chain. More levels do not allow longer chains.
+    link_weight: usize,
+    /// How many parentheses around expressions are open.
+    parentheses: usize,
     /// A missing feature within the current statement, for which the tree has no node.
     unsupported: Option<&'static str>,
     rewriting: Option<Box<explicit_operators::Rewriting>>,
@@ -115,7 +119,9 @@ impl<'a> Parser<'a> {
             furthest: 0,
             depth: 0,
             deepest: 0,
-            max_depth,
+            max_depth: max_depth * limits::LEVEL_WEIGHT,
+            link_weight: max_depth.div_ceil(limits::MAX_DEPTH),
+            parentheses: 0,
             unsupported: None,
             rewriting: None,
         }
@@ -357,9 +363,9 @@ impl<'a> Parser<'a> {
     fn nested<T>(&mut self, levels: usize, rule: impl FnOnce(&mut Self) -> SqlResult<T>) -> SqlResult<T> {
         let siblings = std::mem::replace(&mut self.deepest, self.depth);
         self.deepen(levels)?;
-        self.depth += levels;
+        self.depth += levels * limits::LEVEL_WEIGHT;
         let node = with_stack(|| rule(self));
-        self.depth -= levels;
+        self.depth -= levels * limits::LEVEL_WEIGHT;
         self.deepest = self.deepest.max(siblings);
         node
     }
@@ -367,7 +373,11 @@ impl<'a> Parser<'a> {
     /// Notes that the current node becomes the left child of a new one, which makes the tree higher
     /// without any recursion in the parser.
     fn deepen(&mut self, levels: usize) -> SqlResult<()> {
-        self.deepest += levels;
+        self.deepen_by(levels * limits::LEVEL_WEIGHT)
+    }
+
+    fn deepen_by(&mut self, weight: usize) -> SqlResult<()> {
+        self.deepest += weight;
         if self.deepest > self.max_depth {
             return Err(limits::too_deep());
         }

@@ -7,6 +7,7 @@ use meridian_sql_types::{Datum, Oid, Type};
 use super::precedence::{Class, Fragment};
 use super::{Deparser, list, when};
 use crate::definitions::styles::has_style;
+use crate::mentions::outline;
 
 /// Finding implicit casts takes quadratic time, so those of longer lists are not shown.
 pub(super) const MAX_OPERANDS: usize = 300;
@@ -245,25 +246,35 @@ impl Deparser<'_> {
     /// The types with which the operands of a node are used. One that is used with several, or
     /// that the binder has rewritten, keeps its own: binding the text casts it again.
     pub(super) fn operand_types(&self, parent: &ast::Expr, operands: &[&ast::Expr]) -> Vec<Option<Oid>> {
-        let bound: Vec<Option<&Expr>> = operands
+        let own_type = |operand: &&ast::Expr| self.type_of(operand).map(|ty| ty.oid);
+        if self.is_stored() || operands.len() > MAX_OPERANDS {
+            return operands.iter().map(own_type).collect();
+        }
+        let bound: Vec<Option<Expr>> = operands
             .iter()
-            .map(|operand| self.mentions.bound(operand))
+            .map(|operand| self.mentions.bound(operand).map(outline))
             .collect();
+        let operand_at = |part: &Expr| {
+            let part = outline(part);
+            bound.iter().flatten().find(|operand| **operand == part)
+        };
         let mut uses: Vec<(&Expr, Oid)> = Vec::new();
         let mut pending = self
             .mentions
             .operation(parent)
-            .filter(|_| !self.is_stored() && operands.len() <= MAX_OPERANDS)
             .map_or_else(Vec::new, Expr::children);
         while let Some(part) = pending.pop() {
-            match &part.kind {
-                Kind::Const(_) => uses.push((part, part.ty.oid)),
-                _ if bound.contains(&Some(part)) => uses.push((part, part.ty.oid)),
+            let used = match &part.kind {
+                Kind::Const(_) => Some(part),
                 Kind::Cast {
                     input,
                     is_explicit: false,
-                } if bound.contains(&Some(&**input)) => uses.push((input, part.ty.oid)),
-                _ => pending.extend(part.children()),
+                } => operand_at(part).or_else(|| operand_at(input)),
+                _ => operand_at(part),
+            };
+            match used {
+                Some(used) => uses.push((used, part.ty.oid)),
+                None => pending.extend(part.children()),
             }
         }
         let is_null = |expr: &Expr| matches!(expr.kind, Kind::Const(Datum::Null));
@@ -275,13 +286,9 @@ impl Deparser<'_> {
             let ty = own.next()?.1;
             own.all(|(_, other)| *other == ty).then_some(ty)
         };
-        let types = operands.iter().zip(bound);
+        let types = operands.iter().zip(&bound);
         types
-            .map(|(operand, bound)| {
-                bound
-                    .and_then(used_as)
-                    .or_else(|| Some(self.type_of(operand)?.oid))
-            })
+            .map(|(operand, bound)| bound.as_ref().and_then(used_as).or_else(|| own_type(operand)))
             .collect()
     }
 

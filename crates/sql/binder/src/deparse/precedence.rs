@@ -1,6 +1,6 @@
 //! Where parentheses go.
 
-use super::{Style, concat, separated};
+use super::{Style, append, concat, separated};
 
 /// The precedence of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,11 +112,14 @@ impl Style {
             "||" => Class::Concatenation,
             _ => Class::Operator,
         };
-        let (left, right) = (
+        let (mut text, right) = (
             self.at(left, Position::Left(class)),
             self.at(right, Position::Right(class)),
         );
-        Fragment::new(concat(&[&left, " ", symbol, " ", &right]), class)
+        // A chain is not copied for each of its operators.
+        text.extend([" ", symbol, " "]);
+        append(&mut text, &right);
+        Fragment::new(text, class)
     }
 
     pub(super) fn prefix(self, symbol: &str, operand: Fragment) -> Fragment {

@@ -1,6 +1,6 @@
 //! The parameters and the result of a new routine.
 
-use meridian_sql_binder::{Checks, is_polymorphic};
+use meridian_sql_binder::is_polymorphic;
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::{Language, Mode, Parameter};
 use meridian_sql_parser::ast::{self, ParameterType};
@@ -140,7 +140,7 @@ impl Ddl<'_> {
     }
 
     fn parameter_default(&self, expr: &ast::Expr, ty: Oid) -> SqlResult<String> {
-        let mut binder = self.binder().checking(Checks::Names);
+        let mut binder = self.definer();
         let to = Some(ty.into()).filter(|_| !is_polymorphic(ty));
         let (definition, value) = binder.define_expression(expr, None, to, "DEFAULT expressions")?;
         let given = binder.type_name(value.ty.oid);

@@ -33,6 +33,7 @@ mod large_commits;
 mod large_values;
 mod limits;
 mod locks;
+mod long_expressions;
 mod long_statements;
 mod lookups;
 mod messages;

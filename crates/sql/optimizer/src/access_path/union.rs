@@ -9,12 +9,17 @@ use crate::properties::{conjuncts_of, is_volatile};
 
 /// An OR with more arms is no union of scans.
 const MAX_ARMS: usize = 65_536;
+/// How many ORs are tried, and how many other conditions join each arm. Planning a long conjunction
+/// would otherwise take quadratic time.
+const MAX_CONDITIONS: usize = 100;
 
 impl Planner<'_> {
     /// For each OR whose arms all have an index, the union of their scans.
     pub(super) fn unions(&self) -> Vec<Path> {
         let conditions = self.request.conditions.iter().enumerate();
         conditions
+            .filter(|(_, condition)| matches!(condition.kind, Kind::Or(_)))
+            .take(MAX_CONDITIONS)
             .filter_map(|(position, condition)| match &condition.kind {
                 Kind::Or(arms) if arms.len() <= MAX_ARMS && !is_volatile(condition) => {
                     self.union(position, arms)
@@ -27,11 +32,12 @@ impl Planner<'_> {
     fn union(&self, position: usize, arms: &[Expr]) -> Option<Path> {
         let request = self.request;
         let (mut union, mut is_exact) = (Path::whole(request.scan), !request.is_joining(position));
+        // The other conditions may complete a key.
+        let mut conditions = request.conditions.to_vec();
+        conditions.retain(|condition| !matches!(condition.kind, Kind::Or(_)));
+        let first_own = conditions.len().min(MAX_CONDITIONS);
         for arm in arms {
-            // The other conditions may complete a key.
-            let mut conditions = request.conditions.to_vec();
-            conditions.retain(|condition| !matches!(condition.kind, Kind::Or(_)));
-            let first_own = conditions.len();
+            conditions.truncate(first_own);
             conditions.extend(conjuncts_of(Some(arm)));
             let unordered = Wanted::default();
             let request = Request {

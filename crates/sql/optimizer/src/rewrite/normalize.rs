@@ -22,6 +22,8 @@ use crate::{Metadata, fold};
 
 /// How many different operands of one OR get a list. Each arm is compared with all of them.
 const MAX_LISTS: usize = 16;
+/// How many conditions of an arm are sought in all others.
+const MAX_COMMON: usize = 100;
 
 pub(super) fn conditions(plan: &mut Plan, rewriter: &Rewriter<'_>) {
     plan.transform(&mut |plan| {
@@ -207,6 +209,7 @@ fn common_conjuncts(arms: &[Expr]) -> Vec<Expr> {
     shortest
         .into_iter()
         .flatten()
+        .take(MAX_COMMON)
         .filter(is_common)
         .cloned()
         .collect()

@@ -7,7 +7,6 @@ use super::calls::{built_in_call, keyword_call};
 use super::primary::{cast, number};
 use crate::ast::*;
 use crate::lexer::{Kind, Lexer};
-use crate::limits;
 
 /// From the loosest binding to the tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -217,7 +216,12 @@ impl Parser<'_> {
 
     fn infix(&mut self, left: Expr, precedence: Precedence, operators: Operators) -> SqlResult<Expr> {
         let location = self.location();
-        self.deepen(1)?;
+        match precedence {
+            Precedence::Or | Precedence::And | Precedence::Other | Precedence::Sum | Precedence::Product => {
+                self.deepen_by(self.link_weight)?;
+            }
+            _ => self.deepen(1)?,
+        }
         let kind = match precedence {
             Precedence::Or | Precedence::And => self.connective(left, precedence)?,
             Precedence::Is => self.is_test(left, operators)?,
@@ -284,7 +288,6 @@ impl Parser<'_> {
         };
         loop {
             operands.push(self.expr_above(precedence, Operators::All)?);
-            limits::check_operands(operands.len())?;
             if !self.at(symbol) || self.at_operator_as_label() {
                 return Ok(if symbol == "and" {
                     ExprKind::And(operands)

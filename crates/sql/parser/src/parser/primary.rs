@@ -5,6 +5,7 @@ use meridian_sql_types::SqlResult;
 use super::Parser;
 use crate::ast::*;
 use crate::lexer::Kind;
+use crate::limits;
 
 pub(super) fn literal(value: Literal, location: Location) -> Expr {
     Expr {
@@ -50,7 +51,7 @@ impl Parser<'_> {
                 ExprKind::Subquery(self.subquery()?)
             }
             _ if self.is_legacy() && self.at("[") => self.array()?.kind,
-            _ => match <[Expr; 1]>::try_from(self.tuple(Self::expr)?) {
+            _ => match <[Expr; 1]>::try_from(self.in_parentheses()?) {
                 Ok([inner]) => return self.with_indirection(inner),
                 Err(fields) => ExprKind::Row {
                     fields,
@@ -65,6 +66,22 @@ impl Parser<'_> {
         } else {
             Ok(expr)
         }
+    }
+
+    /// `(a)`, which is on the level of its parentheses, or the fields of `(a, b)`.
+    fn in_parentheses(&mut self) -> SqlResult<Vec<Expr>> {
+        if self.parentheses >= limits::MAX_PARENTHESES {
+            return Err(limits::too_deep());
+        }
+        let depth = self.depth;
+        self.depth = depth.saturating_sub(limits::LEVEL_WEIGHT);
+        self.parentheses += 1;
+        let fields = self.tuple(Self::expr);
+        self.parentheses -= 1;
+        self.depth = depth;
+        let fields = fields?;
+        self.deepen(usize::from(fields.len() > 1))?;
+        Ok(fields)
     }
 
     fn keyword_operand(&mut self) -> SqlResult<ExprKind> {

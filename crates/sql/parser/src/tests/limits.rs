@@ -8,13 +8,7 @@ use crate::{Options, Reservation, TokenCounts, count_tokens};
 
 #[test]
 fn long_texts_and_long_chains_are_refused() {
-    for part in [
-        "+1",
-        " OR true",
-        "::int",
-        " UNION SELECT 1",
-        " UNION TABLE t EXCEPT TABLE t",
-    ] {
+    for part in ["+1", "::int", " UNION SELECT 1", " UNION TABLE t EXCEPT TABLE t"] {
         let text = format!("SELECT 1{}", part.repeat(10_000));
         assert_eq!(code(&text), Some(state::STATEMENT_TOO_COMPLEX), "{part}");
     }
@@ -60,7 +54,7 @@ fn long_lists_are_no_chains() {
         format!("SELECT CASE {} END", "WHEN a = 1 THEN 'x' ".repeat(20_000)),
         format!("SELECT '{}'", "x,".repeat(4 << 20)),
         format!("SELECT 1{}", " UNION ALL SELECT 1 + 1".repeat(9_000)),
-        format!("SELECT a{}", " OR a = 1 AND b".repeat(9_000)),
+        format!("SELECT a{}", " OR a = 1 AND b".repeat(11_000)),
     ] {
         assert_eq!(code(&text), None);
     }
@@ -70,7 +64,7 @@ fn long_lists_are_no_chains() {
 fn every_tree_that_is_accepted_fits_the_stack() {
     let chain = " + 1".repeat(100) + ")";
     for (start, open, middle, close) in [
-        ("select ", "(", "1", ")"),
+        ("select ", "(1, ", "1", ")"),
         ("select ", "(", "1", chain.as_str()),
         ("select ", "f(", "1", ")"),
         ("select ", "not ", "a", ""),
@@ -96,4 +90,12 @@ fn every_tree_that_is_accepted_fits_the_stack() {
         let copy = tree.clone();
         assert!(copy == tree);
     }
+}
+
+#[test]
+fn parentheses_do_not_shorten_chains() {
+    let text = |close: &str, count| format!("SELECT {}a{}", "(".repeat(count), close.repeat(count));
+    assert_eq!(code(&text(" + 1)", 4_000)), None);
+    assert_eq!(code(&text(" OR b)", 4_000)), None);
+    assert_eq!(code(&text(")", 5_001)), Some(state::STATEMENT_TOO_COMPLEX));
 }

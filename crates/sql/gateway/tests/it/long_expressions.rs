@@ -1,0 +1,90 @@
+//! Expressions as long and as deep as programs write them.
+
+use crate::server::{Server, code, rows};
+
+const TABLE: &str = "CREATE TABLE t (a int); INSERT INTO t VALUES (1)";
+
+#[tokio::test]
+async fn the_longest_chains_run() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    let chain = |count| format!("SELECT a{} FROM t", " + a".repeat(count));
+    assert_eq!(rows(&client, &chain(4_000)).await, ["4001"]);
+    assert_eq!(code(&client, &chain(4_300)).await.code(), "54001");
+}
+
+#[tokio::test]
+async fn calls_and_conditionals_nest_deeply() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    for (open, close) in [("abs(", ")"), ("CASE WHEN a = 0 THEN 0 ELSE ", " END")] {
+        let query = format!("SELECT {}a{} FROM t", open.repeat(1_000), close.repeat(1_000));
+        assert_eq!(rows(&client, &query).await, ["1"], "{open}");
+    }
+}
+
+#[tokio::test]
+async fn a_view_with_a_long_chain_is_dumped_and_restored() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    let half = " + a".repeat(300);
+    rows(
+        &client,
+        &format!("CREATE VIEW v AS SELECT a{half} + 0.5{half} AS n FROM t"),
+    )
+    .await;
+    let dumped = rows(&client, "SELECT pg_get_viewdef('v')").await.remove(0);
+    // The sum of the first half is cast, and each operand of the second.
+    assert_eq!(dumped.matches("::numeric").count(), 301);
+    rows(&client, &format!("CREATE VIEW w AS {dumped}")).await;
+    assert_eq!(rows(&client, "TABLE w").await, ["601.5"]);
+}
+
+#[tokio::test]
+async fn expressions_of_tables_have_long_chains() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    let chain = " + 1".repeat(200);
+    let create = format!(
+        "CREATE TABLE t (a int DEFAULT 0{chain} CHECK (a{chain} = 400),
+            b int GENERATED ALWAYS AS (a{chain}) STORED)"
+    );
+    rows(&client, &create).await;
+    rows(&client, "ALTER TABLE t RENAME a TO c").await;
+    assert_eq!(
+        rows(&client, "INSERT INTO t DEFAULT VALUES RETURNING b").await,
+        ["400"]
+    );
+    assert_eq!(code(&client, "INSERT INTO t VALUES (1)").await.code(), "23514");
+}
+
+#[tokio::test]
+async fn and_and_or_have_any_number_of_operands() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t AS SELECT true AS a").await;
+    for part in [" OR a", " AND a"] {
+        let query = format!("SELECT a FROM t WHERE a{}", part.repeat(10_001));
+        assert_eq!(rows(&client, &query).await, ["t"]);
+    }
+}
+
+#[tokio::test]
+async fn definitions_suit_older_nodes_before_cluster_version_15() {
+    let server = Server::open_fake().await;
+    server.fake().set_cluster_version(14);
+    let client = server.connect().await;
+    for (query, refusal) in [
+        (format!("SELECT 1{}", " + 1".repeat(200)), "54001"),
+        (format!("SELECT true{}", " OR true".repeat(10_000)), "0A000"),
+    ] {
+        assert_eq!(rows(&client, &query).await.len(), 1);
+        assert_eq!(
+            code(&client, &format!("CREATE VIEW v AS {query}")).await.code(),
+            refusal
+        );
+    }
+}

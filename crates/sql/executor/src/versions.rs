@@ -1,7 +1,8 @@
 //! Features that only a raised cluster version allows.
 
 use meridian_sql_ir::features::Feature;
-use meridian_sql_types::{Datum, SqlResult};
+use meridian_sql_types::types::jsonpath;
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use crate::ExecutionContext;
 
@@ -11,21 +12,36 @@ impl ExecutionContext {
         feature.require(&*self.txn, what)
     }
 
-    /// Refuses a row with an infinite interval while nodes may run that take it for a finite one.
+    /// Refuses a row with a value that nodes may misread: older ones take an infinite interval for
+    /// a finite one, and print nothing for a deep jsonpath.
     pub(crate) fn require_storable(&self, row: &[Datum]) -> SqlResult<()> {
-        if row.iter().any(has_infinite_interval) {
-            return self.require_feature(Feature::InfiniteIntervals, "storing an infinite interval");
+        for value in row {
+            if matches!(
+                value,
+                Datum::Interval(_) | Datum::Opaque(..) | Datum::Array(_) | Datum::Record(_) | Datum::Range(_)
+            ) {
+                self.require_storable_value(value)?;
+            }
         }
         Ok(())
     }
-}
 
-fn has_infinite_interval(value: &Datum) -> bool {
-    match value {
-        Datum::Interval(interval) => !interval.is_finite(),
-        Datum::Array(array) => array.values.iter().any(has_infinite_interval),
-        Datum::Record(record) => record.iter().any(has_infinite_interval),
-        Datum::Range(range) => range.bounds().any(has_infinite_interval),
-        _ => false,
+    fn require_storable_value(&self, value: &Datum) -> SqlResult<()> {
+        match value {
+            Datum::Interval(interval) if !interval.is_finite() => {
+                self.require_feature(Feature::InfiniteIntervals, "storing an infinite interval")
+            }
+            Datum::Opaque(Oid::JSONPATH, path)
+                if !Feature::WiderLimits.is_enabled(&*self.txn) && !jsonpath::is_portable(path) =>
+            {
+                Err(Feature::WiderLimits.refusal("storing a jsonpath of more than 32 levels"))
+            }
+            Datum::Array(array) => self.require_storable(&array.values),
+            Datum::Record(record) => self.require_storable(record),
+            Datum::Range(range) => range
+                .bounds()
+                .try_for_each(|bound| self.require_storable_value(bound)),
+            _ => Ok(()),
+        }
     }
 }

@@ -234,13 +234,13 @@ fn bounds_the_work_of_paths() {
             query(&format!("$.a == 1{}", " || $.a == 1".repeat(500)), "1"),
             Ok(())
         );
-        let nested = format!("{}1 == 1{}", "(1 == 1 && !(".repeat(15), "))".repeat(15));
+        let nested = format!("{}1 == 1{}", "(1 == 1 && !(".repeat(249), "))".repeat(249));
         assert_eq!(query(&nested, "1"), Ok(()));
-        let nested = format!("{}1{}", "-(1+2*".repeat(31), ")".repeat(31));
+        let nested = format!("{}1{}", "-(1+2*".repeat(499), ")".repeat(499));
         assert_eq!(query(&nested, "1"), Ok(()));
         let nested = format!("${} ? (@ == 1){}", " ? (exists(@".repeat(15), "))".repeat(15));
         assert_eq!(query(&nested, "1"), Ok(()));
-        for too_complex in ["(".repeat(100), "-".repeat(100), format!("${}", ".a".repeat(101))] {
+        for too_complex in ["(".repeat(500), "-".repeat(100), format!("${}", ".a".repeat(101))] {
             assert_eq!(query(&too_complex, "1"), Err(state::STATEMENT_TOO_COMPLEX));
         }
     });

@@ -88,3 +88,22 @@ async fn definitions_suit_older_nodes_before_cluster_version_15() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_text_of_a_long_jsonpath_is_read_back_and_stored_from_cluster_version_15() {
+    let path = format!(
+        "'$ ? (@ == 0{})'::jsonpath::text::jsonpath",
+        " || @ == 1".repeat(100)
+    );
+    let insert = format!("INSERT INTO t VALUES ({path}) RETURNING '1'::jsonb @? p");
+    for version in [14, 15] {
+        let server = Server::open_fake().await;
+        server.fake().set_cluster_version(version);
+        let client = server.connect().await;
+        rows(&client, "CREATE TABLE t (p jsonpath)").await;
+        match version {
+            14 => assert_eq!(code(&client, &insert).await.code(), "0A000"),
+            _ => assert_eq!(rows(&client, &insert).await, ["t"]),
+        }
+    }
+}

@@ -11,7 +11,7 @@ mod print;
 mod syntax;
 pub mod tree;
 
-pub use syntax::parse;
+pub use syntax::{is_portable, parse};
 
 use super::opaque::Codec;
 use crate::limits;

@@ -445,10 +445,10 @@ impl<'a> Scope<'a> {
     /// The result of a predicate; `None`: unknown.
     fn test(self, node: &'a Node) -> Result<Option<bool>, Failure> {
         Ok(match node {
-            Node::And(parts) => self.decide(parts, false)?,
-            Node::Or(parts) => self.decide(parts, true)?,
-            Node::Not(inner) => self.test(inner)?.map(|result| !result),
-            Node::IsUnknown(inner) => Some(self.test(inner)?.is_none()),
+            Node::And(parts) => with_stack(|| self.decide(parts, false))?,
+            Node::Or(parts) => with_stack(|| self.decide(parts, true))?,
+            Node::Not(inner) => with_stack(|| self.test(inner))?.map(|result| !result),
+            Node::IsUnknown(inner) => Some(with_stack(|| self.test(inner))?.is_none()),
             Node::Exists(inner) => {
                 let mut items = Vec::new();
                 match self.probe(inner, &mut items) {

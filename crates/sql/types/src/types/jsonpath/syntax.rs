@@ -15,14 +15,21 @@ use super::lexer::{Token, syntax_error, tokens};
 use super::tree::{Method, Node, Path, Pattern, Step};
 use crate::error::state;
 use crate::interrupt::tick;
+use crate::stack::with_stack;
 use crate::value::Json;
 use crate::{SqlError, SqlResult};
 
 /// The maximum number of consecutive steps, with those around a filter. Evaluation recurses for
 /// each.
 const MAX_STEPS: usize = 100;
-/// The maximum nesting depth of expressions.
-const MAX_DEPTH: usize = 32;
+/// The maximum nesting depth of expressions. The canonical text of a chain has a level for each
+/// operator. Dropping a path cannot grow the stack.
+const MAX_DEPTH: usize = 500;
+/// The same on nodes before cluster version 15.
+const MAX_PORTABLE_DEPTH: usize = 32;
+/// The maximum number of consecutive signs, and of all that apply to one operand.
+const MAX_SIGNS: usize = 32;
+const MAX_OPEN_SIGNS: usize = MAX_SIGNS * MAX_PORTABLE_DEPTH;
 
 #[derive(Default)]
 struct Parser<'a> {
@@ -30,6 +37,8 @@ struct Parser<'a> {
     tokens: Vec<(Token, Range<usize>)>,
     at: usize,
     depth: usize,
+    max_depth: usize,
+    signs: usize,
     steps: usize,
     /// How many filters and subscripts are open.
     filters: usize,
@@ -39,6 +48,16 @@ struct Parser<'a> {
 
 /// Parses a jsonpath.
 pub fn parse(text: &str) -> SqlResult<Path> {
+    parse_within(text, MAX_DEPTH)
+}
+
+/// Whether nodes before cluster version 15 can read a stored jsonpath.
+pub fn is_portable(stored: &[u8]) -> bool {
+    stored.len() < 2 * MAX_PORTABLE_DEPTH
+        || parse_within(&String::from_utf8_lossy(stored), MAX_PORTABLE_DEPTH).is_ok()
+}
+
+fn parse_within(text: &str, max_depth: usize) -> SqlResult<Path> {
     let tokens = tokens(text)?;
     if tokens.is_empty() {
         return Err(SqlError::invalid_text(format!(
@@ -48,6 +67,7 @@ pub fn parse(text: &str) -> SqlResult<Path> {
     let mut parser = Parser {
         text,
         tokens,
+        max_depth,
         ..Parser::default()
     };
     let is_strict = parser.take_word("strict");
@@ -136,15 +156,20 @@ impl Parser<'_> {
     }
 
     fn predicate(&mut self) -> SqlResult<Node> {
-        if self.depth >= MAX_DEPTH {
+        if self.depth >= self.max_depth {
             return Err(too_complex());
         }
         self.depth += 1;
+        let node = with_stack(|| self.or());
+        self.depth -= 1;
+        node
+    }
+
+    fn or(&mut self) -> SqlResult<Node> {
         let mut parts = vec![self.and()?];
         while matches!(self.peek(0), Some(Token::Symbol("||"))) {
             self.add_predicate(&mut parts, Self::and)?;
         }
-        self.depth -= 1;
         Ok(single(parts, Node::Or))
     }
 
@@ -253,11 +278,13 @@ impl Parser<'_> {
         let mut signs = Vec::new();
         while let Some(symbol) = self.take(&["+", "-"]) {
             signs.push(symbol);
-            if signs.len() > MAX_DEPTH {
+            if signs.len() > MAX_SIGNS || self.signs + signs.len() > MAX_OPEN_SIGNS {
                 return Err(too_complex());
             }
         }
+        self.signs += signs.len();
         let mut node = self.primary()?;
+        self.signs -= signs.len();
         if !signs.is_empty() {
             node = self.check(node, false)?;
         }

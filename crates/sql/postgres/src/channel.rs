@@ -200,6 +200,7 @@ impl Channel {
         loop {
             let reason = match self.io.request().await? {
                 Request::CopyData(data) => {
+                    let data = self.io.join_copy_data(data);
                     interrupt::spend(data.len()).map_err(Stop::Refused)?;
                     self.io.attend(self.session.copy_in(data)).await??;
                     continue;

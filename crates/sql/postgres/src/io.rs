@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use futures::FutureExt;
 use meridian_sql_types::backends::Ssl;
 use meridian_sql_types::memory::{Budget, Held};
@@ -266,6 +266,11 @@ impl Io {
     pub(crate) fn take_execution(&mut self) -> Option<BytesMut> {
         let length = request::execution_length(&self.input).filter(|length| *length <= READ_BYTES)?;
         Some(self.input.split_to(length))
+    }
+
+    /// The data of a CopyData message, with that of the next ones which have arrived.
+    pub(crate) fn join_copy_data(&mut self, first: Bytes) -> Bytes {
+        request::join_copy_data(first, &mut self.input)
     }
 
     /// Lets messages that were taken come next again.

@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use meridian_sql_types::charset::Charset;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
@@ -17,6 +17,10 @@ const HEADER: usize = 5;
 const KNOWN: &[u8] = b"QPBDECHSXFdcf";
 const EXTENDED: &[u8] = b"PBDECHS";
 const PASSWORD: u8 = b'p';
+/// Less input than this is not worth a copy to join its messages.
+const MIN_JOINED_BYTES: usize = 1 << 10;
+/// Joined data is no longer than the messages of psql, so batches of rows keep their usual size.
+const MAX_JOINED_BYTES: usize = 8 << 10;
 
 /// A message of a client.
 #[derive(Debug, PartialEq, Eq)]
@@ -117,6 +121,27 @@ pub(crate) fn next_length(input: &[u8]) -> Option<usize> {
     let &[kind, a, b, c, d] = input.first_chunk::<HEADER>()?;
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     (KNOWN.contains(&kind) && length <= MAX_LENGTH).then_some(length + 1)
+}
+
+/// Appends the complete CopyData messages with which the input begins to the data of the one before
+/// them. Many clients send a message for each row.
+pub(crate) fn join_copy_data(first: Bytes, input: &mut BytesMut) -> Bytes {
+    if input.len() < MIN_JOINED_BYTES || first.len() >= MAX_JOINED_BYTES / 4 {
+        return first;
+    }
+    let mut joined = Vec::with_capacity(MAX_JOINED_BYTES);
+    joined.extend_from_slice(&first);
+    let mut rest = &input[..];
+    while let Some(&[b'd', a, b, c, d]) = rest.first_chunk::<HEADER>()
+        && let Some(data) = rest.get(HEADER..=u32::from_be_bytes([a, b, c, d]) as usize)
+        && joined.len() + data.len() <= MAX_JOINED_BYTES
+    {
+        joined.extend_from_slice(data);
+        rest = &rest[HEADER + data.len()..];
+    }
+    let taken = input.len() - rest.len();
+    input.advance(taken);
+    joined.into()
 }
 
 /// What stands for the next message if it is not read.
@@ -312,6 +337,27 @@ mod tests {
         assert_eq!(next(&mut input), Ok(Some(Request::Query("SELECT 1".to_owned()))));
         assert_eq!(next(&mut input), Ok(Some(Request::Sync)));
         assert_eq!(next(&mut input), Ok(None));
+    }
+
+    #[test]
+    fn copy_data_is_joined_up_to_another_message_or_a_limit() {
+        let (row, first) = (b"d\0\0\0\x061\nd\0\0\0\x04", Bytes::from_static(b"1\n"));
+        for rest in [
+            &b""[..],
+            b"c\0\0\0\x04",
+            b"d\0",
+            b"d\0\0\0\x061",
+            b"d\0\0\0\x03",
+            b"d\xff\xff\xff\xff",
+        ] {
+            let mut input = BytesMut::from(&row.repeat(100)[..]);
+            input.extend_from_slice(rest);
+            assert_eq!(join_copy_data(first.clone(), &mut input), "1\n".repeat(101));
+            assert_eq!(&input[..], rest);
+        }
+        let mut input = BytesMut::from(&row.repeat(MAX_JOINED_BYTES / 2)[..]);
+        assert_eq!(join_copy_data(first, &mut input).len(), MAX_JOINED_BYTES);
+        assert_eq!(&input[..], row);
     }
 
     #[test]

@@ -10,13 +10,13 @@ use super::format::{Format, FormatKind, malformed};
 /// `None` is NULL. A field without quotes and escapes is a part of its line.
 pub(super) type Field<'l> = Option<Cow<'l, str>>;
 
-/// The fields of a line, of which there should be `expected`.
-pub(super) fn split<'l>(line: &'l str, format: &Format, expected: usize) -> SqlResult<Vec<Field<'l>>> {
+/// Replaces `fields` by those of a line.
+pub(super) fn split<'l>(line: &'l str, format: &Format, fields: &mut Vec<Field<'l>>) -> SqlResult<()> {
     let special = match format.kind {
         FormatKind::Csv => format.quote,
         _ => b'\\',
     };
-    let mut fields = Vec::with_capacity(expected);
+    fields.clear();
     let mut rest = line.as_bytes();
     loop {
         let end = rest
@@ -38,7 +38,7 @@ pub(super) fn split<'l>(line: &'l str, format: &Format, expected: usize) -> SqlR
         });
         match rest.get(length + 1..) {
             Some(next) => rest = next,
-            None => return Ok(fields),
+            None => return Ok(()),
         }
     }
 }

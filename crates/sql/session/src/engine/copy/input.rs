@@ -16,7 +16,7 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, SqlError, SqlResult, Type};
 
 use super::encoding::{self, Decoder};
-use super::fields;
+use super::fields::{self, Field};
 use super::format::{Format, FormatKind, Header, SIGNATURE, malformed};
 use super::lines::{Found, Lines};
 use crate::engine::Frame;
@@ -171,7 +171,7 @@ impl CopyIn {
 
     /// Returns how many bytes it has used.
     fn read_lines(&mut self, data: &[u8], is_last: bool) -> SqlResult<usize> {
-        let mut start = 0;
+        let (mut start, mut fields) = (0, Vec::new());
         while !self.has_ended {
             let rest = data.get(start..).unwrap_or_default();
             let (length, next) = match self.lines.next(rest, &self.format, is_last)? {
@@ -192,7 +192,7 @@ impl CopyIn {
                 if self.line == 0 {
                     self.warn(encoding::mark_warning(line));
                 }
-                self.rows.push(self.row(text)?);
+                self.rows.push(self.row(text, &mut fields)?);
             }
             self.line += 1;
         }
@@ -215,14 +215,15 @@ impl CopyIn {
     }
 
     fn check_header(&self, line: &str) -> SqlResult<()> {
+        let mut fields = Vec::new();
         if self.format.header != Header::Match {
             // An unclosed quote would make all rows a part of the header.
             if self.format.kind == FormatKind::Csv {
-                fields::split(line, &self.format, self.types.len())?;
+                fields::split(line, &self.format, &mut fields)?;
             }
             return Ok(());
         }
-        let fields = fields::split(line, &self.format, self.types.len())?;
+        fields::split(line, &self.format, &mut fields)?;
         if fields.len() != self.names.len() {
             let (found, expected) = (fields.len(), self.names.len());
             let what = format!("wrong number of fields in header line: got {found}, expected {expected}");
@@ -241,30 +242,33 @@ impl CopyIn {
         Ok(())
     }
 
-    fn row(&self, line: &str) -> SqlResult<Row> {
+    /// With room for one column that the data lacks, such as a hidden key.
+    fn empty_row(&self) -> Row {
+        let given = self.types.len();
+        let width = self.plan.main_modify().map(|modify| modify.table.columns.len());
+        Row::with_capacity(given + usize::from(width == Some(given + 1)))
+    }
+
+    /// `fields` is only memory to work in.
+    fn row<'l>(&self, line: &'l str, fields: &mut Vec<Field<'l>>) -> SqlResult<Row> {
         if self.types.is_empty() && line.is_empty() {
             return Ok(Row::new());
         }
         // Its fields, and the values that are made of them.
         let mut scratch = self.frame.env.context.memory.scratch();
         scratch.add(2 * line.len())?;
-        let mut fields = fields::split(line, &self.format, self.types.len())?;
+        fields::split(line, &self.format, fields)?;
         if fields.len() > self.types.len() {
             return Err(malformed("extra data after last expected column"));
         }
         let cause = (fields.len() == 1 && self.types.len() > 1).then(|| fields::why_single(line.as_bytes()));
-        fields::force(&mut fields, &self.format);
+        fields::force(fields, &self.format);
         let explain = |error: SqlError| match cause.flatten() {
             Some(cause) => error.hint(cause),
             None => error,
         };
-        // With room for one column that the data lacks, such as a hidden key.
-        let width = self
-            .plan
-            .main_modify()
-            .map_or(0, |modify| modify.table.columns.len());
-        let mut row = Row::with_capacity(fields.len() + usize::from(width == fields.len() + 1));
-        for (field, ty) in fields.into_iter().zip(&self.types) {
+        let mut row = self.empty_row();
+        for (field, ty) in fields.drain(..).zip(&self.types) {
             row.push(match field {
                 None => Datum::Null,
                 Some(field) => self.frame.read_text(&field, *ty).map_err(explain)?,
@@ -297,8 +301,9 @@ impl CopyIn {
             }
             self.has_begun = true;
         }
+        let mut fields = Vec::new();
         while !self.has_ended {
-            match self.binary_row(data, start)? {
+            match self.binary_row(data, start, &mut fields)? {
                 Some((Some(row), next)) => {
                     self.line += 1;
                     self.rows.push(row);
@@ -321,8 +326,13 @@ impl CopyIn {
     }
 
     /// The row at this position, and where the next one begins. `None`: it is not complete. No row:
-    /// the end.
-    fn binary_row(&self, data: &[u8], start: usize) -> SqlResult<Option<(Option<Row>, usize)>> {
+    /// the end. `fields` is only memory to work in.
+    fn binary_row<'d>(
+        &self,
+        data: &'d [u8],
+        start: usize,
+        fields: &mut Vec<Option<&'d [u8]>>,
+    ) -> SqlResult<Option<(Option<Row>, usize)>> {
         let mut rest = data.get(start..).unwrap_or_default();
         let Ok(count) = rest.try_get_i16() else {
             return Ok(None);
@@ -337,7 +347,7 @@ impl CopyIn {
             )));
         }
         // A long row arrives in many parts, so nothing is decoded before the last one.
-        let mut fields = Vec::with_capacity(self.types.len());
+        fields.clear();
         for _ in &self.types {
             let Ok(length) = rest.try_get_i32() else {
                 return Ok(None);
@@ -362,11 +372,10 @@ impl CopyIn {
             }
             None => Ok(Datum::Null),
         };
-        let row = fields
-            .into_iter()
-            .zip(&self.types)
-            .map(value)
-            .collect::<SqlResult<_>>()?;
+        let mut row = self.empty_row();
+        for field in fields.drain(..).zip(&self.types) {
+            row.push(value(field)?);
+        }
         Ok(Some((Some(row), data.len() - rest.len())))
     }
 }

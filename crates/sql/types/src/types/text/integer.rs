@@ -17,6 +17,10 @@ fn split_number(text: &str) -> Option<(&str, &str)> {
 
 /// Reads an integer with a sign and spaces around it.
 pub(super) fn parse<T: TryFrom<i64>>(text: &str, type_name: &str) -> SqlResult<T> {
+    // Nearly all are without spaces, and need only this one pass.
+    if let Ok(wide) = text.parse::<i64>() {
+        return T::try_from(wide).map_err(|_| out_of_range(type_name, text));
+    }
     let (number, rest) = split_number(text).ok_or_else(|| invalid(type_name, text))?;
     let value = number.parse::<i64>().ok().and_then(|wide| T::try_from(wide).ok());
     let value = value.ok_or_else(|| out_of_range(type_name, text))?;

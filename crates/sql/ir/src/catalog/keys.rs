@@ -66,7 +66,7 @@
 
 mod replication;
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
@@ -230,6 +230,39 @@ pub fn inner(number: u32, key: &Bytes) -> Bytes {
         Some(rest) => [PREFIX, rest].concat().into(),
         None => key.clone(),
     }
+}
+
+/// [`outer`] for the keys of many writes. Those of tables then share their memory.
+pub fn all_outer<'k>(number: u32, keys: impl Iterator<Item = &'k mut Bytes>) {
+    let (prefix, mut block) = (within_database(number), BytesMut::new());
+    for key in keys {
+        *key = match key.strip_prefix(PREFIX) {
+            Some(rest @ [b't', ..]) => packed(&prefix, rest, &mut block),
+            _ => outer(number, key),
+        };
+    }
+}
+
+/// [`inner`] for the keys of a long page, which then share their memory.
+pub fn all_inner<'k>(number: u32, keys: impl Iterator<Item = &'k mut Bytes>) {
+    let (prefix, mut block) = (within_database(number), BytesMut::new());
+    for key in keys {
+        if let Some(rest) = key.strip_prefix(prefix.as_slice()) {
+            *key = packed(PREFIX, rest, &mut block);
+        }
+    }
+}
+
+/// A key in the unused end of a block. Blocks are small, because one key keeps its whole block.
+fn packed(prefix: &[u8], rest: &[u8], block: &mut BytesMut) -> Bytes {
+    const BLOCK_BYTES: usize = 512;
+    let length = prefix.len() + rest.len();
+    if block.capacity() < length {
+        *block = BytesMut::with_capacity(BLOCK_BYTES.max(length));
+    }
+    block.extend_from_slice(prefix);
+    block.extend_from_slice(rest);
+    block.split().freeze()
 }
 
 /// The version of the catalog.
@@ -812,6 +845,23 @@ mod tests {
     use meridian_types::TableKey;
 
     use super::*;
+
+    #[test]
+    fn many_keys_are_translated_like_single_ones() {
+        let row = |length: usize| Bytes::from([index(7, 1), vec![9; length]].concat());
+        let mut keys: Vec<Bytes> = (0..600).step_by(13).map(row).collect();
+        keys.extend([
+            catalog_version(),
+            role_settings("a"),
+            outer(0, &row(1)),
+            Bytes::new(),
+        ]);
+        let stored: Vec<Bytes> = keys.iter().map(|key| outer(3, key)).collect();
+        all_outer(3, keys.iter_mut());
+        assert_eq!(keys, stored);
+        all_inner(3, keys.iter_mut());
+        assert!(stored.iter().map(|key| inner(3, key)).eq(keys));
+    }
 
     #[test]
     fn markers_are_those_of_release_0_1_23() {

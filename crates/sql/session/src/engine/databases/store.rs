@@ -20,6 +20,9 @@ use meridian_types::{
     ClusterVersion, Key, KeyRange, Lock, LockEntry, LockOutcome, LockRequest, LockerId, Write,
 };
 
+/// From so many on, keys share their memory.
+const MANY_KEYS: usize = 64;
+
 /// The part of a store that belongs to one database.
 pub(super) struct DatabaseStore {
     pub(super) inner: Arc<dyn Store>,
@@ -90,6 +93,14 @@ impl DatabaseTransaction {
         keys::outer_range(self.database.number, start, end)
     }
 
+    fn make_outer(&self, writes: &mut [Write]) {
+        let written = writes.iter_mut().map(|write| &mut write.key.0);
+        match written.len() >= MANY_KEYS {
+            true => keys::all_outer(self.database.number, written),
+            false => written.for_each(|key| *key = self.outer(key)),
+        }
+    }
+
     fn inner_validation(&self) -> SqlResult<&dyn Validation> {
         let validation = self.inner.validation();
         validation.ok_or_else(|| SqlError::internal("this store has one snapshot for each transaction"))
@@ -121,6 +132,10 @@ impl DatabaseTransaction {
 
 /// Whether a transaction that sets this key must check that its database still exists.
 fn needs_database(key: &Bytes) -> bool {
+    // Rows come first, because the keys of the counters are allocated for the comparison.
+    if keys::storage(key).is_some() {
+        return false;
+    }
     let is_counter = *key == keys::next_oid() || *key == keys::next_ahead();
     is_counter || *key == keys::catalog_version() || keys::garbage_storage(key).is_some()
 }
@@ -281,9 +296,7 @@ impl Validation for DatabaseTransaction {
             if writes.iter().any(is_checked) {
                 self.check_exists().await?;
             }
-            for write in &mut writes {
-                write.key.0 = self.outer(&write.key.0);
-            }
+            self.make_outer(&mut writes);
             for (_, (keys, ranges)) in &mut checks {
                 keys.iter_mut().for_each(|key| *key = self.outer(key));
                 for range in ranges {
@@ -416,8 +429,8 @@ impl ProgramPages for DatabasePages<dyn ProgramPages> {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<ProgramPage>>> {
         async move {
             let mut page = self.pages.next().await?;
-            for (key, _) in page.iter_mut().flat_map(|page| &mut page.entries) {
-                *key = keys::inner(self.number, key);
+            if let Some(page) = &mut page {
+                make_inner(self.number, &mut page.entries);
             }
             Ok(page)
         }
@@ -442,12 +455,20 @@ impl Pages for PagesOfFirst {
     }
 }
 
+fn make_inner(number: u32, entries: &mut [KeyValue]) {
+    let read = entries.iter_mut().map(|(key, _)| key);
+    match read.len() >= MANY_KEYS {
+        true => keys::all_inner(number, read),
+        false => read.for_each(|key| *key = keys::inner(number, key)),
+    }
+}
+
 impl Pages for DatabasePages<dyn Pages> {
     fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<KeyValue>>> {
         async move {
-            let page = self.pages.next().await?;
-            let inner = |(key, value): KeyValue| (keys::inner(self.number, &key), value);
-            Ok(page.into_iter().map(inner).collect())
+            let mut page = self.pages.next().await?;
+            make_inner(self.number, &mut page);
+            Ok(page)
         }
         .boxed()
     }

@@ -51,6 +51,18 @@ pub struct Limits {
     pub ranges: usize,
 }
 
+impl Limits {
+    /// For a table of about so many rows. The first ones are all read in the hope of an exact
+    /// count, so far fewer do if there is no such hope.
+    #[must_use]
+    pub fn expecting(mut self, rows: f64) -> Self {
+        if rows > 2.0 * self.scanned_rows as f64 {
+            self.scanned_rows = self.scanned_rows.div_ceil(10).max(self.rows as u64);
+        }
+        self
+    }
+}
+
 /// A uniform sample of the rows of a table.
 pub struct Sample {
     /// In no order.

@@ -31,8 +31,8 @@ const MAX_LOADED_BYTES: usize = 64 << 10;
 pub(super) enum Effort {
     /// A statement waits for it, to be planned.
     Quick,
-    /// With this `default_statistics_target`.
-    Full(usize),
+    /// With this `default_statistics_target`, for a table of about so many rows.
+    Full(usize, f64),
 }
 
 impl Effort {
@@ -41,7 +41,7 @@ impl Effort {
         let own = own.and_then(|own| usize::try_from(own).ok());
         match self {
             Self::Quick => own.unwrap_or(QUICK_TARGET).min(QUICK_TARGET),
-            Self::Full(default) => own.unwrap_or(default),
+            Self::Full(default, _) => own.unwrap_or(default),
         }
     }
 
@@ -56,15 +56,19 @@ impl Effort {
         let rows = ROWS_PER_BUCKET * targets.iter().copied().max().unwrap_or_default().max(1);
         let (bytes, scanned_rows, scanned_bytes, ranges) = match self {
             Self::Quick => (8 << 20, 100_000, 16 << 20, 32),
-            Self::Full(_) => (64 << 20, rows.max(1_000_000), 128 << 20, 256),
+            Self::Full(..) => (64 << 20, rows.max(1_000_000), 128 << 20, 256),
         };
-        Limits {
+        let limits = Limits {
             rows,
             bytes: (memory.limit() / 4).min(bytes),
             row_overhead: VALUE_BYTES * (targets.len() + 1),
             scanned_rows: scanned_rows as u64,
             scanned_bytes,
             ranges,
+        };
+        match self {
+            Self::Quick => limits,
+            Self::Full(_, expected) => limits.expecting(expected),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::{AbortHandle, AbortRegistration};
 use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::statistics::{Changes, ColumnStatistics, TableStatistics};
 use meridian_sql_monitor::database::Commit;
@@ -43,6 +44,10 @@ pub(super) struct Entry {
     /// Held while the table is loaded or sampled for a plan, so that concurrent sessions do it only
     /// once.
     pub(super) gate: Arc<futures::lock::Mutex<()>>,
+    /// Each running ANALYZE that will replace the stored sample holds a clone.
+    analyzing: Arc<()>,
+    /// Ends the last sample that the background task has begun.
+    background: Option<AbortHandle>,
 }
 
 /// A sample, and how to derive today's statistics from it.
@@ -111,6 +116,29 @@ fn bytes(column: &ColumnStatistics) -> usize {
 }
 
 impl Entry {
+    /// How many rows the table has, as far as this process knows.
+    pub(super) fn expected_rows(&self) -> f64 {
+        match &self.known {
+            Some(known) => known.rows(self.total.added),
+            None => self.unreported().added as f64,
+        }
+    }
+
+    /// Keeps the background task from sampling the table too, until the result is dropped.
+    pub(super) fn begin_analyze(&mut self) -> Arc<()> {
+        if let Some(background) = self.background.take() {
+            background.abort();
+        }
+        self.analyzing.clone()
+    }
+
+    /// Registers a sample of the background task. `None`: ANALYZE is drawing one.
+    pub(super) fn begin_background(&mut self) -> Option<AbortRegistration> {
+        let (handle, registration) = (Arc::strong_count(&self.analyzing) == 1).then(AbortHandle::new_pair)?;
+        self.background = Some(handle);
+        Some(registration)
+    }
+
     /// What the process has changed and the store does not account for.
     pub(super) fn unreported(&self) -> Changes {
         self.total - self.reported
@@ -297,6 +325,16 @@ mod tests {
         entry.see(&sampled_at(20));
         assert_eq!(entry.unreported(), inserted(5));
         assert_eq!(Vec::from_iter(entry.unreported_commits()), [(30, 5, 5)]);
+    }
+
+    #[test]
+    fn the_background_task_gives_way_to_analyze() {
+        let mut entry = Entry::default();
+        let background = entry.begin_background().unwrap().handle();
+        let analyzing = entry.begin_analyze();
+        assert!(background.is_aborted() && entry.begin_background().is_none());
+        drop(analyzing);
+        assert!(entry.begin_background().is_some());
     }
 
     #[test]

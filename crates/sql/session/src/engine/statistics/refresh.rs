@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{Abortable, BoxFuture};
 use meridian_sql_ir::catalog::{self, Catalog, Table};
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_jobs::Job;
@@ -86,9 +86,21 @@ impl Engine {
         let target = configured.next_back().and_then(|(_, value)| value.parse().ok());
         let target = target.unwrap_or_else(|| Settings::default().integer(TARGET) as usize);
         let (time, start) = ((self.clock)(), self.statistics.cache().entry(table).total);
-        let txn = self.statistics.snapshot().await?;
-        let roles = self.directory.0.roles();
-        let found = analyze(&*txn, table, catalog, roles, Effort::Full(target), &self.memory()).await?;
+        let effort = Effort::Full(target, self.statistics.cache().entry(table).expected_rows());
+        let drawing = async {
+            let (txn, roles) = (self.statistics.snapshot().await?, self.directory.0.roles());
+            analyze(&*txn, table, catalog, roles, effort, &self.memory()).await
+        };
+        let registration = self.statistics.cache().entry(table).begin_background();
+        let found = match registration {
+            Some(registration) => Abortable::new(drawing, registration).await.ok(),
+            None => None,
+        };
+        let Some(found) = found.transpose()? else {
+            // ANALYZE has taken over, but it may fail.
+            self.jobs.statistics.wake();
+            return Ok(());
+        };
         let sampled = Sampled {
             statistics: Arc::new(found),
             time,

@@ -211,13 +211,15 @@ impl TransactionStatistics {
         let (shared, run, env) = (&self.shared, &frame.run, &frame.env);
         let (is_own, reads_own) = self.privacy(table, &run.transaction);
         let (time, start) = ((shared.clock)(), shared.cache().entry(table).total);
+        let _analyzing = (!is_own && columns.is_empty()).then(|| shared.cache().entry(table).begin_analyze());
         let snapshot = shared.snapshot().await?;
         let (txn, seen) = match reads_own {
             true => (&*run.txn, run.transaction.changes.of(table)),
             false => (&*snapshot, Changes::default()),
         };
         let target = env.context.settings.integer("default_statistics_target");
-        let effort = Effort::Full(target.try_into().unwrap_or_default());
+        let expected = shared.cache().entry(table).expected_rows() + seen.added as f64;
+        let effort = Effort::Full(target.try_into().unwrap_or_default(), expected);
         let roles = env.context.roles.clone();
         let mut statistics = analyze(txn, table, &env.catalog, roles, effort, &run.memory).await?;
         let mut changed = 0;

@@ -137,3 +137,17 @@ fn a_large_table_is_estimated_from_a_part_whatever_its_keys_are() {
         assert!(read < 90_000 && sample.rows.len() > 500, "{seen}");
     }
 }
+
+#[test]
+fn a_table_that_is_known_to_be_large_is_read_less() {
+    let limits = Limits {
+        rows: 500,
+        scanned_rows: 15_000,
+        ranges: 12,
+        ..LIMITS
+    };
+    assert_eq!(limits.expecting(30_000.0).scanned_rows, limits.scanned_rows);
+    let (sample, read) = sample(32_000, limits.expecting(32_000.0), |n| vec![Datum::Int8(n)]);
+    assert!(read < 15_000, "{read}");
+    assert!((16_000.0..64_000.0).contains(&sample.total), "{}", sample.total);
+}

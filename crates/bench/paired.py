@@ -4,6 +4,7 @@
 Each build runs its own `kv-bench`, with its own cluster. They take short turns on the processors
 (SIGSTOP and SIGCONT), so all meet the same machine. Prints medians of the ratios to the first build,
 with the lowest and the highest. Latencies include the pauses, and are not shown. Needs Linux.
+Only a command and its children are paused, so a wrapper must exec kv-bench, as env and taskset do.
 
     crates/bench/paired.py --workload put,hot,point-read old/kv-bench new/kv-bench
 """
@@ -14,11 +15,13 @@ import shlex
 import statistics
 import sys
 
-from performance.turns import take_turns
+from performance.turns import TURN_S, take_turns
 
 # The pauses of more builds would come near the cluster's timeouts.
 MAX_BUILDS = 4
 TRIAL_S = 0.2
+# Measurements that are shifted by more than this part of their length get a warning.
+MAX_SHIFT = 0.1
 # The workloads of `kv-bench run`, apart from YCSB's. All others are those of `kv-bench sql`.
 KEY_VALUE = ("put", "get", "txn", "hot", "scan", "bank")
 
@@ -34,22 +37,31 @@ def commands(builds: list[str], workload: str, seconds: float, args: argparse.Na
 def measure(builds, workload, args):
     """For each run, one result of each build.
 
-    A build starts later by the turns that it saved in loading its data in the run before. A short
-    trial precedes the first.
+    A build starts later by the turns that it usually saves in loading its data. A short trial
+    precedes the first run.
     """
-    results, delays = [], None
-    for seconds in [TRIAL_S] + [args.seconds] * args.runs:
-        runs = take_turns(commands(builds, workload, seconds, args), delays)
-        results.append([result_of(build, run.stdout, run.stderr) for build, run in zip(builds, runs)])
+    results, leads, delays = [], [], [0] * len(builds)
+    for number, seconds in enumerate([TRIAL_S] + [args.seconds] * args.runs):
+        # A turn meets the disk writes that the one before has left, so the order alternates.
+        step = -1 if number % 2 else 1
+        runs = take_turns(commands(builds, workload, seconds, args)[::step], delays[::step])[::step]
+        results.append([result_of(build, run) for build, run in zip(builds, runs)])
         turns = [run.turns_until_output for run in runs]
-        delays = [max(turns) - own for own in turns]
+        ends = [own + delay for own, delay in zip(turns, delays)]
+        shift = (max(ends) - min(ends)) * TURN_S / seconds
+        if number > 0 and shift > MAX_SHIFT:
+            print(f"{workload}, run {number}: measured {shift:.0%} of the time apart; raise --seconds", file=sys.stderr)
+        leads.append([turns[0] - own for own in turns])
+        usual = [round(statistics.median(own)) for own in zip(*leads)]
+        delays = [lead - min(usual) for lead in usual]
     return results[1:]
 
 
-def result_of(build, output, messages):
-    if not output or json.loads(output)["errors"]:
-        sys.exit(f"{build} failed:\n{messages}")
-    return json.loads(output)
+def result_of(build, run):
+    # The checks of consistency come after the output.
+    if run.returncode != 0 or not run.stdout or json.loads(run.stdout)["errors"]:
+        sys.exit(f"{build} failed:\n{run.stdout}{run.stderr}")
+    return json.loads(run.stdout)
 
 
 def spread(ratios):

@@ -43,6 +43,8 @@ def take_turns(
     Their output must fit into a pipe's buffer.
     """
     silent = [0] * len(commands)
+    # A program that keeps the processors busy delays its own stop. Its next turn is that shorter.
+    overrun = [0.0] * len(commands)
     runs = [
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         for command in commands
@@ -59,8 +61,10 @@ def take_turns(
                 assert run.stdout
                 silent[at] += not select.select([run.stdout], [], [], 0)[0]
                 send(run, signal.SIGCONT)
-            time.sleep(TURN_S)
+            began = time.monotonic()
+            time.sleep(TURN_S - min(overrun[at], TURN_S / 2))
             send(run, signal.SIGSTOP)
+            overrun[at] += time.monotonic() - began - TURN_S
     finally:
         for run in runs:
             send(run, signal.SIGTERM)

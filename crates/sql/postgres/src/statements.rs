@@ -13,8 +13,10 @@ use meridian_sql_types::{Context, Datum};
 use crate::stop::Stop;
 use crate::values::Format;
 
-/// Bounds the memory of a session.
-const MAX_PORTALS: usize = 1_000;
+/// So many small portals of a session do not count as memory.
+const UNCOUNTED_PORTALS: usize = 1_000;
+/// What each further one counts for the state of its execution.
+const PORTAL_BYTES: usize = 16 << 10;
 const SMALL_PORTAL_BYTES: usize = 1 << 10;
 const MAX_NAME_BYTES: usize = 8 << 10;
 
@@ -24,19 +26,6 @@ pub(crate) struct Bound {
     pub(crate) formats: Vec<Format>,
     pub(crate) progress: Progress,
     pub(crate) _held: Option<Held>,
-}
-
-impl Bound {
-    /// Counts the memory of a named portal, unless it is small.
-    pub(crate) fn hold(name: &str, parameters: &[Datum], context: &Context) -> Result<Option<Held>, Stop> {
-        if name.is_empty() {
-            return Ok(None);
-        }
-        let bytes =
-            2 * name.len() + size_of_val(parameters) + parameters.iter().map(size::heap).sum::<usize>();
-        let held = (bytes > SMALL_PORTAL_BYTES).then(|| context.memory.retain(bytes));
-        held.transpose().map_err(Stop::Refused)
-    }
 }
 
 /// Checks the name of a prepared statement.
@@ -117,6 +106,25 @@ impl Named {
         }
     }
 
+    /// Counts the memory of a new named portal, unless it is small and one of few.
+    pub(crate) fn hold_portal(
+        &self,
+        name: &str,
+        parameters: &[Datum],
+        context: &Context,
+    ) -> Result<Option<Held>, Stop> {
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let mut bytes =
+            2 * name.len() + size_of_val(parameters) + parameters.iter().map(size::heap).sum::<usize>();
+        if self.portals.len() >= UNCOUNTED_PORTALS {
+            bytes += PORTAL_BYTES;
+        }
+        let held = (bytes > SMALL_PORTAL_BYTES).then(|| context.memory.retain(bytes));
+        held.transpose().map_err(Stop::Refused)
+    }
+
     /// Adds a portal. An unnamed one replaces the last.
     pub(crate) fn add_portal(
         &mut self,
@@ -143,12 +151,6 @@ impl Named {
                     .map_err(Stop::Refused)?,
             )
         };
-        if self.portals.len() + usize::from(self.unnamed_portal.is_some()) >= MAX_PORTALS {
-            return Err(Stop::refused(
-                state::PROGRAM_LIMIT_EXCEEDED,
-                "the session has too many portals",
-            ));
-        }
         match registered {
             Some(registered) => drop(self.portals.insert(name, (bound, registered))),
             None => self.unnamed_portal = Some(bound),
@@ -196,34 +198,34 @@ fn close(bound: &Bound, session: &mut dyn Session) {
 
 #[cfg(test)]
 mod tests {
-    use meridian_sql_types::session::MAX_STATEMENTS;
+    use meridian_sql_types::memory::Budget;
 
     use super::*;
 
     #[test]
-    fn statements_are_limited() {
+    fn memory_limits_the_number_of_statements() {
         let statement = Statement::empty("");
         let prepared = Arc::new(Prepared {
             statement: Arc::new(statement),
             parameters: Vec::new(),
             columns: None,
         });
-        let (mut named, context) = (Named::default(), Context::default());
+        let mut named = Named::default();
+        let context = Context {
+            memory: Arc::new(Budget::new(8 << 20)),
+            ..Context::default()
+        };
         let reparse = |_: &Arc<Statement>| -> Reparse { Box::new(|| Ok(Arc::new(Statement::empty("")))) };
-        for number in 0..MAX_STATEMENTS {
-            assert!(
-                named
-                    .add_statement(number.to_string(), prepared.clone(), reparse, &context)
-                    .is_ok()
-            );
-        }
-        let refused = named.add_statement("one more".to_owned(), prepared.clone(), reparse, &context);
-        assert!(matches!(refused, Err(Stop::Refused(error)) if error.code == "54000"));
-        named.remove_statement("7", &context);
-        assert!(
+        let refused = (0..100_000).find_map(|number: u32| {
             named
-                .add_statement("one more".to_owned(), prepared, reparse, &context)
-                .is_ok()
+                .add_statement(number.to_string(), prepared.clone(), reparse, &context)
+                .err()
+        });
+        assert!(matches!(refused, Some(Stop::Refused(error)) if error.code == "53200"));
+        assert!(context.objects.statements().len() > 10_000);
+        assert!(
+            context.memory.reserve(64 << 10).is_ok(),
+            "small statements still run"
         );
     }
 }

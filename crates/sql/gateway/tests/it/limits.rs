@@ -117,6 +117,28 @@ async fn long_texts_of_do_and_execute() {
 }
 
 #[tokio::test]
+async fn memory_limits_the_number_of_portals() {
+    let options = Options {
+        memory: 8 << 20,
+        ..Options::default()
+    };
+    let (server, _engine) = Server::with_engine(options).await;
+    let mut client = server.connect().await;
+    let txn = client.transaction().await.unwrap();
+    let statement = txn.prepare("SELECT 1").await.unwrap();
+    let mut portals = Vec::new();
+    let refusal = loop {
+        assert!(portals.len() < 2_000);
+        match txn.bind(&statement, &[]).await {
+            Ok(portal) => portals.push(portal),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(refusal.code(), Some(&SqlState::OUT_OF_MEMORY));
+    assert!(portals.len() > 1_100);
+}
+
+#[tokio::test]
 async fn memory_limits_the_length_of_a_text() {
     let options = Options {
         memory: 8 << 20,

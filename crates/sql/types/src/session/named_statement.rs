@@ -38,7 +38,7 @@ pub struct NamedStatement {
     reparse: Reparse,
     budget: Arc<Budget>,
     /// Counts what an eviction leaves.
-    _memory: Held,
+    memory: Held,
 }
 
 impl NamedStatement {
@@ -56,7 +56,7 @@ impl NamedStatement {
         let text = prepared.statement.text.clone();
         let bytes = 2 * size_of::<Self>() + text.len() + size_of_val(&*prepared.parameters) + column_bytes;
         Ok(Self {
-            _memory: budget.reserve(bytes)?,
+            memory: budget.reserve(bytes)?,
             text,
             parameters: prepared.parameters.clone(),
             is_from_sql: false,
@@ -74,6 +74,12 @@ impl NamedStatement {
     /// How many of its executions had a plan for their values alone.
     pub fn custom_plans(&self) -> i64 {
         self.custom_plans.load(Ordering::Relaxed)
+    }
+
+    /// Counts its name too, and fails if only the memory for small statements is left.
+    pub(super) fn retain(&mut self, name: &str) -> SqlResult<()> {
+        self.memory.add(name.len())?;
+        self.budget.check_room()
     }
 
     /// The statement with its syntax tree.

@@ -11,8 +11,9 @@ use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
 use crate::{Seldom, SqlError, SqlResult};
 
-/// Stops a driver that leaks statements before it takes the memory of other sessions.
-pub const MAX_STATEMENTS: usize = 10_000;
+/// More than drivers cache. A session with more may be leaking them, so it must leave the memory
+/// for small statements to others.
+const USUAL_STATEMENTS: usize = 10_000;
 /// The notices of a statement wait for its end. Those beyond so many bytes are left out.
 const MAX_NOTICE_BYTES: usize = 32 << 20;
 
@@ -100,15 +101,14 @@ impl SessionObjects {
     }
 
     /// Gives a name to a prepared statement.
-    pub fn add_statement(&self, name: String, named: NamedStatement) -> SqlResult<()> {
+    pub fn add_statement(&self, name: String, mut named: NamedStatement) -> SqlResult<()> {
         let mut statements = self.statements();
         if statements.contains_key(&name) {
             let what = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
         }
-        if !named.is_from_sql && statements.len() >= MAX_STATEMENTS {
-            let what = "the session has too many prepared statements";
-            return Err(SqlError::over_limit(what).hint("Close some, or use DEALLOCATE."));
+        if statements.len() >= USUAL_STATEMENTS {
+            named.retain(&name)?;
         }
         statements.insert(name, named);
         Ok(())

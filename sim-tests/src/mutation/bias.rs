@@ -171,7 +171,9 @@ impl Mutation {
                 sql::changing_schema,
             ),
             Self::Rule(Rule::SameResults) => ("SQL clients that compute values themselves", sql::computing),
-            Self::Rule(Rule::BackfillSuspects) => ("SQL clients, index builds in chunks", sql::backfilling),
+            Self::Rule(Rule::BackfillSuspects | Rule::MarkedIndexId) => {
+                ("SQL clients, index builds in chunks", sql::backfilling)
+            }
             Self::Rule(Rule::WholeIngestion) => ("fjall, large SQL transactions", storage::ingesting),
             Self::Rule(Rule::RowsFirst) => ("SQL clients that load tables", sql::loading),
             Self::Rule(Rule::EmptyTable) => (

@@ -280,6 +280,8 @@ pub enum Rule {
     LayerRevoked,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
+    /// R29a: no index takes an id whose entries are marked as garbage.
+    MarkedIndexId,
     /// R6: a read below the horizon is refused.
     ReadHorizon,
     /// R6: garbage collection keeps the value of each key that is visible at the horizon.
@@ -358,7 +360,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 157] = [
+    pub const ALL: [Self; 158] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -479,6 +481,7 @@ impl Rule {
         Self::LayerBlocks,
         Self::LayerRevoked,
         Self::FoldTime,
+        Self::MarkedIndexId,
         Self::ReadHorizon,
         Self::SweepVisible,
         Self::SweepPurge,
@@ -641,6 +644,7 @@ impl Rule {
             Self::LayerBlocks => "layer-blocks",
             Self::LayerRevoked => "layer-revoked",
             Self::FoldTime => "fold-time",
+            Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",
             Self::SweepVisible => "sweep-visible",
             Self::SweepPurge => "sweep-purge",

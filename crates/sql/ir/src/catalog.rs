@@ -62,7 +62,7 @@ pub use jobs::{Job, JobState};
 pub use key_form::KeyForm;
 pub use load::{
     Loaded, decode_descriptor, encode_descriptor, is_current, load, load_from, next_version, read_objects,
-    store, take_numbers, touch_at, touch_for, version_record,
+    store, take_index_id, take_numbers, touch_at, touch_for, version_record,
 };
 pub use materialized::Materialized;
 pub use merge::{

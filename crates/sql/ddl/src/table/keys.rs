@@ -1,6 +1,6 @@
 //! PRIMARY KEY and UNIQUE, and the hidden key of tables without a primary key.
 
-use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table};
+use meridian_sql_ir::catalog::{Column, Index, IndexColumn, Table, take_index_id};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_parser::ast::{self, Ident};
@@ -115,7 +115,7 @@ impl Ddl<'_> {
             require_unused_constraint(table, &index.name)?;
         }
         let oid = self.oid().await?;
-        (index.oid, index.id) = (oid, next_index_id(table));
+        (index.oid, index.id) = (oid, self.next_index_id(table).await?);
         let holds_rows = holds_rows(&index);
         self.choose_format(table, &mut index, holds_rows)?;
         if holds_rows {
@@ -127,6 +127,18 @@ impl Ddl<'_> {
             table.indexes.push(index);
         }
         Ok(oid)
+    }
+
+    /// The id for a new index, under which the table has no entries.
+    pub(super) async fn next_index_id(&self, table: &mut Table) -> SqlResult<u32> {
+        let committed = self.run.committed.as_ref().unwrap_or(&self.before);
+        let is_shared = committed.table_stored_at(table.storage).is_some();
+        while is_shared && !take_index_id(&*self.run.txn, table.storage, table.next_index).await? {
+            table.next_index += 1;
+            self.skip_to_reserved_id(table);
+        }
+        table.next_index += 1;
+        Ok(table.next_index - 1)
     }
 
     /// Gives a table a hidden column under which its rows are stored.
@@ -141,7 +153,7 @@ impl Ddl<'_> {
         let mut index = Index::new(
             self.oid().await?,
             name,
-            next_index_id(table),
+            self.next_index_id(table).await?,
             vec![IndexColumn::new(id)],
         );
         index.is_unique = true;
@@ -183,7 +195,7 @@ impl Ddl<'_> {
             }
             // Its entries have another form, so they are rebuilt.
             self.delete_index(table, index.id).await?;
-            index.id = next_index_id(table);
+            index.id = self.next_index_id(table).await?;
             table.indexes.retain(|known| known.oid != index.oid);
             table.indexes.push(index);
         } else if let Some(slot) = table.indexes.iter_mut().find(|known| known.oid == index.oid) {
@@ -240,11 +252,6 @@ fn has_options(key: &IndexColumn) -> bool {
         ..IndexColumn::new(key.column)
     };
     *key != bare
-}
-
-pub(super) fn next_index_id(table: &mut Table) -> u32 {
-    table.next_index += 1;
-    table.next_index - 1
 }
 
 fn make_constraint(index: &mut Index, attributes: Attributes<'_>, is_primary: bool) {

@@ -13,7 +13,6 @@ use meridian_sql_types::{Oid, SqlError, SqlResult};
 
 use super::backfill::NewValues;
 use super::hints::check_tablespace;
-use super::keys::next_index_id;
 use super::names;
 use crate::Ddl;
 
@@ -182,7 +181,7 @@ impl Ddl<'_> {
             self.delete_index(table, old.id).await?;
             self.skip_to_reserved_id(table);
             let mut new = Index {
-                id: next_index_id(table),
+                id: self.next_index_id(table).await?,
                 ..(*old).clone()
             };
             self.choose_format(table, &mut new, false)?;

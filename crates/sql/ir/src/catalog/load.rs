@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
+use meridian_types::mutation::{Rule, is_broken};
 
 use super::{Catalog, Database, FIRST_OID, Object, PG_CATALOG, change_log, keys};
 use crate::store::{Scan, Transaction, read_range};
@@ -108,6 +109,26 @@ pub async fn read_objects(txn: &dyn Transaction, from: u32, of: u32) -> SqlResul
 pub fn encode_descriptor(object: &Object) -> SqlResult<Bytes> {
     let value = serde_json::to_vec(object).map_err(|error| damaged(&error.to_string()))?;
     Ok(value.into())
+}
+
+/// Returns whether a new index of a committed table may have this id, and lets the commit check
+/// that. A marked id may have the entries of a commit that is running or has failed (R29a).
+pub async fn take_index_id(txn: &dyn Transaction, storage: u32, id: u32) -> SqlResult<bool> {
+    if is_broken(Rule::MarkedIndexId) {
+        return Ok(true);
+    }
+    // At every cluster version, because that may rise before the commit.
+    let mark = keys::dropped_index(storage, id);
+    let is_free = txn
+        .get(vec![mark.clone()], false)
+        .await?
+        .pop()
+        .flatten()
+        .is_none();
+    if is_free {
+        txn.check_at_commit(mark).await?;
+    }
+    Ok(is_free)
 }
 
 /// Decodes the value of a [`keys::descriptor`] key.

@@ -120,7 +120,9 @@ impl Workspace {
             return Ok(());
         }
         let (is_checked, state) = (self.is_checked(for_update)?, &mut *self.state());
-        for key in keys.iter().filter(|_| is_checked) {
+        // The mark of a skipped index id shows in no result, and each replay would change one.
+        let is_relevant = |key: &Bytes| for_update || keys::entries_of_dropped(key).is_none();
+        for key in keys.iter().filter(|key| is_checked && is_relevant(key)) {
             state.check((key.clone(), None), state.since());
         }
         state.has_other_reads |= state.reads.len() + keys.len() > MAX_READS;

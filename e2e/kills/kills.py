@@ -72,6 +72,12 @@ CASES = {
     ),
     "update": Case(INDEXED, f"UPDATE t SET v = v || '+' WHERE {LARGE}", FIRST_ROW),
     "delete": Case(INDEXED, f"DELETE FROM t WHERE {LARGE} AND id % 4 > 0", FIRST_ROW),
+    # The rows go into a layer, and the entries straight into their index.
+    "update-and-index": Case(
+        PLAIN, f"BEGIN; UPDATE t SET v = v || '+' WHERE {LARGE}; {INDEX}; COMMIT", INDEXES, None
+    ),
+    # After a savepoint, COPY is no bulk load.
+    "buffered-new": Case("", f"BEGIN; SAVEPOINT s; {INDEXED}; COMMIT", EXISTS, None),
     "copy-new": Case("", f"BEGIN; {INDEXED}; COMMIT", EXISTS, None),
     "copy-truncated": Case(
         f"{CREATE}; {INDEX}; INSERT INTO t VALUES ({SMALL_ROWS + 1}, 'old')",
@@ -210,6 +216,15 @@ class Trial:
             assert found in allowed, f"killed {when}: {found} is not in {allowed}"
             left = "all" if found == after else "nothing"
             print(f"{self.name}, killed {when}: {left}, answered: {told.result()}", flush=True)
+            if found == before and case.probe == INDEXES:
+                self.repeat_with_other_rows(case)
+
+    def repeat_with_other_rows(self, case: Case) -> None:
+        """The entries that a killed build has left must not become part of the next index."""
+        with self.server.connect() as session:
+            session.execute(f"DELETE FROM t WHERE {LARGE} AND id % 100 = 0")
+            self.execute(session, case.statements)
+            checked_state(session)
 
     def kill_purge(self) -> None:
         """Kills only once, because a server first collects garbage a minute after its start."""

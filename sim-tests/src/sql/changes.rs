@@ -114,6 +114,10 @@ const fn changes(work: Work) -> &'static [&'static str] {
         ],
         Work::Lots => &[
             "REINDEX INDEX lot_n",
+            // With a second statement, the commit itself writes the entries.
+            "REINDEX INDEX lot_n; REINDEX INDEX lot_n",
+            "DROP INDEX IF EXISTS lot_rest; CREATE INDEX IF NOT EXISTS lot_rest ON lot ((n % 7))",
+            "TRUNCATE shelf; INSERT INTO shelf SELECT generate_series(1, 16)",
             "CREATE INDEX IF NOT EXISTS lot_rest ON lot ((n % 7))",
             "DROP INDEX IF EXISTS lot_rest",
             "ALTER TABLE lot ALTER n TYPE bigint",

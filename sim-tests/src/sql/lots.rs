@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! in every snapshot: sum(n) = LOTS × START, by the table and by its index
+//! in every snapshot: there are LOTS shelves, though schema changes truncate and refill them
 //! every acknowledged transaction has its voucher, and no refused one has
 //! a long reader gets the same rows again, or 72000
 //! ```
@@ -26,6 +27,8 @@ pub(super) const SETUP: &str = "
     CREATE TABLE lot (id int PRIMARY KEY, n int NOT NULL, note text);
     CREATE INDEX lot_n ON lot (n);
     CREATE TABLE voucher (id bigint PRIMARY KEY);
+    CREATE TABLE shelf (id int PRIMARY KEY);
+    INSERT INTO shelf SELECT generate_series(1, 16);
     INSERT INTO lot SELECT id, 100 FROM generate_series(1, 16) AS id;";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng, notes: &Notes) -> SqlResult<()> {
@@ -158,7 +161,8 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
             )));
         }
     }
-    Ok(None)
+    let shelves = integer(&session.run("SELECT count(*) FROM shelf").await?, 0);
+    Ok((shelves != LOTS).then(|| format!("there are {shelves} shelves instead of {LOTS}")))
 }
 
 /// Compares the receipts with what clients were told.

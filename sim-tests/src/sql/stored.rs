@@ -47,7 +47,7 @@ impl Inspector {
         self.engine.collect_garbage().await
     }
 
-    /// Describes a layer, or a key of one that no table owns.
+    /// Describes a layer, or a key of a large commit that no table or index owns.
     pub(super) async fn leftover(&self) -> SqlResult<Option<String>> {
         let client = &self.client;
         let failed =
@@ -60,6 +60,14 @@ impl Inspector {
             return Ok(Some("a layer is still announced".to_owned()));
         }
         let catalog = read_catalog(client).await?;
+        for table in catalog.tables() {
+            let bound = |index| Key(keys::entries(table.storage, index).0);
+            let unused = KeyRange::new(bound(table.next_index), bound(keys::LARGE_VALUES));
+            let first = client.scan(unused, ScanOptions::default().keys_only().limit(1));
+            if let Some(entry) = first.await.map_err(failed)?.first() {
+                return Ok(Some(format!("{} belongs to no index", entry.key)));
+            }
+        }
         let leased = KeyRange::new(Key(keys::table(FIRST_AHEAD).0), Key(keys::table(u32::MAX).1));
         let rows = client
             .scan(leased, ScanOptions::default().keys_only())

@@ -60,6 +60,8 @@ pub enum Feature {
     LargeData,
     /// Keys and definitions that exceed the limits of older nodes.
     WiderLimits,
+    /// A large commit writes the keys of its new tables and indexes without a layer.
+    DirectWrites,
 }
 
 impl Feature {
@@ -88,7 +90,7 @@ impl Feature {
             Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
             Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
             Self::LargeData => ClusterVersion::LARGE_DATA,
-            Self::WiderLimits => ClusterVersion::WIDER_LIMITS,
+            Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
         }
     }
 

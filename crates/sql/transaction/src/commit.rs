@@ -9,7 +9,7 @@
 //! | a layer has one of its keys | [folds](passing) the blocks with them |
 //! | the store's transaction has ended, or the owners have forgotten its snapshot | has storage validate its keys |
 //! | it is read-only, and sends notifications | |
-//! | it has a bulk load, or staged row events | sees that its [lease](crate::lease) still holds |
+//! | it has a bulk load, [unpublished] keys or staged row events | sees that its [lease](crate::lease) still holds |
 
 mod announcement;
 mod marked_rows;
@@ -20,6 +20,7 @@ mod passing;
 mod progress;
 mod publications;
 mod references;
+mod unpublished;
 mod validate;
 mod waits;
 
@@ -44,6 +45,7 @@ pub(crate) use self::outbox::OUTBOX;
 use self::partition::{PartitionedWrites, Staged};
 pub(crate) use self::progress::Progress;
 pub use self::progress::{CommitPhase, CommitProgress};
+pub(crate) use self::unpublished::{Unpublished, around};
 use self::validate::{Footprint, Horizon};
 use self::waits::Waits;
 use crate::Workspace;
@@ -51,7 +53,6 @@ use crate::before_layers::send_plain_checks;
 use crate::block::Version;
 use crate::checks::Checked;
 use crate::layer::{Layer, fence_value, note_commit};
-use crate::lease::check_mark;
 use crate::pipeline::{commit, write};
 use crate::retry::Refusals;
 use crate::snapshot::Snapshot;
@@ -395,8 +396,8 @@ impl Commit {
             self.needs_storage = true;
             return true;
         }
-        let is_mark = |number| self.partitioned.leases.iter().any(|lease| lease.number == number);
-        is_recent && (*key == keys::layers() || keys::garbage_storage(key).is_some_and(is_mark))
+        let is_mark = self.partitioned.leases.iter().any(|lease| lease.mark == *key);
+        is_recent && (*key == keys::layers() || is_mark)
     }
 
     /// Takes a snapshot in which no layer has one of its keys, and validates up to there.
@@ -458,10 +459,14 @@ impl Commit {
 
     async fn check_leases(&self) -> SqlResult<()> {
         let txn = &*self.snapshot.txn;
-        let renewed = self.partitioned.leases.iter().filter(|lease| lease.is_renewed);
-        let marks: Vec<Bytes> = renewed.map(|lease| keys::garbage(lease.number)).collect();
+        let mut renewed = self.partitioned.leases.clone();
+        renewed.retain(|lease| lease.is_renewed);
+        let marks: Vec<Bytes> = renewed.iter().map(|lease| lease.mark.clone()).collect();
         if !marks.is_empty() && !is_broken(Rule::LayerLease) {
-            (txn.get(marks, false).await?.iter()).try_for_each(|mark| check_mark(mark.as_ref()))?;
+            let found = txn.get(marks, false).await?;
+            for (lease, mark) in renewed.iter().zip(found) {
+                lease.check(mark.as_ref())?;
+            }
         }
         Ok(())
     }
@@ -554,7 +559,7 @@ impl Commit {
             .collect();
         for lease in &self.partitioned.leases {
             match lease.is_renewed {
-                true => writes.push(write(keys::garbage(lease.number), None)),
+                true => writes.push(write(lease.mark.clone(), None)),
                 false => lease.check_time((self.workspace.shared.resources.clock)())?,
             }
         }
@@ -610,6 +615,9 @@ impl Commit {
         let mut groups = ChecksSince::with_capacity(earlier.len() + usize::from(has_latest));
         groups.extend(earlier);
         groups.extend(has_latest.then_some((now, latest)));
+        if !self.partitioned.exclusive.is_empty() {
+            self.partitioned.exempt_exclusive(&mut groups);
+        }
         groups
     }
 }

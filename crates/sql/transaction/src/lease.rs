@@ -5,6 +5,9 @@
 //! transaction is open. The commit deletes the mark, and so does the collector together with the
 //! keys: only one of them can succeed.
 //!
+//! An *exclusive* lease is on an id that the transaction has chosen already. Another one may take
+//! the same index id later, so its holder acts only while the mark has its own stamp.
+//!
 //! Before cluster version 5, a transaction cannot commit from a snapshot that has the mark. Its
 //! lease outlasts it, and it writes [`keys::kept`] instead.
 
@@ -26,6 +29,9 @@ use crate::{Resources, Transactions};
 /// The keys under its number become garbage when it is dropped, unless they may be published.
 pub(crate) struct Lease {
     pub(crate) number: u32,
+    pub(crate) mark: Bytes,
+    /// The value of the mark, if the lease is exclusive.
+    pub(crate) exclusive_stamp: Option<Bytes>,
     pub(crate) is_renewed: bool,
     term_micros: i64,
     /// The end of the first term.
@@ -38,8 +44,8 @@ pub(crate) struct Lease {
 /// Those of one process.
 #[derive(Default)]
 pub(crate) struct Leases {
-    /// Numbers whose keys are garbage, though their marks are not due yet.
-    ended: Mutex<Vec<u32>>,
+    /// Marks that are not due yet though their keys are garbage, with their exclusive stamps.
+    ended: Mutex<Vec<(Bytes, Option<Bytes>)>>,
 }
 
 /// Fails unless the value of a mark is that of a lease.
@@ -85,6 +91,8 @@ impl Lease {
         let mark = OldRecord::new(&resources.store, keys::garbage(number));
         Ok(Arc::new(Self {
             number,
+            mark: keys::garbage(number),
+            exclusive_stamp: None,
             is_renewed,
             term_micros,
             until,
@@ -92,6 +100,34 @@ impl Lease {
             may_be_published: false.into(),
             leases: shared.leases.clone(),
         }))
+    }
+
+    /// An exclusive lease on keys under a storage id. The caller stores its mark. `txn` must have
+    /// read, and its cluster version must have liveness leases.
+    pub(crate) fn exclusive(
+        shared: &Transactions,
+        txn: &dyn Transaction,
+        number: u32,
+        mark: Bytes,
+    ) -> Arc<Self> {
+        let term_micros = shared.resources.thresholds.lease_micros();
+        let claim = shared.resources.liveness.claim(txn, term_micros);
+        Arc::new(Self {
+            number,
+            mark,
+            exclusive_stamp: Some(claim.stamp.encode()),
+            is_renewed: true,
+            term_micros,
+            until: claim.stamp.until,
+            claim: Some(claim),
+            may_be_published: false.into(),
+            leases: shared.leases.clone(),
+        })
+    }
+
+    /// Fails unless this value of its mark shows that it still holds.
+    pub(crate) fn check(&self, found: Option<&Bytes>) -> SqlResult<()> {
+        check_mark(found.filter(|found| self.exclusive_stamp.as_ref().is_none_or(|own| own == *found)))
     }
 
     /// Set before a commit, and cleared only if that is certainly refused.
@@ -107,7 +143,7 @@ impl Lease {
         if self.claim.as_ref().is_none_or(is_safe) {
             return Ok(());
         }
-        let mark = keys::garbage(self.number);
+        let mark = self.mark.clone();
         match txn.get(vec![mark.clone()], false).await?.pop().flatten() {
             Some(_) => Ok(()),
             None => txn.put(mark, Bytes::new()).await,
@@ -118,7 +154,8 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         if !*self.may_be_published.get_mut() {
-            self.leases.ended.lock().push(self.number);
+            let ended = (self.mark.clone(), self.exclusive_stamp.take());
+            self.leases.ended.lock().push(ended);
         }
     }
 }
@@ -127,10 +164,12 @@ impl Leases {
     /// Makes the marks of dropped leases due. If that fails, they are due when their time has come.
     pub(crate) async fn end_dropped(&self, resources: &Resources) -> SqlResult<()> {
         let ended = std::mem::take(&mut *self.ended.lock());
-        for numbers in ended.chunks(resources.thresholds.chunk_keys()) {
+        for marks in ended.chunks(resources.thresholds.chunk_keys()) {
             let txn = resources.store.begin(Begin::default()).await?;
-            for number in numbers {
-                txn.put(keys::garbage(*number), Bytes::new()).await?;
+            for (mark, stamp) in marks {
+                if stamp.is_none() || txn.get(vec![mark.clone()], false).await?.pop().flatten() == *stamp {
+                    txn.put(mark.clone(), Bytes::new()).await?;
+                }
             }
             txn.commit().await?;
         }

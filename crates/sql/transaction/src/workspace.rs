@@ -28,7 +28,7 @@ pub(crate) use self::sizes::{Growth, Size, Sizes, is_row_key, store_limits};
 pub(crate) use self::writes::Load;
 use crate::buffer::{Buffer, Mark};
 use crate::checks::{Checked, Checks};
-use crate::commit::{CommitProgress, CommitSettings, MarkedRows, Progress, RowMarkers};
+use crate::commit::{CommitProgress, CommitSettings, MarkedRows, Progress, RowMarkers, Unpublished};
 use crate::layer::Layer;
 use crate::lease::Lease;
 use crate::load::Chunks;
@@ -81,6 +81,7 @@ pub(crate) struct State {
     has_other_reads: bool,
     pub(crate) sizes: Sizes,
     pub(crate) loads: BTreeMap<u32, Load>,
+    pub(crate) unpublished: Option<Box<Unpublished>>,
     /// The lease of the parts that the present attempt to commit has staged.
     pub(crate) parts: Option<Arc<Lease>>,
     pub(crate) options: CommitOptions,
@@ -185,6 +186,7 @@ impl Workspace {
             has_other_reads: false,
             sizes: Sizes::default(),
             loads: BTreeMap::new(),
+            unpublished: None,
             parts: None,
             options: CommitOptions::default(),
             settings: CommitSettings::default(),
@@ -559,6 +561,7 @@ impl Workspace {
         let has_leases = {
             let state = &mut *self.state();
             let parts = state.parts.take();
+            state.unpublished = None;
             let has_staged = state.progress.take().is_some() || parts.is_some();
             !std::mem::take(&mut state.loads).is_empty() || has_staged
         };

@@ -1,5 +1,7 @@
 //! Transactions that commit as layers, on two nodes whose ordinary commits take 20 keys.
 
+mod unpublished;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -10,11 +10,13 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::{self, Catalog, Object, Renamed, Renames, Rewrite, keys};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::features::Feature;
+use meridian_sql_ir::store::Transaction;
 use meridian_sql_pg_catalog::dependencies::needed_objects;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, Oid, SqlResult};
 
+use super::locks::CHUNK;
 use super::transaction::TransactionState;
 
 impl TransactionState {
@@ -156,6 +158,7 @@ impl TransactionState {
     /// commit, so a redo undoes them before it moves to another version.
     pub(super) async fn publish_catalog(&self) -> SqlResult<()> {
         self.store_merged_objects().await?;
+        self.workspace.declare_catalog(&self.before, &self.catalog);
         let record = catalog::version_record(self.catalog.version);
         self.txn.put(keys::catalog_version(), record).await?;
         // At every cluster version, because that may rise before the commit.
@@ -166,13 +169,34 @@ impl TransactionState {
         catalog::log_changes(&*self.txn, versions, &self.catalog.differences(&self.before)).await
     }
 
+    /// The storage ids of the new tables of `latest` that were being filled in its snapshot (R29a).
+    pub(super) async fn incomplete_tables(&self, latest: &Catalog) -> SqlResult<Vec<u32>> {
+        let mut new: Vec<u32> = latest
+            .differing_tables(&self.before)
+            .map(|table| table.storage)
+            .collect();
+        new.retain(|storage| self.shared_table(*storage).is_none());
+        let (committed, mut incomplete) = (self.workspace.committed(), Vec::new());
+        for batch in new.chunks(CHUNK) {
+            let marks: Vec<Bytes> = batch.iter().copied().map(keys::garbage).collect();
+            let found = committed.get(marks, false).await?;
+            incomplete.extend(
+                batch
+                    .iter()
+                    .zip(found)
+                    .filter_map(|(storage, mark)| mark.map(|_| *storage)),
+            );
+        }
+        Ok(incomplete)
+    }
+
     /// For a transaction that keeps its snapshot: adds the objects of `latest` that were created
     /// since and fit with its own. Returns the storage of each table among them, and the OID of
     /// each other object.
     ///
     /// The versions stay, so the process never takes the result for a newer catalog, and the commit
     /// of own changes still has a conflict that leads to [`Self::follow_catalog`].
-    pub(super) fn adopt_new_objects(&mut self, latest: &Catalog) -> Vec<u32> {
+    pub(super) fn adopt_new_objects(&mut self, latest: &Catalog, incomplete: &[u32]) -> Vec<u32> {
         if latest.version <= self.before.version {
             return Vec::new();
         }
@@ -180,7 +204,7 @@ impl TransactionState {
         let mut derived: Vec<&Catalog> = saved.chain([&*self.catalog]).collect();
         derived.dedup_by(|one, other| std::ptr::eq(*one, *other));
         let latest = Arc::new(latest.clone());
-        let created = catalog::created_since(&self.before, &derived, &latest, &mentioned);
+        let created = catalog::created_since(&self.before, &derived, &latest, incomplete, &mentioned);
         if !created.is_empty() {
             // Afterwards, their foreign keys would seem to have been known to its earlier writes.
             self.compare_definitions(&latest);

@@ -1,4 +1,4 @@
-//! Divides a write set among the commit itself, its bulk loads and a layer.
+//! Divides a write set among the commit itself, its bulk loads, its unpublished ids and a layer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,19 +13,21 @@ use meridian_types::mutation::{Rule, is_broken};
 
 use super::CommitPhase;
 use super::markers::NarrowedMarkers;
-use crate::Workspace;
 use crate::block::Version;
 use crate::checks::{Checked, References};
 use crate::layer::{Layer, Stager};
 use crate::lease::Lease;
 use crate::workspace::{Size, is_row_key};
+use crate::{Span, Workspace};
 
 #[derive(Default)]
 pub(super) struct PartitionedWrites {
     /// Those of the commit itself, ascending.
     pub(super) writes: Vec<(Bytes, Version)>,
-    /// Those of the loads that it publishes, and that of its layer.
+    /// Those of the loads and ids that it publishes, and that of its layer.
     pub(super) leases: Vec<Arc<Lease>>,
+    /// The keys and marks of its exclusive leases, which need no checks. Ascending and disjoint.
+    pub(super) exclusive: Vec<Span>,
     pub(super) staged: Option<Staged>,
 }
 
@@ -89,7 +91,12 @@ impl PartitionedWrites {
                 partitioned.leases.push(load.lease.clone());
             }
         }
-        let tables = workspace.with_marked_tables(layered_tables(workspace).await?);
+        // A transaction that was large in one attempt is so in all later ones.
+        let stored = match workspace.is_large() {
+            true => partitioned.store_unpublished(workspace).await?,
+            false => Vec::new(),
+        };
+        let tables = workspace.with_marked_tables(layered_tables(workspace, &stored).await?);
         let done = Arc::<AtomicU64>::default();
         let (mut stager, mut earliest) = (None, BTreeMap::<u32, u64>::new());
         if !tables.is_empty() {
@@ -155,8 +162,12 @@ impl PartitionedWrites {
     }
 }
 
-async fn layered_tables(workspace: &Workspace) -> SqlResult<Vec<u32>> {
-    let limit = workspace.commit_limit();
+/// `stored`: the storage id and size of each exclusive lease, whose mark the commit deletes.
+async fn layered_tables(workspace: &Workspace, stored: &[(u32, Size)]) -> SqlResult<Vec<u32>> {
+    let mut limit = workspace.commit_limit();
+    let mark_bytes = workspace.write_bytes(&keys::dropped_index(0, 0), None);
+    limit.keys = limit.keys.saturating_sub(stored.len());
+    limit.bytes = limit.bytes.saturating_sub(stored.len() * mark_bytes);
     if !workspace.is_unlimited() || !workspace.is_large() || workspace.size_within(limit).await?.is_some() {
         return Ok(Vec::new());
     }
@@ -167,7 +178,14 @@ async fn layered_tables(workspace: &Workspace) -> SqlResult<Vec<u32>> {
         keys: limit.keys.saturating_sub(direct.keys) / 2,
         bytes: limit.bytes.saturating_sub(direct.bytes) / 2,
     };
-    Ok(large_tables(&state.sizes.tables, room))
+    let mut tables = state.sizes.tables.to_vec();
+    for (storage, size) in stored {
+        if let Some((_, rest)) = tables.iter_mut().find(|(known, _)| known == storage) {
+            rest.keys = rest.keys.saturating_sub(size.keys);
+            rest.bytes = rest.bytes.saturating_sub(size.bytes);
+        }
+    }
+    Ok(large_tables(&tables, room))
 }
 
 #[cfg(test)]

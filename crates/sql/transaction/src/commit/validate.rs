@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use super::announcement::Announcement;
 use super::partition::PartitionedWrites;
 use super::passing::{ReadLayer, span_of};
+use super::unpublished::exempt;
 use super::{Commit, CommitPhase, validation};
 use crate::checks::Checked;
 use crate::layer::Layer;
@@ -168,6 +169,8 @@ struct Batch {
     bytes: usize,
     /// The oldest first.
     read_layers: Vec<Arc<ReadLayer>>,
+    /// See [`PartitionedWrites::exclusive`].
+    exclusive: Vec<Span>,
 }
 
 impl Batch {
@@ -227,7 +230,10 @@ impl Batch {
             let Some((&(earliest, _), &(latest, _))) = part.first().zip(part.last()) else {
                 continue;
             };
-            let (keys, spans) = in_order(part);
+            let (mut keys, mut spans) = in_order(part);
+            if !exempt(&mut keys, &mut spans, &self.exclusive) {
+                continue;
+            }
             match storage.first_change(earliest, keys, spans).await? {
                 Some((key, at)) if at > latest || earliest == latest => {
                     return Err(Refusal::Conflict(key, at).error());
@@ -302,6 +308,7 @@ impl Commit {
     async fn ask_storage(&self) -> SqlResult<()> {
         let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
         batch.read_layers = self.read_layers().await?;
+        batch.exclusive.clone_from(&self.partitioned.exclusive);
         let now = self.snapshot.timestamp.unwrap_or_default();
         for (key, version) in &self.partitioned.writes {
             if let Some(since) = self.horizon.of_write(key, version.since, now) {

@@ -14,7 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use super::sizes::check_lengths;
 use super::{Size, State, Workspace, is_row_key};
 use crate::buffer::ALL;
-use crate::commit::OUTBOX;
+use crate::commit::{OUTBOX, around};
 use crate::lease::Lease;
 use crate::load::Chunks;
 use crate::overlay::Writes;
@@ -170,9 +170,13 @@ impl Workspace {
         })
     }
 
-    /// The whole write set, in the order of its keys.
+    /// The write set in the order of its keys, without the unpublished ones that its commit omits.
     pub(crate) fn write_set(&self) -> Writes {
-        Writes::new(self.buffer.reading(&ALL, None), &[ALL], false)
+        let reading = self.buffer.reading(&ALL, None);
+        match &self.state().unpublished {
+            Some(unpublished) => Writes::new(reading, &around(ALL, &unpublished.omitted), false),
+            None => Writes::new(reading, &[ALL], false),
+        }
     }
 
     /// The first keys that it has written, also if they have spilled to files.

@@ -1,0 +1,189 @@
+//! The keys of new tables and indexes need no layer (R29a).
+
+use bytes::Bytes;
+use futures::future::join;
+use meridian_client::{Key, KeyRange, ScanOptions};
+use meridian_sql::catalog::keys;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::{Cluster, READ_COMMITTED};
+use crate::server::{code, rows};
+
+/// A rollback to a savepoint rules a replay out.
+const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
+const SERIALIZABLE: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
+const INDEX: &str = "CREATE INDEX ON t (n, code)";
+const NEW_TABLE: &str = "CREATE TABLE e (id int PRIMARY KEY, code int UNIQUE)";
+const FILL: &str = "INSERT INTO e SELECT g, -g FROM generate_series(1, 30) g";
+/// The id of the next index of `t`.
+const NEXT_ID: u32 = 4;
+/// The mark of a lease in release 0.1.30: its first term, its node and its claim.
+const STAMP: &[u8] = b"\0\0\0\0\x23\xc3\x46\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01";
+
+impl Cluster {
+    /// Each layer and each bulk load changes it.
+    async fn next_layer(&self) -> Option<Bytes> {
+        self.servers[0]
+            .store()
+            .get(Key(keys::next_ahead()))
+            .await
+            .unwrap()
+    }
+
+    async fn count_keys(&self, (start, end): (Bytes, Bytes)) -> usize {
+        let (client, range) = (self.servers[0].store(), KeyRange::new(Key(start), Key(end)));
+        client.scan(range, ScanOptions::default()).await.unwrap().len()
+    }
+
+    async fn put_key(&self, key: Bytes, value: &'static [u8]) {
+        self.servers[0]
+            .store()
+            .put(Key(key), Bytes::from_static(value))
+            .await
+            .unwrap();
+    }
+
+    /// No mark is left, and garbage collection has taken nothing that is published.
+    async fn assert_collected(&self) {
+        self.engine.collect_garbage().await.unwrap();
+        let marks = (keys::all_garbage().0, keys::all_dropped_indexes().1);
+        assert_eq!(self.count_keys(marks).await, 0);
+        self.assert_clean().await;
+    }
+}
+
+/// For a table that was never truncated or rewritten.
+async fn storage_of(client: &Client, table: &str) -> u32 {
+    rows(client, &format!("SELECT '{table}'::regclass::oid")).await[0]
+        .parse()
+        .unwrap()
+}
+
+async fn commit_without_layers(parameters: &str, begin: &str) {
+    let (cluster, a, b) = Cluster::open(parameters).await;
+    let before = cluster.next_layer().await;
+    for statements in [
+        format!("{NEW_TABLE}; {FILL}; DELETE FROM e WHERE id = 3"),
+        format!("TRUNCATE e; {FILL}; UPDATE t SET n = 2 WHERE id = 1"),
+        "CREATE INDEX pair ON e (code, id)".to_owned(),
+        "ALTER TABLE e ADD UNIQUE (id, code); INSERT INTO e VALUES (31, -31)".to_owned(),
+        "REINDEX INDEX pair; REINDEX INDEX pair".to_owned(),
+    ] {
+        rows(&a, &format!("{begin}; {NO_REPLAY}; {statements}")).await;
+        rows(&a, "SELECT count(*) FROM e WHERE code < 0; COMMIT").await;
+        assert_eq!(cluster.next_layer().await, before, "{statements}");
+    }
+    cluster.assert_collected().await;
+    assert_eq!(rows(&b, "SELECT count(*), sum(code) FROM e").await, ["31|-496"]);
+}
+
+#[tokio::test]
+async fn new_tables_and_indexes_need_no_layer() {
+    commit_without_layers("", "BEGIN").await;
+}
+
+#[tokio::test]
+async fn chunks_pass_the_locks_of_their_transaction() {
+    commit_without_layers(READ_COMMITTED, "BEGIN").await;
+}
+
+#[tokio::test]
+async fn chunks_do_not_conflict_with_the_reads_of_their_transaction() {
+    commit_without_layers("", SERIALIZABLE).await;
+}
+
+#[tokio::test]
+async fn the_rows_of_a_table_that_is_dropped_again_are_never_written() {
+    let (cluster, a, _) = Cluster::open("").await;
+    rows(&a, &format!("BEGIN; {NEW_TABLE}; {FILL}")).await;
+    let storage = storage_of(&a, "e").await;
+    rows(&a, "DROP TABLE e; COMMIT").await;
+    assert_eq!(cluster.count_keys(keys::entries(storage, 1)).await, 0);
+}
+
+#[tokio::test]
+async fn a_redo_publishes_the_same_entries_beside_a_layer_of_their_table() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(
+        &a,
+        &format!("BEGIN; {NO_REPLAY}; UPDATE t SET n = 2 WHERE id <= 30; {INDEX}"),
+    )
+    .await;
+    rows(&b, NEW_TABLE).await;
+    rows(&a, "COMMIT").await;
+    cluster.assert_collected().await;
+    let entries = keys::entries(storage_of(&a, "t").await, NEXT_ID);
+    assert_eq!(cluster.count_keys(entries).await, 200);
+}
+
+#[tokio::test]
+async fn a_replay_leaves_the_entries_of_the_refused_run_as_garbage() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let storage = storage_of(&a, "t").await;
+    rows(&a, &format!("{SERIALIZABLE}; {INDEX}")).await;
+    rows(&b, "DELETE FROM t WHERE id = 7").await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(cluster.count_keys(keys::entries(storage, NEXT_ID)).await, 200);
+    cluster.assert_collected().await;
+    assert_eq!(cluster.count_keys(keys::entries(storage, NEXT_ID)).await, 0);
+    assert_eq!(cluster.count_keys(keys::entries(storage, NEXT_ID + 1)).await, 199);
+}
+
+#[tokio::test]
+async fn two_transactions_that_have_chosen_one_id_get_two_indexes() {
+    let (cluster, a, b) = Cluster::open("").await;
+    rows(&a, &format!("BEGIN; {INDEX}")).await;
+    rows(&b, "BEGIN; CREATE INDEX ON t (code, id)").await;
+    join(rows(&a, "COMMIT"), rows(&b, "COMMIT")).await;
+    assert_eq!(
+        rows(&a, "SELECT count(*) FROM pg_indexes WHERE tablename = 't'").await,
+        ["5"]
+    );
+    cluster.assert_collected().await;
+}
+
+#[tokio::test]
+async fn no_index_takes_the_id_under_which_a_dead_node_has_left_entries() {
+    let (cluster, a, _) = Cluster::open("").await;
+    let storage = storage_of(&a, "t").await;
+    // The first index fits into its commit, and the second does not.
+    for (id, last_row) in [(NEXT_ID, 3), (NEXT_ID + 2, 30)] {
+        rows(&a, &format!("BEGIN; {INDEX} WHERE id <= {last_row}")).await;
+        let (mark, entry) = (keys::dropped_index(storage, id), keys::entries(storage, id).0);
+        cluster.put_key(mark.clone(), STAMP).await;
+        cluster.put_key(entry, b"left").await;
+        rows(&a, "COMMIT").await;
+        cluster.assert_clean().await;
+        assert_eq!(cluster.count_keys(keys::entries(storage, id)).await, 1);
+        cluster.put_key(mark, b"").await;
+        cluster.assert_collected().await;
+        assert_eq!(cluster.count_keys(keys::entries(storage, id)).await, 0);
+        assert_eq!(cluster.count_keys(keys::entries(storage, id + 1)).await, last_row);
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_between_the_chunks_and_the_commit_never_gets_the_table() {
+    let (cluster, a, b) = Cluster::open("").await;
+    // The layer of `t` makes the commit list the locks, after its chunks.
+    rows(
+        &a,
+        &format!("BEGIN; {NEW_TABLE}; {FILL}; UPDATE t SET n = 2 WHERE id <= 30"),
+    )
+    .await;
+    let (gate, listed) = (
+        cluster.listings.gate.lock().await,
+        cluster.listings.made.notified(),
+    );
+    let reader = async {
+        listed.await;
+        rows(&b, &format!("BEGIN; {NO_REPLAY}; SELECT sum(n) FROM t")).await;
+        drop(gate);
+    };
+    join(rows(&a, "COMMIT"), reader).await;
+    assert_eq!(
+        code(&b, "SELECT count(*) FROM e").await,
+        SqlState::UNDEFINED_TABLE
+    );
+}

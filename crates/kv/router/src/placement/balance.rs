@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_types::{Key, MemberState, PlacementStep, limits};
 
-use super::layout::Health;
+use super::layout::{Health, Shard};
 use super::policy::Planner;
 use super::region::Measure;
 
@@ -16,6 +16,8 @@ const SHARDS_PER_NODE: usize = 8;
 const CAPACITY_PARTS: u64 = 16;
 /// Splitting a smaller shard saves no space, because each store has a log of up to this size.
 const SMALL_SHARD_BYTES: u64 = 64 << 20;
+/// A shard that gets so many keys in a second is being loaded.
+const LOADING_WRITES_PER_S: u64 = 50_000;
 
 impl Planner<'_> {
     /// Splits shards that are too large. Otherwise moves replicas to lighter nodes, or else splits
@@ -34,7 +36,7 @@ impl Planner<'_> {
             .shards
             .iter()
             .enumerate()
-            .filter(|(_, shard)| shard.bytes > limit);
+            .filter(|(_, shard)| shard.bytes > limit && !self.may_finish_load(shard, limit));
         let large = large.map(|(index, shard)| (index, Measure::Bytes, (shard.bytes / limit + 1) as usize));
         if self.split(large.collect()) {
             return;
@@ -65,6 +67,17 @@ impl Planner<'_> {
         let capacity = self.layout.nodes.iter().map(|node| node.capacity).max();
         let part = capacity.unwrap_or(u64::MAX) / CAPACITY_PARTS;
         part.max(SMALL_SHARD_BYTES).min(self.settings.max_shard_bytes)
+    }
+
+    /// Whether the split of a shard above the limit can wait. It would copy what a load has just
+    /// written, and soon the last part again. The disks must keep room for the larger copy.
+    fn may_finish_load(&self, shard: &Shard<'_>, limit: u64) -> bool {
+        let mut nodes = self.layout.nodes.iter();
+        shard
+            .measured
+            .is_some_and(|status| status.writes_per_s >= LOADING_WRITES_PER_S)
+            && shard.bytes < limit.saturating_mul(2).min(self.settings.max_shard_bytes)
+            && nodes.all(|node| node.has_room(shard.disk_bytes.saturating_mul(2)))
     }
 
     /// Returns the replicas, as (node, shard), of the shards that neither moved nor begin to.

@@ -548,3 +548,24 @@ fn after_any_events_the_placement_settles_with_full_quotas() {
         assert_eq!(world.regions(), expected, "seed {seed}");
     }
 }
+
+#[test]
+fn a_load_postpones_a_split_within_bounds() {
+    let splits = |writes_per_s: u64, free_bytes: u64, disk_bytes: u64, max_shard_bytes: u64| {
+        let mut world = World::new(&["a1"]);
+        world.settings.max_shard_bytes = max_shard_bytes;
+        let mut survey = world.survey();
+        for node in survey.nodes.values_mut() {
+            node.free_bytes = free_bytes;
+            node.replicas[0].writes_per_s = writes_per_s;
+            node.replicas[0].disk_bytes = disk_bytes;
+        }
+        let steps = decide(&world.members, &survey, &world.settings).steps;
+        steps.iter().any(|step| matches!(step, PlacementStep::Split(_)))
+    };
+    assert!(!splits(100_000, 12 * KEYS, 0, u64::MAX));
+    assert!(splits(1_000, 12 * KEYS, 0, u64::MAX), "the load has ended");
+    assert!(splits(100_000, 7 * KEYS, 0, u64::MAX), "twice the limit");
+    assert!(splits(100_000, 7 * KEYS, 5 * KEYS, u64::MAX), "little room");
+    assert!(splits(100_000, 12 * KEYS, 0, KEYS - 1), "the setting");
+}

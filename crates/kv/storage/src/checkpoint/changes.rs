@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use meridian_protocol::deletions::RangeDeletion;
@@ -166,8 +166,6 @@ pub(crate) struct Changes {
     applied_bytes: AtomicU64,
     /// Those of them that the checkpoint has.
     saved_bytes: AtomicU64,
-    /// Whether the last increment belonged to a load.
-    pub(super) is_loading: AtomicBool,
     /// Notified when the changes fill an increment.
     pub(super) filled: Notify,
 }

@@ -145,8 +145,6 @@ async fn publish(
         added = Some((NEXT, written.inspect_err(|_| checkpoints.discard(NEXT))?));
         tracing::trace!(target: PATHS, path = "increment");
     }
-    let is_loading = &checkpoints.changes.is_loading;
-    is_loading.store(increment.is_of_load(), Ordering::Relaxed);
     drop(increment);
     env.reached("storage: checkpoint synced").await;
     // Damage may have been found meanwhile.

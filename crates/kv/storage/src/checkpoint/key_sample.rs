@@ -49,21 +49,35 @@ impl KeySample {
     }
 }
 
-/// Estimates the bytes of the newest values in `part` whose keys no other one of `all` has.
-pub(super) fn unique_bytes(part: &Part, all: &[Arc<Part>]) -> u64 {
-    let limit = all.iter().map(|part| part.sample.limit).fold(u32::MAX, u32::min);
-    let holders = |hash: &u32| {
-        all.iter()
-            .filter(|part| part.sample.bytes.contains_key(hash))
-            .count()
-    };
-    let largest = MAX_WEIGHT * part.counts.newest_bytes / part.counts.keys.max(1);
-    let unique = part
-        .sample
-        .bytes
-        .range(..limit)
-        .filter(|(hash, _)| holders(hash) == 1);
-    let sampled: u64 = unique.map(|(_, bytes)| largest.min(*bytes)).sum();
-    let estimate = sampled.saturating_mul(u64::from(u32::MAX)) / u64::from(limit.max(1));
-    estimate.min(part.counts.newest_bytes)
+/// How many parts have each key that all of them would sample.
+pub(super) struct Holders {
+    counts: BTreeMap<u32, usize>,
+    limit: u32,
+}
+
+impl Holders {
+    pub fn among(parts: &[Arc<Part>]) -> Self {
+        let limit = parts
+            .iter()
+            .map(|part| part.sample.limit)
+            .fold(u32::MAX, u32::min);
+        let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
+        for (hash, _) in parts.iter().flat_map(|part| part.sample.bytes.range(..limit)) {
+            *counts.entry(*hash).or_default() += 1;
+        }
+        Self { counts, limit }
+    }
+
+    /// Estimates the bytes of the newest values in one of the parts whose keys no other one has.
+    pub fn unique_bytes(&self, part: &Part) -> u64 {
+        let largest = MAX_WEIGHT * part.counts.newest_bytes / part.counts.keys.max(1);
+        let unique = part
+            .sample
+            .bytes
+            .iter()
+            .filter(|(hash, _)| self.counts.get(*hash) == Some(&1));
+        let sampled: u64 = unique.map(|(_, bytes)| largest.min(*bytes)).sum();
+        let estimate = sampled.saturating_mul(u64::from(u32::MAX)) / u64::from(self.limit.max(1));
+        estimate.min(part.counts.newest_bytes)
+    }
 }

@@ -121,9 +121,10 @@ impl Merger {
         } else {
             let taken: Vec<_> = running.values().flat_map(|job| &job.inputs).collect();
             let is_free = |part: &&Arc<Part>| !taken.iter().any(|taken| Arc::ptr_eq(taken, part));
-            let is_loading = shared.checkpoints.changes.is_loading.load(Ordering::Relaxed);
-            let spares_load = is_loading && checkpoint.parts.len() <= MANY_PARTS;
-            of_one_size(checkpoint.parts.iter().filter(is_free), spares_load)?
+            let free: Vec<_> = checkpoint.parts.iter().filter(is_free).cloned().collect();
+            of_one_size(&free, checkpoint.parts.len(), |part| {
+                (part.size, part.plain_size())
+            })?
         };
         let is_complete = inputs.len() == checkpoint.parts.len();
         let job = Arc::new(Job {

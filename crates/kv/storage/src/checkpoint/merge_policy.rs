@@ -4,12 +4,12 @@
 //! | merge | when | bounds |
 //! |---|---|---|
 //! | partial | four parts have about the same size | the number of files: three for each power of four |
-//! | partial, in a load | sixteen have, unless parts pile up | how often a load is rewritten |
+//! | partial, of large parts | the same, but only among more than 48 parts | how often a load is rewritten |
 //! | complete | a third of all bytes is waste, at a guess | the size: one and a half times what is needed |
 //! | complete | the store has freed the space of deleted data | how long that data takes space |
 //!
-//! So a version is written once for each power of four between an increment and the checkpoint, and
-//! merges for waste write at most three bytes for each one that was changed or deleted.
+//! So a version is written at most once for each power of four between an increment and the
+//! checkpoint, and merges for waste write at most three bytes for each changed or deleted one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +19,20 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{KeyRange, Timestamp};
 
 use super::Part;
-use super::key_sample::unique_bytes;
+use super::key_sample::Holders;
 use super::thinning::Thinning;
 use crate::store::VersionRef;
 
 /// A checkpoint with so many parts gets no increment. Bounds open files, and a restore's memory.
 pub(super) const MAX_PARTS: usize = 128;
 /// With more parts, merges hurry.
-pub(super) const MANY_PARTS: usize = MAX_PARTS / 4;
+pub(super) const MANY_PARTS: usize = MAX_PARTS / 2;
 /// The number of parts of one size that are merged.
 const FAN_IN: u64 = 4;
-/// The same during a load, which so skips every other size.
-const LOAD_FAN_IN: u64 = FAN_IN * FAN_IN;
+/// A part of this size before compression is large, as the increments of a load are.
+const LARGE_BYTES: u64 = 16 << 20;
+/// Large parts are merged only to keep the number of files near this.
+const SPARED_PARTS: usize = 48;
 /// An expired deletion of a range counts as so many bytes of waste, because it takes memory.
 const DELETION_BYTES: u64 = 16 << 10;
 
@@ -97,28 +99,37 @@ pub(super) fn is_wasteful(parts: &[Arc<Part>], keys: &KeyRange, expiry: Expiry, 
         let is_gone = |key: &[u8]| deleted.get(key).is_some() || !keys.contains(key);
         let gone = base.frames.iter().filter(|frame| is_gone(&frame.first.0));
         waste += gone.map(|frame| frame.bytes as u64).sum::<u64>();
-    } else {
+    } else if !replacing.is_empty() {
         // An insert replaces nothing.
+        let holders = Holders::among(parts);
         let inserted = replacing
             .iter()
-            .map(|part| part.stored(unique_bytes(part, parts)));
+            .map(|part| part.stored(holders.unique_bytes(part)));
         waste = waste.saturating_sub(inserted.sum());
     }
     waste >= min_bytes.max(total / 3).max(1)
 }
 
-/// The smallest parts of which enough have about the same size.
-pub(super) fn of_one_size<'a>(
-    parts: impl Iterator<Item = &'a Arc<Part>>,
-    spares_load: bool,
-) -> Option<Vec<Arc<Part>>> {
-    let enough = if spares_load { LOAD_FAN_IN } else { FAN_IN };
-    let mut tiers: BTreeMap<u32, Vec<Arc<Part>>> = BTreeMap::new();
-    for part in parts {
-        let tier = part.size.max(1).ilog(FAN_IN);
-        tiers.entry(tier).or_default().push(part.clone());
+/// The smallest of the `free` parts of which enough have about the same size, in a checkpoint with
+/// `count` parts. `sizes` gives the bytes of a part with and without compression.
+pub(super) fn of_one_size<P: Clone>(
+    free: &[P],
+    count: usize,
+    sizes: impl Fn(&P) -> (u64, u64),
+) -> Option<Vec<P>> {
+    // A running merge will make room, unless it falls behind.
+    let spares_large = free.len() <= SPARED_PARTS && count <= MANY_PARTS;
+    let mut tiers: BTreeMap<u32, Vec<P>> = BTreeMap::new();
+    for part in free {
+        let (stored, plain) = sizes(part);
+        if plain < LARGE_BYTES || !spares_large {
+            tiers
+                .entry(stored.max(1).ilog(FAN_IN))
+                .or_default()
+                .push(part.clone());
+        }
     }
-    tiers.into_values().find(|tier| tier.len() as u64 >= enough)
+    tiers.into_values().find(|tier| tier.len() as u64 >= FAN_IN)
 }
 
 /// Finds the versions that a merge keeps.
@@ -153,5 +164,33 @@ impl Sieve {
                 .deleted
                 .get(version.key)
                 .is_none_or(|deleted| deleted <= version.timestamp)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many increments of this size the merges write while so many are added.
+    fn rewritten(increments: u64, size: u64) -> u64 {
+        let (mut parts, mut written) = (Vec::<u64>::new(), 0);
+        for _ in 0..increments {
+            parts.push(size);
+            while let Some(inputs) = of_one_size(&parts, parts.len(), |size| (*size, *size)) {
+                let merged: u64 = inputs.iter().sum();
+                parts.retain(|size| !inputs.contains(size));
+                parts.push(merged);
+                written += merged;
+            }
+            assert!(parts.len() <= SPARED_PARTS);
+        }
+        written / size
+    }
+
+    #[test]
+    fn large_parts_are_merged_only_to_bound_their_number() {
+        assert_eq!(rewritten(16, 1 << 20), 32);
+        assert_eq!(rewritten(48, 32 << 20), 0);
+        assert!(rewritten(1_000, 32 << 20) <= 1_000);
     }
 }

@@ -51,11 +51,15 @@ impl Part {
         }
     }
 
+    /// About its size without compression.
+    pub fn plain_size(&self) -> u64 {
+        self.size
+            .max(self.counts.newest_bytes + self.counts.superseded_bytes)
+    }
+
     /// About what so many bytes of its versions take in the file, which may be compressed.
     pub fn stored(&self, bytes: u64) -> u64 {
-        let plain = self
-            .size
-            .max(self.counts.newest_bytes + self.counts.superseded_bytes);
+        let plain = self.plain_size();
         (u128::from(bytes) * u128::from(self.size) / u128::from(plain.max(1))) as u64
     }
 

@@ -15,7 +15,7 @@ use meridian_storage::store::{
     AppliedBatch, Direction, Progress, Swept, VersionStore, VersionWrite, Visit, VisitVersion,
 };
 use meridian_types::mutation::PATHS;
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
 type Result<T> = std::result::Result<T, StoreError>;
@@ -75,6 +75,10 @@ impl VersionStore for Watched {
     fn apply(&self, batch: &AppliedBatch) -> Result<()> {
         self.record.add(&batch.versions);
         self.store.apply(batch)
+    }
+
+    fn allow_formats(&self, version: ClusterVersion) {
+        self.store.allow_formats(version);
     }
 
     fn load(&self, sorted: &[VersionWrite]) -> Result<()> {

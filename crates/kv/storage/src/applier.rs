@@ -241,6 +241,7 @@ impl Applier {
     fn follow_map(&mut self) -> Dormant<'static> {
         let mut changes = self.shared.owners.map_changes();
         self.map = changes.borrow_and_update().clone();
+        self.shared.store.allow_formats(self.map.cluster_version);
         for stream in self.map.streams() {
             if self.known.insert(stream) {
                 let lsn = self.intake.lsn(stream).0;

@@ -11,6 +11,7 @@
 //!           0x00  'l'                       set by every batch without positions
 //!           0x00  'i'                       present while the store is being restored
 //!           0x00  'r'                       the newest commit that a restore has removed
+//!           0x00  'u'                       the spans of an unfinished ingestion
 //!           0x00  'p'  stream (8 bytes)     progress
 //! escaped   0x00 -> 0x00 0xff
 //! ```
@@ -42,6 +43,8 @@ pub(super) const CLEARED_KEY: &[u8] = &[META, b'r'];
 pub(super) const BATCH_MARK_KEY: &[u8] = &[META, b'l'];
 /// The bytes that garbage collection has removed since the last full compaction. Only a hint.
 pub(super) const GARBAGE_KEY: &[u8] = &[META, b'g'];
+/// Holds [`spans`] whose records do not count yet.
+pub(super) const UNFINISHED_KEY: &[u8] = &[META, b'u'];
 pub(super) const PROGRESS_PREFIX: &[u8] = &[META, b'p'];
 const DELETION_PREFIX: &[u8] = &[META, b'd'];
 
@@ -64,9 +67,7 @@ pub(crate) fn key_range(keys: &KeyRange) -> Vec<u8> {
 
 /// Decodes what [`key_range`] encodes.
 pub(crate) fn decode_key_range(encoded: &[u8]) -> Option<KeyRange> {
-    let (length, rest) = encoded.split_first_chunk()?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    let (start, rest) = rest.split_at_checked(length)?;
+    let (start, rest) = split_counted(encoded)?;
     let end = match rest.split_first()? {
         (0, []) => None,
         (1, end) => Some(end.into()),
@@ -74,6 +75,34 @@ pub(crate) fn decode_key_range(encoded: &[u8]) -> Option<KeyRange> {
     };
     let start = start.into();
     Some(KeyRange { start, end })
+}
+
+/// Encodes the first and the last key of each span, each after its length.
+pub(super) fn spans<'a>(spans: impl Iterator<Item = [&'a [u8]; 2]>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for key in spans.flatten() {
+        encoded.extend_from_slice(&(key.len() as u32).to_be_bytes());
+        encoded.extend_from_slice(key);
+    }
+    encoded
+}
+
+/// Decodes what [`spans`] encodes.
+pub(super) fn decode_spans(mut encoded: &[u8]) -> Option<Vec<[&[u8]; 2]>> {
+    let mut spans = Vec::new();
+    while !encoded.is_empty() {
+        let (first, rest) = split_counted(encoded)?;
+        let (last, rest) = split_counted(rest)?;
+        spans.push([first, last]);
+        encoded = rest;
+    }
+    Some(spans)
+}
+
+/// Splits off the bytes that follow their length.
+fn split_counted(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = encoded.split_first_chunk()?;
+    rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
 }
 
 const META: u8 = 0;
@@ -338,6 +367,17 @@ mod tests {
         assert_eq!(super::deletion(&encoded), Some(deletion.clone()));
         deletion.keys.end = None;
         assert_eq!(super::deletion(&deletion_key(&deletion)), Some(deletion));
+    }
+
+    /// These bytes are in stores of released versions, and must be readable for ever.
+    #[test]
+    fn an_unfinished_ingestion_lists_its_spans() {
+        let span: [&[u8]; 2] = [b"a", b"bc"];
+        let stored = b"\0\0\0\x01a\0\0\0\x02bc".repeat(2);
+        assert_eq!(UNFINISHED_KEY, b"\0u");
+        assert_eq!(spans([span; 2].into_iter()), stored);
+        assert_eq!(decode_spans(&stored), Some(vec![span; 2]));
+        assert_eq!(decode_spans(&stored[..5]), None);
     }
 
     proptest! {

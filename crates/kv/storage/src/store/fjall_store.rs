@@ -8,6 +8,7 @@
 //! Caveat: batches wait in a [`Buffered`] table, and are then passed to the operating system but
 //! not synced. What a crash loses is read from the journal again.
 
+mod behind;
 mod catch_up;
 mod reclaim;
 #[cfg(test)]
@@ -40,7 +41,9 @@ use super::buffered::{BufferLimits, Buffered};
 use super::filters::{FilterLimits, KeyFilters, KeyHash};
 use super::stream::Stream;
 use super::superseded::{Mover, Superseded};
-use super::tree::{Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic};
+use super::tree::{
+    ChangeRef, Fault, Merge, MergeHorizon, Result, Tree, TreeStore, directed, unusable, without_panic,
+};
 use super::{Direction, Reclaim};
 use crate::error::StoreError;
 use catch_up::CatchUp;
@@ -271,7 +274,7 @@ impl FjallTree {
         }
         let mut filters = KeyFilters::new(versions.tree.clone(), filters)?;
         filters.files.sharers = budget.sharers.clone();
-        Ok(Self {
+        let tree = Self {
             catch_up: (workers > 0).then(CatchUp::default),
             filters,
             sharers: budget.sharers.clone(),
@@ -284,7 +287,9 @@ impl FjallTree {
             path: path.to_owned(),
             inflow: Mutex::new(Inflow::new()),
             full_compaction,
-        })
+        };
+        tree.roll_back_ingestion()?;
+        Ok(tree)
     }
 
     fn table_bytes(&self) -> u64 {
@@ -323,6 +328,20 @@ impl FjallTree {
             return Err(interrupted("its log could not be replaced"));
         }
         Ok(inflow)
+    }
+
+    fn commit_admitted(&self, batch: FjallBatch) -> fjall::Result<()> {
+        let commit = || batch.changes.commit();
+        self.filters.committing(&batch.keys, &self.database, commit)
+    }
+
+    /// A sequence number below that of the oldest snapshot.
+    fn unread_below(&self) -> u64 {
+        match self.mode {
+            // Looking for the oldest snapshot would slow a simulation down.
+            Mode::Stepped => self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc(),
+            Mode::Threads | Mode::Paused => reclaim::unread_below(&self.database),
+        }
     }
 
     /// Waits until fjall will not block a commit. Fails if fjall's threads have failed or make no
@@ -427,8 +446,7 @@ impl Tree for FjallTree {
     fn commit(&self, batch: FjallBatch) -> fjall::Result<()> {
         let mut inflow = self.admit()?;
         inflow.bytes += batch.inserted_bytes;
-        let commit = || batch.changes.commit();
-        self.filters.committing(&batch.keys, &self.database, commit)?;
+        self.commit_admitted(batch)?;
         self.keep_to_share()
     }
 
@@ -462,14 +480,17 @@ impl Tree for FjallTree {
         files.finish()?;
         self.start_due_compactions()?;
         // fjall would keep flushed memtables and compacted files until its next compaction.
-        self.release_below(match self.mode {
-            // Looking for the oldest snapshot would slow a simulation down.
-            Mode::Stepped => self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc(),
-            Mode::Threads | Mode::Paused => reclaim::unread_below(&self.database),
-        })
+        self.release_below(self.unread_below())
     }
 
-    /// The memory of the memtable, which an ingestion leaves empty.
+    fn ingest_behind(&self, changes: &[ChangeRef<'_>]) -> fjall::Result<bool> {
+        match self.add_behind(changes)? {
+            Some(others) => self.commit(others).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// The memory of the memtable, which a load hardly uses.
     fn ingestion_bytes(&self) -> usize {
         match self.mode {
             // Nothing would compact the files.

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use meridian_protocol::deletions::{LiveDeletions, RangeDeletion, hide};
 use meridian_protocol::visibility::Version;
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, StreamId, Timestamp};
 use parking_lot::RwLock;
 
 use super::{
@@ -116,6 +116,10 @@ impl VersionStore for HidingStore {
             self.change_live(|live| batch.deletions.iter().for_each(|deletion| live.add(deletion)));
         }
         Ok(())
+    }
+
+    fn allow_formats(&self, version: ClusterVersion) {
+        self.store.allow_formats(version);
     }
 
     fn is_write_stalled(&self) -> bool {

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::{Version, versions_to_keep};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, Position, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, Position, StreamId, Timestamp};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::StoreError;
@@ -212,6 +212,9 @@ pub trait VersionStore: Send + Sync + 'static {
     fn is_write_stalled(&self) -> bool {
         false
     }
+
+    /// Lets the store write the formats of this cluster version until it is closed.
+    fn allow_formats(&self, _version: ClusterVersion) {}
 
     /// R6: the newest version with `timestamp <= at`, which may be a tombstone.
     fn newest(&self, key: &[u8], at: Timestamp) -> Result<Option<Version<Bytes>>, StoreError>;

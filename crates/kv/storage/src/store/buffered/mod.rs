@@ -28,6 +28,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
+use meridian_types::ClusterVersion;
 use meridian_types::mutation::{PATHS, Rule, is_broken};
 use parking_lot::{Condvar, Mutex};
 
@@ -125,6 +126,8 @@ struct Shared<T: Tree> {
     writing: Mutex<()>,
     /// Whether the last table had many bulk writes.
     is_loading: AtomicBool,
+    /// Whether every program that may open the store can roll [`Tree::ingest_behind`] back.
+    may_ingest_behind: AtomicBool,
     small_bulk: OnceLock<SmallBulk>,
 }
 
@@ -176,6 +179,7 @@ impl<T: Tree> Buffered<T> {
             changed: Condvar::new(),
             writing: Mutex::new(()),
             is_loading: AtomicBool::new(false),
+            may_ingest_behind: AtomicBool::new(false),
             small_bulk: OnceLock::new(),
         });
         let own = shared.clone();
@@ -264,6 +268,12 @@ impl<T: Tree> Shared<T> {
             tracing::trace!(target: PATHS, path = "table-ingested");
             if is_broken(Rule::WholeIngestion) {
                 table.keep_only_bulk();
+            }
+            if self.may_ingest_behind.load(Ordering::Relaxed)
+                && table.with_list(|changes| self.engine.ingest_behind(changes))?
+            {
+                tracing::trace!(target: PATHS, path = "ingested-behind");
+                return Ok(());
             }
             return table.with_all(|changes| self.engine.ingest(changes));
         }
@@ -386,6 +396,11 @@ impl<T: Tree> Tree for Buffered<T> {
         }
         state.active.extend(batch);
         Ok(())
+    }
+
+    fn allow_formats(&self, version: ClusterVersion) {
+        let is_allowed = version >= ClusterVersion::WIDER_LIMITS;
+        self.shared.may_ingest_behind.store(is_allowed, Ordering::Relaxed);
     }
 
     fn is_write_stalled(&self) -> bool {

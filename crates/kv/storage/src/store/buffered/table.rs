@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::packed::{Packed, Records};
 use crate::store::Direction;
-use crate::store::tree::directed;
+use crate::store::tree::{ChangeRef, directed};
 
 /// The memory of a change besides its key and value, in bytes, about.
 const OVERHEAD_BYTES: usize = 128;
@@ -149,10 +149,24 @@ impl<S: AsRef<[u8]> + Clone + for<'a> From<&'a [u8]>> Table<S> {
     /// Lends all changes, in the order of their keys.
     pub fn with_all<R>(&self, take: impl FnOnce(&mut dyn Iterator<Item = (&[u8], Option<S>)>) -> R) -> R {
         let content = self.content.read();
-        let changes = content.changes.iter().map(|(key, slot)| (key, slot.value()));
+        let changes = content
+            .changes
+            .iter()
+            .map(|(key, slot)| (key, slot.value().cloned()));
         let bulk = content.bulk.range(Bound::Unbounded, Bound::Unbounded);
         let mut all = merged(changes, bulk, Direction::Forward);
         take(&mut all)
+    }
+
+    /// The same as a list, without copies of the values.
+    pub fn with_list<R>(&self, take: impl FnOnce(&[ChangeRef<'_>]) -> R) -> R {
+        let content = self.content.read();
+        let changes = content.changes.iter();
+        let changes = changes.map(|(key, slot)| (key, slot.value().map(<S as AsRef<[u8]>>::as_ref)));
+        let bulk = content.bulk.range(Bound::Unbounded, Bound::Unbounded);
+        let mut all: Vec<ChangeRef<'_>> = Vec::with_capacity(content.changes.len() + content.bulk.count());
+        all.extend(merged(changes, bulk, Direction::Forward));
+        take(&all)
     }
 }
 
@@ -174,8 +188,8 @@ fn overwrite<S: for<'a> From<&'a [u8]>>(changes: &mut BTreeMap<TableKey, Slot<S>
 }
 
 /// The changes, and the records with other keys. Both are sorted in this direction.
-fn merged<'a, S: Clone + From<&'a [u8]> + 'a>(
-    changes: impl Iterator<Item = (&'a TableKey, Option<&'a S>)>,
+fn merged<'a, S: From<&'a [u8]>>(
+    changes: impl Iterator<Item = (&'a TableKey, Option<S>)>,
     bulk: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     direction: Direction,
 ) -> impl Iterator<Item = (&'a [u8], Option<S>)> {
@@ -192,7 +206,7 @@ fn merged<'a, S: Clone + From<&'a [u8]> + 'a>(
         }
         let (changed, value) = changes.next()?;
         bulk.next_if(|(key, _)| *key == changed.as_slice());
-        Some((changed.as_slice(), value.cloned()))
+        Some((changed.as_slice(), value))
     })
 }
 
@@ -245,6 +259,7 @@ impl<S: Clone + for<'a> From<&'a [u8]>> Range<S> {
         } else {
             let [start, end] = [&self.start, &self.end].map(|bound| bound.as_ref().map(TableKey::as_slice));
             let records = directed(bulk.range(start, end), self.direction);
+            let rest = rest.map(|(key, value)| (key, value.cloned()));
             let both = merged(rest, records, self.direction).take(self.chunk_len);
             both.map(|(key, value)| (TableKey::from_slice(key), value))
                 .collect()

@@ -39,7 +39,7 @@ use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, StreamId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
@@ -298,6 +298,10 @@ impl VersionStore for CachedStore {
 
     fn load(&self, sorted: &[VersionWrite]) -> Result<()> {
         self.after(self.engine.load(sorted), Self::forget)
+    }
+
+    fn allow_formats(&self, version: ClusterVersion) {
+        self.engine.allow_formats(version);
     }
 
     fn is_write_stalled(&self) -> bool {

@@ -202,7 +202,10 @@ impl FjallTree {
     fn compact_fully(&self, stop: &CancellationToken) -> fjall::Result<()> {
         self.flush_memtable(&self.inflow.lock())?;
         self.delete_compacted()?;
+        // An ingestion that holds this lock relies on the levels staying as they are.
+        let locked = self.inflow.lock();
         *self.full_compaction.0.lock() = Some((thread::current().id(), stop.clone()));
+        drop(locked);
         // The compaction filter unwinds if it cannot write.
         let compacted = catch_unwind(AssertUnwindSafe(|| self.versions.major_compact()));
         *self.full_compaction.0.lock() = None;
@@ -229,7 +232,7 @@ impl FjallTree {
     }
 
     /// Commits records that mean nothing.
-    fn write_marks(&self, value: &[u8], count: usize) -> fjall::Result<()> {
+    pub(super) fn write_marks(&self, value: &[u8], count: usize) -> fjall::Result<()> {
         let value = Slice::from(value);
         let mut batch = self.database.batch().durability(Some(PersistMode::Buffer));
         (0..count).for_each(|_| batch.insert(&self.versions, encoding::BATCH_MARK_KEY, value.clone()));

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use fjall::AbstractTree;
+use meridian_types::ClusterVersion;
 
 use super::*;
 use crate::store::budget::Budget;
@@ -161,6 +162,7 @@ fn rows_and_index(round: u64) -> AppliedBatch {
 fn a_load_and_the_commits_beside_it_become_one_file() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir, 100_000, NEVER);
+    store.allow_formats(ClusterVersion::LARGE_DATA);
     for round in 1..=4 {
         store.apply(&rows_and_index(round)).unwrap();
         store.apply(&batch(&[("small", round, Some("value"))])).unwrap();
@@ -179,6 +181,24 @@ fn a_load_and_the_commits_beside_it_become_one_file() {
     store.apply(&rows_and_index(6)).unwrap();
     store.flush().unwrap();
     assert_eq!(tree.table_count(), 2, "a short load is not worth a file");
+}
+
+#[test]
+fn rows_and_their_index_become_files_of_the_last_level() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir, 100_000, NEVER);
+    store.allow_formats(ClusterVersion::WIDER_LIMITS);
+    for round in 1..=4 {
+        store.apply(&rows_and_index(round)).unwrap();
+        store.apply(&batch(&[("small", round, Some("value"))])).unwrap();
+    }
+    let buffered = all_versions(&store, 1_000);
+    let tree = &store.tree.drained().unwrap().versions.tree;
+    assert_eq!((tree.l0_run_count(), tree.level_table_count(6)), (0, Some(2)));
+    assert!(tree.disk_space() < 4 * 600 * 50, "they are compressed");
+    assert_eq!(all_versions(&store, 1_000), buffered);
+    let found = store.newest(b"1 2 150", Timestamp(9)).unwrap();
+    assert_eq!(found.unwrap().timestamp, Timestamp(2));
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
+use meridian_types::ClusterVersion;
+
 use super::*;
 use crate::store::budget::Budget;
 
@@ -144,7 +146,7 @@ fn loading_entry(lsn: u64) -> AppliedBatch {
         batch.versions.extend((0..BULK_ASCENT).map(|row| VersionWrite {
             key: format!("row {lsn:08} {row:04}").as_str().into(),
             timestamp: Timestamp(lsn * WIDTH),
-            value: Some(Bytes::new()),
+            value: Some(vec![0; 300].into()),
         }));
         assert!(batch.is_bulk());
     }
@@ -174,6 +176,9 @@ fn ingests_until_it_is_killed() {
         return;
     };
     let store = open_ingesting(Path::new(&dir));
+    if std::env::var(ENGINE).unwrap() == "behind" {
+        store.allow_formats(ClusterVersion::WIDER_LIMITS);
+    }
     for lsn in applied(&store) + 1.. {
         store.apply(&loading_entry(lsn)).unwrap();
     }
@@ -184,7 +189,8 @@ fn a_process_that_is_killed_in_a_load_leaves_whole_batches_without_gaps() {
     let dir = tempfile::tempdir().unwrap();
     let mut last = check_load(dir.path(), "empty");
     for round in 0..6 {
-        let mut child = spawn("ingests_until_it_is_killed", "fjall", dir.path());
+        let way = if matches!(round, 0 | 4) { "fjall" } else { "behind" };
+        let mut child = spawn("ingests_until_it_is_killed", way, dir.path());
         for _ in 0..=round {
             let before = version_of_files(dir.path());
             while version_of_files(dir.path()) == before {

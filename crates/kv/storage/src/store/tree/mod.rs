@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use meridian_protocol::deletions::RangeDeletion;
 use meridian_protocol::visibility::Version;
-use meridian_types::{Key, KeyRange, StreamId, Timestamp};
+use meridian_types::{ClusterVersion, Key, KeyRange, StreamId, Timestamp};
 use parking_lot::Mutex;
 
 use super::stream::Stream;
@@ -46,6 +46,9 @@ const COPIED_BYTES: usize = 256;
 
 /// A key and its value, or an error.
 type Item<T> = std::result::Result<(<T as Tree>::Slice, <T as Tree>::Slice), <T as Tree>::Error>;
+
+/// A key with its new value; `None` removes it.
+pub type ChangeRef<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// What an error of an engine means for its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,6 +173,16 @@ pub trait Tree: Sized + Send + Sync + 'static {
         self.extend(&mut batch, changes);
         self.commit(batch)
     }
+
+    /// [`Self::ingest`] such that compactions need not rewrite the changes, most of which must add
+    /// new, adjacent keys. Returns `false` if it cannot, and has written none of them. The caller
+    /// writes nothing meanwhile or after an error, and hides a partial result from readers.
+    fn ingest_behind(&self, _changes: &[ChangeRef<'_>]) -> std::result::Result<bool, Self::Error> {
+        Ok(false)
+    }
+
+    /// See [`VersionStore::allow_formats`].
+    fn allow_formats(&self, _version: ClusterVersion) {}
 
     /// The memory that may gather changes for [`Self::ingest`]. Zero if commits are better.
     fn ingestion_bytes(&self) -> usize {
@@ -375,6 +388,10 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         self.ok(self.tree.commit(batch))
     }
 
+    fn allow_formats(&self, version: ClusterVersion) {
+        self.tree.allow_formats(version);
+    }
+
     fn is_write_stalled(&self) -> bool {
         self.tree.is_write_stalled()
     }
@@ -542,6 +559,11 @@ impl<T: Tree> VersionStore for TreeStore<T> {
         if newest > self.newest_cleared()? {
             self.put_cleared(&mut batch, newest);
             self.disown_through(newest)?;
+        }
+        if self.tree.merges().is_some() {
+            // As in `apply`. Removals that returned would hide what was ingested behind them.
+            self.tree
+                .insert(&mut batch, encoding::BATCH_MARK_KEY, Vec::new().into());
         }
         self.ok(self.tree.commit(batch))?;
         if rest.is_some() {

@@ -31,7 +31,7 @@ use meridian_sql_types::encoding::row::large::{
     Builder, CHUNK_BYTES, Cell, Reference, cells, compressed, has_references, split,
 };
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::Held;
+use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::limits::MAX_VALUE_BYTES;
@@ -47,12 +47,12 @@ use crate::{BATCH_BYTES, ExecutionContext};
 pub(crate) const LARGE_BYTES: usize = 64 << 10;
 /// So are shorter ones, the longest first, while the row has more.
 const MAX_ROW_BYTES: usize = 512 << 10;
-/// From cluster version 14 on, so is a value of this length. No key of an index holds as much.
+/// From cluster version 14 on, so is a value of this length.
 pub(crate) const LONG_BYTES: usize = 4 << 10;
 /// And so are values beyond this length, the longest first, while they have more than
 /// [`MAX_MEDIUM_BYTES`] together. A shorter one is not worth a key.
 const MEDIUM_BYTES: usize = 1 << 10;
-/// More than an entry of an index holds in its key and in the primary key.
+/// More than any two medium values have.
 const MAX_MEDIUM_BYTES: usize = 8 << 10;
 
 /// What a statement remembers about large values.
@@ -92,8 +92,8 @@ pub fn chunks_of(table: &Table, stored: &[u8]) -> SqlResult<Vec<Bytes>> {
         .collect())
 }
 
-/// Whether the entries of a secondary index may have all columns of a row that has large values.
-pub(crate) fn entries_may_hide_large(table: &Table) -> bool {
+/// Whether a row may have large values although all columns are short in an entry of an index.
+fn entries_may_hide_large(table: &Table) -> bool {
     let has_dropped_columns = table.columns.len() + 1 < table.next_column as usize;
     if has_dropped_columns || table.indexes.iter().any(|index| index.stores_included) {
         return true;
@@ -152,6 +152,22 @@ impl ExecutionContext {
 
     pub(crate) fn meet_large(&self) {
         self.has_met_large.store(true, Relaxed);
+    }
+
+    /// Notes that rows to be changed come from an index-only scan, which shows no references.
+    pub(crate) fn expect_unread_rows(&self, table: &Table) {
+        if entries_may_hide_large(table) {
+            self.meet_large();
+        } else {
+            self.changes_unread_rows.store(true, Relaxed);
+        }
+    }
+
+    /// Whether these old rows of a change may have large values.
+    pub(crate) fn may_have_large<'r>(&self, mut rows: impl Iterator<Item = &'r Row>) -> bool {
+        self.has_met_large()
+            || self.changes_unread_rows.load(Relaxed)
+                && rows.any(|row| size::stored_row(row) >= LONG_BYTES / 2)
     }
 
     /// Whether the cluster version allows large values, and transactions of any size.

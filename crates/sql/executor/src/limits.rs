@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use meridian_sql_ir::catalog::Table;
+use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::encoding::row::large::Cell;
 use meridian_sql_types::{Context, SqlError, SqlResult};
-use meridian_types::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use meridian_types::limits::MAX_VALUE_BYTES;
 
 use crate::Entry;
 
@@ -99,14 +100,15 @@ pub(crate) fn check_values(table: &Table, cells: &[Cell<'_>], context: &Context)
 
 /// Refuses an entry of an index that the store would not take. Rows have lost their large values.
 pub fn check_entry(table: &Table, entry: &Entry) -> SqlResult<()> {
-    let (size, limit) = match (entry.key.len(), entry.value.len()) {
-        (key, _) if key > MAX_KEY_BYTES => (key, MAX_KEY_BYTES),
-        (_, value) if value > MAX_VALUE_BYTES => (value, MAX_VALUE_BYTES),
+    let excess = match (entry.key.len(), entry.value.len()) {
+        // Such a key has been cut, so its size is unknown.
+        (key, _) if key > MAX_KEY_BYTES => format!("exceeds maximum {MAX_KEY_BYTES}"),
+        (_, value) if value > MAX_VALUE_BYTES => format!("{value} exceeds maximum {MAX_VALUE_BYTES}"),
         _ => return Ok(()),
     };
     let index = table.indexes.get(entry.index).map_or("", |index| &index.name);
-    Err(SqlError::over_limit(format!(
-        "index row size {size} exceeds maximum {limit} for index \"{index}\""
-    ))
-    .hint("For lookups by =, create the index USING hash. Otherwise index md5(value), or a prefix."))
+    Err(
+        SqlError::over_limit(format!("index row size {excess} for index \"{index}\""))
+            .hint("For lookups by =, create the index USING hash. Otherwise index md5(value), or a prefix."),
+    )
 }

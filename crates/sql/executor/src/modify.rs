@@ -19,7 +19,6 @@ use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::chunks::CHUNK_BYTES;
-use crate::large::entries_may_hide_large;
 use crate::merge::updated_columns;
 use crate::prefetch::correlated_plans;
 use crate::scan::reads_one_row;
@@ -94,8 +93,8 @@ impl ExecutionContext {
 
     /// An index-only scan does not show whether its rows have large values.
     fn expect_hidden_large(&self, modify: &Modify) {
-        if reads_only_entries(&modify.input, modify.table.storage) && entries_may_hide_large(&modify.table) {
-            self.meet_large();
+        if reads_only_entries(&modify.input, modify.table.storage) {
+            self.expect_unread_rows(&modify.table);
         }
     }
 

@@ -15,7 +15,7 @@ use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
 use meridian_sql_ir::plan::{Join, JoinKind, Modify, Operation, Plan, TableScan};
 use meridian_sql_types::encoding::row::large::{Assembly, append_chunk, has_references};
 use meridian_sql_types::{Datum, SqlResult};
-use meridian_types::limits::MAX_KEY_BYTES;
+use meridian_types::limits::OLD_MAX_KEY_BYTES;
 
 pub use self::range::RangeQuery;
 use crate::BATCH;
@@ -173,7 +173,7 @@ fn inserted_key(insert: &Modify, env: &Env) -> Option<Bytes> {
         .map(|column| known_value(column, Some(&insert.input), env));
     let key = row_key(table, &values.collect::<Option<Row>>()?);
     // A key that may be too long is left to the statement, which has the right error for it.
-    (key.len() <= MAX_KEY_BYTES / 2).then_some(key)
+    (key.len() <= OLD_MAX_KEY_BYTES / 2).then_some(key)
 }
 
 /// The value of an expression over the only row of an input, if it needs no executor.

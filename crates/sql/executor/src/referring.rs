@@ -18,7 +18,7 @@ use self::access::{Access, Range};
 use super::batches::{Batch, Fetch};
 use super::foreign_keys::{positions, values};
 use super::key_types::KeyTypes;
-use super::large::{LargeReader, entries_may_hide_large, has_large_rows};
+use super::large::{LargeReader, has_large_rows};
 use super::rows::{missing_row, row_keys_of};
 use super::sort::HashKey;
 use super::{BATCH, ExecutionContext, Output, Rows, produce};
@@ -271,8 +271,8 @@ impl ExecutionContext {
                 .collect();
             let is_covered = RowDecoder::covers(child, access.index, Some(&needed));
             let index = if is_covered { access.index } else { 0 };
-            if needs_rows && index > 0 && entries_may_hide_large(child) {
-                self.meet_large();
+            if needs_rows && index > 0 {
+                self.expect_unread_rows(child);
             }
             let mut matcher = Matcher {
                 run: self,

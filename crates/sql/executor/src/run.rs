@@ -252,6 +252,8 @@ pub struct ExecutionContext {
     /// What scans read instead of `txn`, once they must not see further writes.
     pub(crate) frozen: OnceLock<Arc<dyn Transaction>>,
     pub(crate) has_met_large: AtomicBool,
+    /// Whether it changes rows that it has only seen in the entries of a secondary index.
+    pub(crate) changes_unread_rows: AtomicBool,
     pub(crate) large: Mutex<Option<Box<crate::large::Notes>>>,
     pub(crate) nesting: Nesting,
     /// For CALL and DO: the engine's means by which the procedure may end transactions.
@@ -342,6 +344,7 @@ impl ExecutionContext {
             snapshot: Snapshot::default(),
             frozen: OnceLock::new(),
             has_met_large: AtomicBool::new(false),
+            changes_unread_rows: AtomicBool::new(false),
             large: Mutex::default(),
             nesting: Nesting::default(),
             control: OnceLock::new(),

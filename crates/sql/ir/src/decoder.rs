@@ -160,6 +160,12 @@ impl RowDecoder {
             && !self.indexed.iter().chain(&self.primary).any(is_json)
     }
 
+    /// Whether decoding an entry may expand a compressed value of a key.
+    pub(crate) fn may_expand(&self, key: &[u8], value: &[u8]) -> bool {
+        !self.indexed.is_empty() && key.len() > key::PLAIN_BYTES
+            || !self.primary.is_empty() && value.len() > key::PLAIN_BYTES
+    }
+
     /// The value of an entry without its large values, and the positions of the decoded columns
     /// that it then lacks.
     pub(crate) fn without_large<'a>(&self, value: &'a [u8]) -> SqlResult<(&'a [u8], Vec<usize>)> {

@@ -5,6 +5,7 @@ use meridian_sql_ir::catalog::IndexColumn;
 use meridian_sql_ir::catalog::keys::{self, prefix_end};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::{KeyBound, KeyMatch, KeyRange, TableScan};
+use meridian_sql_types::encoding::key::PLAIN_BYTES;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use crate::rows::as_stored;
@@ -228,6 +229,8 @@ impl Encoder<'_> {
         let mut common = self.appended(prefix, position, text);
         // Without its terminator, the encoding of a string is a prefix of those of all longer ones.
         common.pop();
+        // That does not hold for its compressed part, so there the filter decides.
+        common.truncate(prefix.len() + PLAIN_BYTES);
         under(common)
     }
 

@@ -87,7 +87,7 @@ impl Writer<'_> {
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
         let is_followed = moves && self.is_followed();
         let mut kept = Vec::<Vec<Reference>>::new().into_iter();
-        if self.run.has_met_large() {
+        if self.run.may_have_large(changes.iter().map(|(old, _)| old)) {
             let stored = known.as_ref().and_then(|known| known.stored.as_ref());
             kept = boxed(|| self.kept_values(changes, assigned, stored))
                 .await?
@@ -423,7 +423,7 @@ impl Writer<'_> {
             boxed(|| self.require_unchanged(old, None, "deleted")).await?;
         }
         self.count_rows(rows.len(), Event::Delete);
-        if self.run.has_met_large() {
+        if self.run.may_have_large(rows.iter()) {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
             boxed(|| self.run.release_large(&self.table, keys)).await?;
         }

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::{Index, keys};
 use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::{KeyValue, first_keys};
+use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::limits::MAX_KEY_BYTES;
 use parking_lot::Mutex;
 
 use super::Writer;

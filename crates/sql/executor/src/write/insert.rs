@@ -8,11 +8,11 @@ use meridian_sql_ir::events::RowEvent;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::{ConflictUpdate, OnConflict, Plan};
+use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
-use meridian_types::limits::MAX_KEY_BYTES;
 
 use super::{Results, Writer};
 use crate::batches::Fetch;

@@ -7,10 +7,10 @@ use meridian_sql_ir::catalog::{Event, Trigger};
 use meridian_sql_ir::expr::Row;
 use meridian_sql_ir::logical::PolicyStage;
 use meridian_sql_ir::plan::OnConflict;
+use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::encoding::row::large::split;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
-use meridian_types::limits::MAX_KEY_BYTES;
 
 use super::{Results, Writer};
 use crate::batches::Fetch;

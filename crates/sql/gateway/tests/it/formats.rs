@@ -264,7 +264,7 @@ const KEY_FORMS: &str = "
     CREATE TABLE item (c bpchar REFERENCES code); CREATE INDEX ON item (c);
     INSERT INTO code VALUES ('a ', 'short'), ('b', repeat('long', 10)); INSERT INTO item VALUES ('a ');
 ";
-const LONG_URL: &str = "INSERT INTO code VALUES ('c', repeat('long', 2000))";
+const LONG_URL: &str = "INSERT INTO code VALUES ('c', repeat('long', 300000))";
 
 async fn check_key_forms(cluster: &impl AnyCluster) {
     for (url, code) in [("'short'", "a "), ("repeat('long', 10)", "b")] {

@@ -58,7 +58,7 @@ async fn every_kind_of_query_reads_them() {
         SELECT length(data) FROM t WHERE md5(body) = md5(repeat('a', 300000)) => 70000
         INSERT INTO t VALUES (3, repeat('a', 300000)) => error 23505
         ALTER TABLE t ADD CHECK (length(body) < 100) => error 23514
-        CREATE INDEX ON t (body) => error 54000
+        CREATE INDEX ON t (repeat(body, 4)) => error 54000
         WITH gone AS (DELETE FROM t RETURNING id) SELECT sum(length(body)) FROM gone JOIN t USING (id) => 300005";
     for pushdown in ["off", "always"] {
         rows(&client, &format!("SET meridian.pushdown = {pushdown}")).await;

@@ -34,6 +34,7 @@ mod large_values;
 mod limits;
 mod locks;
 mod long_expressions;
+mod long_keys;
 mod long_statements;
 mod lookups;
 mod messages;

@@ -69,12 +69,12 @@ impl IndexColumn {
     #[inline]
     pub fn append(&self, value: &Datum, out: &mut Vec<u8>) {
         if self.form.is_plain() {
-            return key::append(value, self.is_descending, out);
+            return key::append_to_index(value, self.is_descending, out);
         }
         let mut value = value.clone();
         self.form.unpad(&mut value);
         if !self.form.is_hashed {
-            return key::append(&value, self.is_descending, out);
+            return key::append_to_index(&value, self.is_descending, out);
         }
         let mut encoded = Vec::new();
         key::append(&value, false, &mut encoded);

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use meridian_sql_types::encoding::key::PLAIN_BYTES;
 use meridian_sql_types::encoding::row;
 use meridian_sql_types::memory::Budget;
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -192,6 +193,10 @@ impl Evaluation {
         if self.work > 0 {
             let is_deep = value.len() > MAX_NESTING && row::max_nesting(value) > MAX_NESTING;
             if value.len() > MAX_DECODED_BYTES || is_deep || work > MAX_ROW_WORK {
+                return None;
+            }
+            // A compressed value can take far more work than its key shows.
+            if key.len() + value.len() > PLAIN_BYTES && self.decoder.may_expand(key, value) {
                 return None;
             }
             self.decoder.decode(key, value, &mut self.row).ok()?;

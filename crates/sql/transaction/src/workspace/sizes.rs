@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
-use meridian_types::limits::{MAX_KEY_BYTES, MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES};
+use meridian_types::ClusterVersion;
+use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS, MAX_VALUE_BYTES, OLD_MAX_KEY_BYTES};
 use smallvec::SmallVec;
 
 /// Of some writes, as the store counts them.
@@ -141,11 +144,30 @@ pub(crate) fn store_limits() -> String {
     format!("{MAX_TXN_KEYS} keys and {} MiB", MAX_TXN_BYTES >> 20)
 }
 
+/// Whether keys may be longer than older nodes allow. A job's transaction that only writes may not
+/// know the cluster version yet, and leaves the decision to the store.
+pub(super) fn takes_long_keys(txn: &dyn Transaction) -> bool {
+    txn.validation().is_none_or(|cluster| {
+        let has_read = cluster.snapshot().is_some();
+        let version = cluster.cluster_version();
+        version >= ClusterVersion::WIDER_LIMITS || version == ClusterVersion::FIRST && !has_read
+    })
+}
+
 /// Refuses a write that the store would.
-pub(super) fn check_lengths(key_bytes: usize, value_bytes: usize) -> SqlResult<()> {
-    let (what, hint) = if key_bytes > MAX_KEY_BYTES {
+pub(super) fn check_lengths(
+    key_bytes: usize,
+    value_bytes: usize,
+    takes_long_keys: impl FnOnce() -> bool,
+) -> SqlResult<()> {
+    let (what, hint) = if key_bytes > OLD_MAX_KEY_BYTES && !takes_long_keys() {
         (
-            format!("index row size {key_bytes} exceeds maximum {MAX_KEY_BYTES}"),
+            format!("index row size exceeds maximum {OLD_MAX_KEY_BYTES} before cluster version 15"),
+            "Upgrade all nodes, then run kv-cli raise-version.",
+        )
+    } else if key_bytes > MAX_KEY_BYTES {
+        (
+            format!("index row size exceeds maximum {MAX_KEY_BYTES}"),
             "Index a hash of the value, such as md5(), or a prefix of it.",
         )
     } else if value_bytes > MAX_VALUE_BYTES {

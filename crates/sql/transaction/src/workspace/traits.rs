@@ -14,7 +14,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::{ClusterVersion, Write};
 
 use super::reads::{Sight, View};
-use super::sizes::check_lengths;
+use super::sizes::{check_lengths, takes_long_keys};
 use super::{Size, Workspace, is_row_key};
 use crate::Span;
 use crate::commit::{Submission, validation};
@@ -49,7 +49,7 @@ impl Workspace {
         for Write { key, value } in writes {
             let value = value.as_ref().filter(|_| is_row_key(&key.0))?;
             let key_bytes = self.shared.key_overhead + key.0.len();
-            check_lengths(key_bytes, value.len()).ok()?;
+            check_lengths(key_bytes, value.len(), || takes_long_keys(&*self.current().txn)).ok()?;
             let bytes = key_bytes + value.len();
             size.add(Size { keys: 1, bytes });
         }

@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::sizes::check_lengths;
+use super::sizes::{check_lengths, takes_long_keys};
 use super::{Size, State, Workspace, is_row_key};
 use crate::buffer::ALL;
 use crate::commit::{OUTBOX, around};
@@ -115,6 +115,7 @@ impl Workspace {
         check_lengths(
             self.shared.key_overhead + key.len(),
             value.as_ref().map_or(0, Bytes::len),
+            || takes_long_keys(&*state.snapshot.txn),
         )?;
         if value.is_some() && is_row_key(&key) {
             state.sizes.grow(state.epoch());

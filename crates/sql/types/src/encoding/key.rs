@@ -23,11 +23,13 @@
 //! | citext | like bytea, in lower case |
 //!
 //! Integers are big-endian. Descending values have all bits inverted, so that NULL comes first.
+//! In an index, a value of more than [`PLAIN_BYTES`] is compressed: see the module `long`.
 //!
 //! Caveats: values of char(n) must all be padded alike, or not at all. What equal values do not
 //! share is lost: see [`is_exact`].
 
 mod json;
+mod long;
 mod number;
 mod range;
 
@@ -35,12 +37,17 @@ use std::sync::Arc;
 
 use num_traits::ToPrimitive;
 
+pub use self::long::PLAIN_BYTES;
 use super::corrupt;
 use crate::types::inet::{from_octets, octets};
 use crate::types::opaque::citext::sort_key;
 use crate::types::order::{interval_length, utc_time};
 use crate::value::{Array, EnumValue, Interval};
 use crate::{Datum, Oid, SqlResult};
+
+/// Longest key of an index entry. The store's limit is a little higher, so that it can be searched
+/// for a key that [`append_to_index`] has cut.
+pub const MAX_KEY_BYTES: usize = 16_000;
 
 const NULL: u8 = 0xff;
 /// Stands before values whose own first byte could be that of NULL, and before elements of arrays.
@@ -76,13 +83,30 @@ pub fn is_readable(ty: Oid) -> bool {
     ty.defining_object().is_none()
 }
 
-/// Appends a value. Its type must be [indexable](is_indexable): [`take`] cannot read others.
+/// Appends a value without compression. Its type must be [indexable](is_indexable).
 pub fn append(value: &Datum, descending: bool, out: &mut Vec<u8>) {
     let start = out.len();
     append_ascending(value, out);
     if descending {
-        out.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
+        invert(out, start);
     }
+}
+
+/// Appends a value to the key of an index entry. A key that gets too long is cut to one byte more
+/// than [`MAX_KEY_BYTES`]: it cannot be stored, but compares with stored keys as the whole would.
+pub fn append_to_index(value: &Datum, descending: bool, key: &mut Vec<u8>) {
+    let start = key.len();
+    append_ascending(value, key);
+    if key.len() > PLAIN_BYTES {
+        long::compress(key, start, MAX_KEY_BYTES + 1);
+    }
+    if descending {
+        invert(key, start);
+    }
+}
+
+fn invert(key: &mut [u8], start: usize) {
+    key.iter_mut().skip(start).for_each(|byte| *byte = !*byte);
 }
 
 fn append_ascending(value: &Datum, out: &mut Vec<u8>) {
@@ -208,13 +232,38 @@ fn append_array(array: &Array, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes the next value of a key. An enum value has its ordinal, and an empty label.
+/// Takes the next value of an index's key. An enum value has its ordinal, and an empty label.
 pub fn take(bytes: &mut &[u8], ty: Oid, descending: bool) -> SqlResult<Datum> {
     let mask = if descending { 0xff } else { 0 };
+    if bytes.len() > PLAIN_BYTES {
+        return take_from_long(bytes, ty, mask);
+    }
     let mut reader = Reader { bytes, mask };
     let value = reader.value(ty)?;
     *bytes = reader.bytes;
     Ok(value)
+}
+
+/// A value is compressed unless it ends within the plain bytes.
+#[cold]
+fn take_from_long(bytes: &mut &[u8], ty: Oid, mask: u8) -> SqlResult<Datum> {
+    let all = *bytes;
+    let mut reader = Reader {
+        bytes: &all[..PLAIN_BYTES],
+        mask,
+    };
+    if let Ok(value) = reader.value(ty) {
+        *bytes = &all[PLAIN_BYTES - reader.bytes.len()..];
+        return Ok(value);
+    }
+    let mut rest = all.iter().map(|byte| byte ^ mask);
+    let plain = long::expand(&mut rest).ok_or_else(|| corrupt("a compressed value in a key"))?;
+    *bytes = &all[all.len() - rest.len()..];
+    Reader {
+        bytes: &plain,
+        mask: 0,
+    }
+    .value(ty)
 }
 
 /// Reads a key, and inverts the bits of descending values.

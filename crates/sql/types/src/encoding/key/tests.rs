@@ -156,3 +156,59 @@ fn keys_sort_as_in_postgresql() {
         assert_eq!(wrong, None, "{name}: the place in {line}");
     }
 }
+
+fn index_key(text: &str, descending: bool) -> Vec<u8> {
+    let mut key = Vec::new();
+    append_to_index(&Datum::text(text), descending, &mut key);
+    key
+}
+
+fn stack_trace(frames: usize) -> String {
+    let frame = |number: usize| format!("at frame {} of the handler {}\n", number % 7, number % 11);
+    (0..frames).map(frame).collect::<Vec<_>>().concat()
+}
+
+#[test]
+fn long_values_keep_their_order_and_are_read_back() {
+    let (trace, mut texts) = (stack_trace(400), Vec::new());
+    // Around the end of the plain bytes, and around the longest run of one byte.
+    for length in [4_094, 4_095, 4_096, 4_097, 4_222, 4_223, 4_224, 9_000] {
+        for end in ["", "\u{1}", "\u{2}at frame 3", "f", "\u{e9} of the handler"] {
+            texts.push(format!("{}{end}", &trace[..length]));
+        }
+    }
+    texts.sort();
+    texts.dedup();
+    for descending in [false, true] {
+        let mut keys = Vec::new();
+        for text in &texts {
+            let mut key = index_key(text, descending);
+            append_to_index(&Datum::Int4(7), false, &mut key);
+            let mut rest = key.as_slice();
+            let read = take(&mut rest, Oid::TEXT, descending).unwrap();
+            assert_eq!(read.as_text(), Some(text.as_str()));
+            assert_eq!(rest, [ZERO + 7]);
+            assert!(take(&mut &key[..key.len() - 2], Oid::TEXT, descending).is_err());
+            keys.push(key);
+        }
+        assert!(keys.is_sorted_by(|a, b| if descending { a > b } else { a < b }));
+    }
+}
+
+#[test]
+fn long_values_are_compressed_as_in_release_0_1_30() {
+    let text = stack_trace(150) + &"x".repeat(100_000) + "\u{1}at frame 3 of the end";
+    let steps = b"\x032\xf56\x99xxxxx\x7f\x01\x86\x9b\x01\x02\x02at f\xfa3\x08end\x01\x01\x00";
+    let stored = [&text.as_bytes()[..PLAIN_BYTES], &steps[..]].concat();
+    assert_eq!(index_key(&text, false), stored);
+    let read = take(&mut stored.as_slice(), Oid::TEXT, false).unwrap();
+    assert_eq!(read.as_text(), Some(text.as_str()));
+}
+
+#[test]
+fn a_key_that_is_too_long_is_cut_and_keeps_its_place() {
+    let start = "x".repeat(1 << 20);
+    let keys = ["x", &"x".repeat(20_000), "y"].map(|end| index_key(&format!("{start}{end}"), false));
+    assert_eq!(keys[1].len(), MAX_KEY_BYTES + 1);
+    assert!(keys[0].len() < MAX_KEY_BYTES && keys.is_sorted_by(|a, b| a < b));
+}

@@ -100,6 +100,7 @@ const PATHS: &[(&str, u64)] = &[
     ("keys-compared", 300),
     ("late-grant", 300),
     ("refit", 300),
+    ("direct-write", 300),
     ("unlocked-rechecked", 300),
 ];
 

@@ -101,7 +101,7 @@ impl CommitOptions {
             extras.addition_reads.pop();
         }
         sent.unwrap_or(SpaceHint {
-            // Only a fold ignores locks. It deletes its layer, whose rows are committed already.
+            // Only a fold ignores locks without a hint. It deletes a layer that is committed.
             is_deletion: extras.ignores_locks,
             deferred_bytes: 0,
         })

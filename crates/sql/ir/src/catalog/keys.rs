@@ -32,7 +32,7 @@
 //! PREFIX 's' oid 'r'                      its last restart
 //! PREFIX 'g' storage                      rows to be deleted: those of a dropped or truncated table. With a
 //!                                         stamp as its value: only when that has expired
-//! PREFIX 'i' storage index                entries to be deleted: those of a dropped index
+//! PREFIX 'i' storage index                entries to be deleted: those of a dropped index. A stamp counts as above
 //! PREFIX 'j' index                        the job that builds an index
 //! PREFIX 'k' storage                      rows that are not to be deleted in spite of such a mark
 //! PREFIX 'l' kind number 'h'              the session that holds an advisory lock

@@ -58,6 +58,8 @@ pub enum Feature {
     OnlineChanges,
     /// Values are compressed, and writers commit beside large transactions.
     LargeData,
+    /// Publishers of layers take turns, and a check of a staged marker revokes an announcement.
+    OrderedLayers,
     /// Keys and definitions that exceed the limits of older nodes.
     WiderLimits,
     /// A large commit writes the keys of its new tables and indexes without a layer.
@@ -90,7 +92,7 @@ impl Feature {
             Self::WeakLocks => ClusterVersion::WEAK_LOCKS,
             Self::OnlineChanges => ClusterVersion::ONLINE_CHANGES,
             Self::LargeData => ClusterVersion::LARGE_DATA,
-            Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
+            Self::OrderedLayers | Self::WiderLimits | Self::DirectWrites => ClusterVersion::WIDER_LIMITS,
         }
     }
 

@@ -49,6 +49,14 @@ fn size((start, end): &Checked) -> usize {
     start.len() + end.as_ref().map_or(start.len(), Bytes::len)
 }
 
+/// Whether one commit can have all these checks.
+pub(crate) fn fit<'a>(checks: impl Iterator<Item = &'a Checked>) -> bool {
+    let (count, bytes) = checks.fold((0, 0), |(count, bytes), checked| {
+        (count + 1, bytes + size(checked))
+    });
+    count <= MAX_CHECKS && bytes <= MAX_BYTES
+}
+
 /// Gives the start an allocation of its own, unless it has one or lies in that of the end. A slice
 /// would keep a whole page in memory.
 fn detached((start, end): Checked) -> Checked {

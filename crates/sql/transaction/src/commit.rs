@@ -12,6 +12,7 @@
 //! | it has a bulk load, [unpublished] keys or staged row events | sees that its [lease](crate::lease) still holds |
 
 mod announcement;
+mod key_shares;
 mod marked_rows;
 mod markers;
 mod outbox;
@@ -39,6 +40,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use meridian_types::{LockerId, Write};
 
 use self::announcement::Announcement;
+pub use self::key_shares::key_values;
 pub(crate) use self::marked_rows::MarkedRows;
 pub(crate) use self::markers::RowMarkers;
 pub(crate) use self::outbox::OUTBOX;

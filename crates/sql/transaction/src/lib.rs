@@ -62,7 +62,7 @@ use meridian_sql_types::SqlResult;
 use meridian_sql_types::memory::Budget;
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 
-pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission};
+pub use self::commit::{CommitPhase, CommitProgress, CommitSettings, Submission, key_values};
 pub use self::layer::{covers_any, has_no_layers, listed_layers};
 pub use self::sorter::Sorter;
 pub use self::throttle::Throttle;

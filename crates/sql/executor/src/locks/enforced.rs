@@ -227,9 +227,7 @@ impl Locks {
                 {
                     return true;
                 }
-                // After each update of a row under FOR KEY SHARE, the commit compares the keys of
-                // all of them. With many, it would never catch up.
-                if mode > LockMode::ForKeyShare && may_pack(state.packed_bytes) {
+                if may_pack(state.packed_bytes) {
                     state.pack(key, mode, since);
                     return true;
                 }
@@ -604,7 +602,7 @@ mod tests {
         assert_eq!(locks.packed_rows(0), early);
         assert!(locks.lock_row(row(7, "early"), LockMode::ForKeyShare, 4, |_| false));
         assert_eq!(locks.tables(), []);
-        assert!(!locks.lock_row(row(7, "late"), LockMode::ForKeyShare, 3, |_| true));
+        assert!(locks.lock_row(row(7, "late"), LockMode::ForKeyShare, 3, |_| true));
         locks.release_since(mark);
         assert!(!locks.lock_row(row(7, "one more"), LockMode::ForUpdate, 3, |_| false));
         let escalated = LockedTable {

@@ -667,3 +667,17 @@ async fn a_locking_clause_escalates_when_memory_is_scarce() {
         rows(&a, "ROLLBACK").await;
     }
 }
+
+#[tokio::test]
+async fn many_key_shares_pass_updates_of_their_rows_but_no_change_of_a_key() {
+    let (cluster, a, b) = Cluster::open("").await;
+    for (change, expected) in [("n = 2", ""), ("code = 0", "error 40001")] {
+        // Without a replay the snapshot stays, so only the commit finds the change.
+        rows(&a, &format!("BEGIN; SAVEPOINT s; ROLLBACK TO s; {SUMS}")).await;
+        rows(&b, &format!("UPDATE t SET {change} WHERE id = 70")).await;
+        rows(&a, "SELECT FROM t WHERE id <= 80 FOR KEY SHARE").await;
+        rows(&b, "UPDATE t SET n = 3 WHERE id IN (5, 150)").await;
+        assert_eq!(answer(&a, "COMMIT").await, expected, "{change}");
+    }
+    cluster.assert_clean().await;
+}

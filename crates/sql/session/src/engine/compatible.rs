@@ -15,11 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_executor::{LockedRow, SequenceState};
-use meridian_sql_ir::catalog::{Catalog, Compatibility, Index, Table, keys};
+use meridian_sql_ir::catalog::{Catalog, Compatibility, keys};
 use meridian_sql_ir::store::{Begin, Transaction};
-use meridian_sql_transaction::logged;
-use meridian_sql_types::encoding::row::copy_columns;
-use meridian_sql_types::encoding::row::large::{Builder, split};
+use meridian_sql_transaction::{key_values, logged};
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::LockMode;
@@ -321,26 +319,6 @@ impl Engine {
         earlier.rollback().await;
         Ok(are_same)
     }
-}
-
-/// The encoded values of a row that a foreign key could reference.
-fn key_values(table: &Table, row: Option<Bytes>) -> SqlResult<Option<Vec<u8>>> {
-    let Some(row) = row else { return Ok(None) };
-    let is_key = |index: &&Index| index.is_unique && index.expressions().next().is_none();
-    let mut ids: Vec<u32> = table
-        .indexes
-        .iter()
-        .filter(is_key)
-        .flat_map(Index::column_ids)
-        .collect();
-    ids.sort_unstable();
-    ids.dedup();
-    // A large value keeps its reference as long as it is unchanged.
-    let (mut large, small) = split(&row)?;
-    large.retain(|large| ids.contains(&large.column));
-    let mut values = Builder::new(&large, 0).finish();
-    copy_columns(small, &ids, &mut values)?;
-    Ok(Some(values))
 }
 
 /// The exact ways to enforce its locks that a transaction has turned to.

@@ -126,7 +126,7 @@ impl TransactionState {
                     Box::pin(self.check_markers_by_row(storage, since)).await?;
                 }
                 Some(storage) => {
-                    if self.workspace.is_large() && markers == keys::all_share_markers(storage) {
+                    if markers == keys::all_share_markers(storage) {
                         self.narrow_markers(storage);
                     }
                     self.workspace.check_span_since(markers, since);
@@ -188,7 +188,8 @@ impl TransactionState {
         Ok(())
     }
 
-    /// Lets a layer check only the markers of its rows, unless others are locked exclusively too.
+    /// Lets a commit with or beside a layer check only the markers of its rows, unless others are
+    /// locked exclusively too.
     fn narrow_markers(&self, storage: u32) {
         let mut locked = self.scope.locks.rows();
         locked.retain(|row| keys::storage(&row.key) == Some(storage) && row.mode >= LockMode::ForNoKeyUpdate);
@@ -323,10 +324,12 @@ impl TransactionState {
         self.refined.marks_locked_rows || self.scope.held.has(&table_lock(storage, LockMode::Share))
     }
 
-    /// Has the commit check a row whose marker it writes.
-    fn check_marked(&self, row: &LockedRow) {
-        if self.scope.locks.has_packed_rows() {
-            self.workspace.check_marked_row(row.key.clone(), row.since);
+    /// Has the commit check a row whose marker it writes. `among`: how many it enforces at once.
+    fn check_marked(&self, row: &LockedRow, among: usize) {
+        // A full read set would take in the rows between them.
+        if self.scope.locks.has_packed_rows() || self.packs_beyond().is_some_and(|limit| among > limit / 2) {
+            self.workspace
+                .check_marked_row(row.key.clone(), row.mode, row.since);
         } else {
             self.workspace.check_key_since(row.key.clone(), row.since);
         }
@@ -376,14 +379,14 @@ impl TransactionState {
                     if !is_broken(Rule::SharedMarker) {
                         self.workspace.delete(marker).await?;
                     }
-                    self.check_marked(row);
+                    self.check_marked(row, rows.len());
                     if row.mode == LockMode::ForShare && done < MAX_MARKED_ROWS && is_first {
                         self.workspace
                             .check_key_since(keys::exclusive_marker(key), *since);
                     }
                 } else if may_mark && self.is_beside_share(storage) {
                     self.workspace.delete(keys::exclusive_marker(key)).await?;
-                    self.check_marked(row);
+                    self.check_marked(row, rows.len());
                 } else {
                     // A holder of SHARE would take the row for changed, so its gate refuses this.
                     if may_mark

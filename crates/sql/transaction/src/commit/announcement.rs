@@ -70,11 +70,7 @@ impl Commit {
             .chain([keys::layers()]);
         let spans: Vec<_> = self.checks.iter().map(|(checked, _)| span_of(checked)).collect();
         self.announcement == Announcement::Absent
-            && self
-                .partitioned
-                .staged
-                .iter()
-                .all(|staged| staged.marked_rows.is_empty())
+            && (self.marked_rows().is_empty() || Feature::OrderedLayers.is_enabled(&*self.snapshot.txn))
             && self.announcements < MAX_ANNOUNCEMENTS
             && Feature::LargeData.is_enabled(&*self.snapshot.txn)
             && !written.any(|key| spans.iter().any(|(start, end)| *start <= key && key < *end))
@@ -93,7 +89,8 @@ impl Commit {
 
     /// Adds the list of layers to the writes of an attempt, if it publishes or revokes one. Returns
     /// whether it has.
-    pub(super) async fn write_list(&self, writes: &mut Vec<Write>) -> SqlResult<bool> {
+    pub(super) async fn write_list(&mut self, writes: &mut Vec<Write>) -> SqlResult<bool> {
+        self.narrow_beside_layers();
         let mut list = List {
             published: self.snapshot.layers.clone(),
             announced: Vec::new(),
@@ -130,6 +127,9 @@ impl Commit {
         };
         let mut spans = self.written_or_marked(layer);
         spans.extend(self.possible_references(layer, &run));
+        spans.extend(self.checked_markers(layer));
+        // The run caches only its last block.
+        spans.sort_unstable();
         for span in &spans {
             for index in run.blocks_within(span) {
                 let (block, positions) = run.positions(index, span).await?;

@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::keys;
 use super::Commit;
 use super::partition::Staged;
 use super::passing::span_of;
-use crate::checks::Checked;
+use crate::checks::{Checked, fit};
 use crate::layer::Layer;
 use crate::workspace::State;
 use crate::{Span, Workspace};
@@ -64,6 +64,49 @@ impl Staged {
 }
 
 impl Commit {
+    /// Narrows its checks in the tables of other layers, if a range for each row fits. With a check
+    /// of all markers, it would fold every block of them, or revoke their announcement.
+    pub(super) fn narrow_beside_layers(&mut self) {
+        let narrowable = self.workspace.state().row_markers.clone();
+        for (storage, markers) in narrowable {
+            let (start, end) = keys::all_share_markers(storage);
+            let all = (start, Some(end));
+            let mut listed = self.snapshot.layers.iter().chain(&self.snapshot.announced);
+            if !listed.any(|layer| layer.covers(storage))
+                || self.own_layer().is_some_and(|own| own.covers(storage))
+            {
+                continue;
+            }
+            let Some(position) = self.checks.iter().position(|(checked, _)| *checked == all) else {
+                continue;
+            };
+            let since = self.checks[position].1;
+            let by_row: Vec<(Checked, u64)> = (self.partitioned.writes.iter())
+                .filter(|(key, _)| keys::storage(key) == Some(storage))
+                .filter_map(|(key, _)| markers.of(key))
+                .map(|(start, end)| ((start, Some(end)), since))
+                .collect();
+            if fit(self.checks.iter().chain(&by_row).map(|(checked, _)| checked)) {
+                self.checks.splice(position..=position, by_row);
+            }
+        }
+    }
+
+    /// Its checks of markers in the tables of a layer. They stand for the shared locks that its
+    /// changes exclude.
+    pub(super) fn checked_markers(&self, layer: &Layer) -> Vec<Span> {
+        let mut spans = Vec::new();
+        for storage in &layer.tables {
+            let (from, to) = keys::all_share_markers(*storage);
+            for (start, end) in self.checks.iter().map(|(checked, _)| span_of(checked)) {
+                if start < to && end > from {
+                    spans.push((start.max(from.clone()), end.min(to.clone())));
+                }
+            }
+        }
+        spans
+    }
+
     /// The keys that it writes in the tables of a layer, and the rows whose markers it writes. A
     /// marker does not name its row exactly. If that is not among the checks, it may be any row.
     pub(super) fn written_or_marked(&self, layer: &Layer) -> Vec<Span> {

@@ -83,7 +83,8 @@ impl Commit {
     }
 
     /// The first obstacle in the snapshot of the next attempt.
-    pub(super) async fn obstacle(&self) -> SqlResult<Option<Obstacle>> {
+    pub(super) async fn obstacle(&mut self) -> SqlResult<Option<Obstacle>> {
+        self.narrow_beside_layers();
         for layer in &self.snapshot.layers {
             if !self.footprint.meets(layer) {
                 continue;

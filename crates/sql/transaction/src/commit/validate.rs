@@ -9,6 +9,7 @@ use meridian_sql_ir::catalog::{Catalog, keys};
 use meridian_sql_ir::store::Validation;
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
+use meridian_types::LockMode;
 use meridian_types::limits::MAX_TXN_READ_BYTES;
 use meridian_types::mutation::{Rule, is_broken};
 use parking_lot::Mutex;
@@ -295,12 +296,44 @@ impl Commit {
 
     /// Asks storage whether one of its keys has changed up to the snapshot of the next attempt.
     pub(super) async fn validate(&mut self) -> SqlResult<()> {
-        if !is_broken(Rule::OldChecks) {
-            self.ask_storage().await?;
+        if !is_broken(Rule::OldChecks)
+            && let Err(error) = self.ask_storage().await
+        {
+            if let Some(key) = error.refusal().and_then(Refusal::key) {
+                self.note_lost_row(key);
+            }
+            return Err(error);
         }
         self.horizon.validated = self.snapshot.timestamp.unwrap_or_default();
         if self.announcement == Announcement::Listed {
             self.announcement = Announcement::Validated;
+        }
+        Ok(())
+    }
+
+    /// Those under FOR KEY SHARE are validated at once.
+    async fn add_marked_rows(&self, batch: &mut Batch, now: u64) -> SqlResult<()> {
+        let storage = validation(&*self.snapshot.txn)?;
+        for (rows, since) in self.marked_rows() {
+            let since = self.horizon.of_range(*since);
+            if since >= now {
+                continue;
+            }
+            let (mut key_shares, mut bytes) = (Vec::new(), 0);
+            for row in rows.locks() {
+                if row.mode != LockMode::ForKeyShare {
+                    batch.add(storage, (row.key.0, None), since).await?;
+                    continue;
+                }
+                bytes += row.key.0.len();
+                key_shares.push(row.key.0);
+                if key_shares.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
+                    self.validate_key_shares(std::mem::take(&mut key_shares), since)
+                        .await?;
+                    bytes = 0;
+                }
+            }
+            self.validate_key_shares(key_shares, since).await?;
         }
         Ok(())
     }
@@ -333,14 +366,7 @@ impl Commit {
                 }
             }
         }
-        for (rows, since) in &staged.marked_rows {
-            let since = self.horizon.of_range(*since);
-            if since < now {
-                for row in rows.locks() {
-                    batch.add(storage, (row.key.0, None), since).await?;
-                }
-            }
-        }
+        self.add_marked_rows(&mut batch, now).await?;
         // Most tables have no new marker at all.
         let mut marked = BTreeMap::new();
         for (table, (markers, since)) in &staged.markers {

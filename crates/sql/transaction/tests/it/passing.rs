@@ -8,6 +8,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction, Validation};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers};
+use meridian_types::LockMode;
 use tokio::task::yield_now;
 
 use crate::layers::{lost_on, small, sum};
@@ -277,21 +278,58 @@ async fn a_busy_process_asks_the_fold_once_and_the_request_ends_with_the_layer()
     assert!(!is_asked());
 }
 
-/// No lock protects the rows, as after a fault. Row 2,002 is beyond the plain checks.
+/// Has shared locks on 20 even rows. No owner knows them, as after a fault.
+async fn sharer(store: &TestStore, mode: LockMode) -> Arc<Workspace> {
+    let txn = begin(&process(store, &TempSpace::in_memory(u64::MAX))).await;
+    for half in 0..20 {
+        let key = row(7, 2 * half);
+        let marker = keys::share_marker(&key, mode == LockMode::ForKeyShare, 9);
+        txn.delete(marker).await.unwrap();
+        txn.check_marked_row(key, mode, txn.first_snapshot());
+    }
+    txn
+}
+
 #[tokio::test(start_paused = true)]
 async fn many_marked_rows_conflict_only_with_their_own_writers() {
-    for id in [2_001, 2_002] {
-        let (_store, transactions) = current_cluster();
-        let sharer = begin(&transactions).await;
-        let marker = keys::share_marker(&row(7, 0), false, 9);
-        sharer.delete(marker).await.unwrap();
-        for half in 0..1_010 {
-            sharer.check_marked_row(row(7, 2 * half), sharer.first_snapshot());
+    for mode in [LockMode::ForShare, LockMode::ForKeyShare] {
+        let (store, transactions) = current_cluster();
+        let txn = sharer(&store, mode).await;
+        small(&transactions, 5).await.commit().await.unwrap();
+        txn.commit().await.unwrap();
+        let txn = sharer(&store, mode).await;
+        small(&transactions, 6).await.commit().await.unwrap();
+        assert_eq!(lost_on(txn.commit().await), Some(row(7, 6)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_change_that_a_staged_marker_excludes_revokes_its_announcement() {
+    for (mode, id, removes_key, is_excluded) in [
+        (LockMode::ForShare, 5, true, false),
+        (LockMode::ForShare, 6, false, true),
+        (LockMode::ForKeyShare, 6, false, false),
+        (LockMode::ForKeyShare, 6, true, true),
+    ] {
+        let (store, transactions) = current_cluster();
+        store.state().has_ordered_layers = true;
+        let (txn, writer) = (sharer(&store, mode).await, small(&transactions, id).await);
+        writer
+            .check_ranges(vec![keys::all_share_markers(7)])
+            .await
+            .unwrap();
+        writer.narrow_markers(7, 1, removes_key);
+        small(&transactions, 1).await.commit().await.unwrap();
+        let mut commit = txn.commit();
+        while !is_validating(&txn) {
+            assert!(poll!(&mut commit).is_pending());
+            yield_now().await;
         }
-        small(&transactions, id).await.commit().await.unwrap();
-        match id {
-            2_002 => assert_eq!(lost_on(sharer.commit().await), Some(row(7, id))),
-            _ => sharer.commit().await.unwrap(),
+        writer.commit().await.unwrap();
+        assert_eq!(is_listed(&store).await, !is_excluded);
+        match is_excluded {
+            true => assert_eq!(lost_on(commit.await), Some(row(7, id))),
+            false => commit.await.unwrap(),
         }
     }
 }

@@ -50,6 +50,7 @@ pub struct State {
     pub has_liveness: bool,
     pub has_catalog_guard: bool,
     pub has_large_data: bool,
+    pub has_ordered_layers: bool,
     /// So many of the next upgrades of fences end in a deadlock.
     pub fence_deadlocks: usize,
 }
@@ -357,6 +358,7 @@ impl Validation for Txn {
         let state = self.store.state();
         match state.has_old_version {
             true => ClusterVersion::INCLUDED_COLUMNS,
+            false if state.has_ordered_layers => ClusterVersion::WIDER_LIMITS,
             false if state.has_large_data => ClusterVersion::LARGE_DATA,
             false if state.has_catalog_guard => ClusterVersion::CATALOG_GUARD,
             false if state.has_liveness => ClusterVersion::NODE_LIVENESS,

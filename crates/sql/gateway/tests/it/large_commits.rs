@@ -18,7 +18,7 @@ use meridian_sql::store::{Begin, Found, Locker, Store, Transaction};
 use meridian_sql::transaction::Thresholds;
 use meridian_sql_gateway::ClientStore;
 use meridian_sql_types::memory::{Budget, Held};
-use meridian_types::{LockEntry, LockerId};
+use meridian_types::{LockEntry, LockMode, LockerId};
 use tokio::sync::{Mutex, Notify};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -406,7 +406,7 @@ async fn writes_beyond_the_temporary_space_fail_their_statement_with_advice_that
 }
 
 #[tokio::test]
-async fn a_large_commit_waits_for_one_holder_after_another_and_then_for_its_table() {
+async fn a_large_commit_waits_for_one_holder_after_another_and_then_locks_all_its_rows() {
     let (cluster, a, b) = Cluster::open("").await;
     let c = cluster.servers[1].connect_with("").await;
     let pid = rows(&a, "SELECT pg_backend_pid()").await.remove(0);
@@ -424,17 +424,12 @@ async fn a_large_commit_waits_for_one_holder_after_another_and_then_for_its_tabl
             rows(holder, "ROLLBACK").await;
             std::mem::swap(&mut holder, &mut next);
         }
-        eventually(holder, awaited, "relation").await;
-        // The commit has given up its rows, and new holders queue behind it.
-        rows(holder, "SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT").await;
-        let last = async {
-            eventually(holder, awaited, "relation relation").await;
-            rows(holder, "ROLLBACK").await
-        };
-        join(rows(next, &lock(18)), last).await.0
+        eventually(holder, &is_awaited, "t").await;
+        rows(next, "BEGIN; SELECT FROM t WHERE id = 200 FOR UPDATE; ROLLBACK").await;
+        rows(holder, "ROLLBACK").await
     };
-    let (_, locked) = join(rows(&a, "UPDATE t SET n = 2"), holders).await;
-    assert_eq!(locked, ["2"]);
+    join(rows(&a, "UPDATE t SET n = 2 WHERE id < 200"), holders).await;
+    rows(&b, "UPDATE t SET n = 2 WHERE id = 200").await;
     assert_eq!(rows(&a, SUMS).await, ["200|400"]);
 }
 
@@ -680,4 +675,31 @@ async fn many_key_shares_pass_updates_of_their_rows_but_no_change_of_a_key() {
         assert_eq!(answer(&a, "COMMIT").await, expected, "{change}");
     }
     cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn a_second_large_commit_waits_in_a_mode_that_holds_up_no_writer() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let observer = ClientStore::new(cluster.servers[1].store());
+    let gate = cluster.listings.gate.lock().await;
+    let listed = cluster.listings.made.notified();
+    let awaited = async {
+        loop {
+            let entries = observer.locks().await.unwrap();
+            if let Some(entry) = entries.iter().find(|entry| entry.waiting.is_some()) {
+                drop(gate);
+                return entry.lock.mode;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let second = async {
+        listed.await;
+        join(rows(&b, "UPDATE t SET n = 3 WHERE id > 170"), awaited)
+            .await
+            .1
+    };
+    let (_, mode) = join(rows(&a, "UPDATE t SET n = 2 WHERE id <= 30"), second).await;
+    assert!(!mode.excludes_checks() && !mode.conflicts_with(LockMode::RowShare));
+    assert_eq!(rows(&a, SUMS).await, ["200|290"]);
 }

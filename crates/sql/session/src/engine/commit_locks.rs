@@ -247,6 +247,7 @@ impl TransactionState {
         let _shown = env.context.backend.show_wait(WaitEvent::Relation);
         let held = &self.scope.held;
         let waiting = Waiting::of(&env.context);
+        Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
         self.wait_for_users(earlier_users, waiting).await?;
         let grant = self
             .take_with_objects(engine, &change, locks, watched, waiting, is_concurrent)
@@ -360,6 +361,9 @@ impl TransactionState {
         let _shown = context.backend.show_wait(wait_event(&locks));
         locks.extend(last);
         let waiting = Waiting::for_commit(context, Tenure::Firm);
+        if self.changes_schema() {
+            Box::pin(self.workspace.await_folds(&locks, waiting.timeout_ms)).await?;
+        }
         match self.scope.held.take(locks, Vec::new(), waiting).await {
             Ok(_) => Ok(()),
             Err(error) if self.has_requested_locks() => Err(error),

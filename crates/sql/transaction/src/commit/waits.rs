@@ -1,7 +1,8 @@
 //! What a commit waits for. The data would be right without these waits, but commits would be
 //! refused more often, and a layer would change rows that others have locked.
 //!
-//! A commit that holds fences waits for nothing but further fences, in their order.
+//! A commit that holds fences waits for nothing but further fences, in their order. One that
+//! holds only their *turns* stops no writer, and may also validate, or wait for a fold.
 
 mod all_rows;
 
@@ -25,12 +26,12 @@ use meridian_types::{
 
 use super::{Commit, CommitPhase};
 use crate::layer::{Fold, Layer};
-use crate::logged;
 use crate::workspace::is_row_key;
+use crate::{Workspace, logged};
 
 /// After so many waits for the holders of its rows, a large commit sees whether it has lost anyway.
 const UNVALIDATED_ROUNDS: usize = 3;
-/// After so many, it locks its tables, so that new holders cannot starve it.
+/// After so many, it locks all its rows, so that new holders cannot starve it.
 const ROW_LOCK_ROUNDS: usize = 16;
 /// An owner cuts its listing off at 4 MiB without saying so. A listing below this size is whole.
 const WHOLE_LISTING_BYTES: usize = 3 << 20;
@@ -43,6 +44,8 @@ pub(super) struct Waits {
     /// It was refused because of a fence, so it queues for them.
     pub(super) needs_fences: bool,
     fences: Vec<Lock>,
+    /// It has asked for the turns of the fences that it writes.
+    has_turns: bool,
     /// An attempt has failed since it locked them.
     pub(super) was_refused: bool,
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
@@ -67,10 +70,13 @@ impl Waits {
         }
     }
 
+    fn has_tables(&self) -> bool {
+        self.has_all_rows && self.bulk_locker.is_none()
+    }
+
     /// Releases what stops the writers of other rows, unless holders of its rows would starve it.
     pub(super) async fn admit_writers(&mut self) {
-        let has_tables = self.has_all_rows && self.bulk_locker.is_none();
-        match has_tables && self.row_lock_rounds < ROW_LOCK_ROUNDS {
+        match self.has_tables() && self.row_lock_rounds < ROW_LOCK_ROUNDS {
             true => self.end().await,
             false => self.unlock_fences().await,
         }
@@ -78,14 +84,15 @@ impl Waits {
 
     pub(super) async fn end(&mut self) {
         self.fences.clear();
-        self.has_all_rows = false;
-        drop(self.bulk_memory.take());
-        if let Some(locker) = self.bulk_locker.take() {
-            locker.unlock_all().await;
-        }
+        (self.has_all_rows, self.has_turns) = (false, false);
+        // The fences come first, because the rows may be millions.
         if let Some(locker) = self.locker.take() {
             locker.unlock_all().await;
         }
+        if let Some(locker) = self.bulk_locker.take() {
+            locker.unlock_all().await;
+        }
+        drop(self.bulk_memory.take());
     }
 }
 
@@ -96,22 +103,41 @@ fn lock_timeout() -> SqlError {
     )
 }
 
-impl Commit {
+impl Workspace {
     /// Waits, but no longer than `lock_timeout`.
-    async fn within_timeout<T>(&self, work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
-        self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
+    async fn within_timeout(&self, fold: Fold, timeout_ms: u64) -> SqlResult<()> {
         let timeout = async {
-            match self.settings.lock_timeout_ms {
+            match timeout_ms {
                 0 => std::future::pending().await,
-                millis => self.workspace.shared.store().sleep(millis).await,
+                millis => self.shared.store().sleep(millis).await,
             }
         };
-        match select(pin!(work), pin!(timeout)).await {
+        match select(fold.ended, pin!(timeout)).await {
             Either::Left((done, _)) => done,
             Either::Right(_) => Err(lock_timeout()),
         }
     }
 
+    /// Helps to fold the layers of its snapshot whose tables it is about to lock against writers.
+    /// Its commit would do that under these locks. `timeout_ms`: the `lock_timeout`.
+    pub async fn await_folds(&self, locks: &[Lock], timeout_ms: u64) -> SqlResult<()> {
+        let snapshot = self.state().snapshot.clone();
+        for layer in &snapshot.layers {
+            let is_locked = locks.iter().any(|lock| {
+                lock.mode.excludes_checks()
+                    && keys::storage(&lock.key.0)
+                        .is_some_and(|at| layer.covers(at) && lock.key.0 == keys::table_version(at))
+            });
+            if is_locked && Feature::LargeData.is_enabled(&*snapshot.txn) {
+                self.within_timeout(Fold::awaited(&self.shared, layer), timeout_ms)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Commit {
     /// Returns `false` if the store has locks, but has not granted these.
     async fn lock(&mut self, request: LockRequest, is_promised: bool) -> SqlResult<bool> {
         if self.waits.locker.is_none() {
@@ -180,6 +206,7 @@ impl Commit {
         let fences: Vec<Lock> = tables.into_iter().map(fence).collect();
         // A refused commit may have lost some, and must not wait for these while it has others.
         self.waits.unlock_fences().await;
+        Box::pin(self.take_turns(&fences)).await?;
         self.waits.fences.clone_from(&fences);
         if fences.is_empty() {
             return Ok(());
@@ -194,12 +221,40 @@ impl Commit {
         self.lock(request, false).await.map(drop)
     }
 
+    /// Waits for the other commits that write these fences, in a mode that holds up nobody else.
+    /// Shorter ones could otherwise revoke its announcement until it validates behind its fences.
+    async fn take_turns(&mut self, fences: &[Lock]) -> SqlResult<()> {
+        let locks: Vec<Lock> = (fences.iter())
+            .filter(|fence| fence.mode == LockMode::Exclusive)
+            .map(|fence| Lock {
+                key: fence.key.clone(),
+                mode: LockMode::ShareUpdateExclusive,
+            })
+            .collect();
+        // An older node would queue for the fence itself, with the writers behind it.
+        if self.waits.has_turns || locks.is_empty() || !Feature::OrderedLayers.is_enabled(&*self.snapshot.txn)
+        {
+            return Ok(());
+        }
+        self.waits.has_turns = true;
+        let request = LockRequest {
+            locks,
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: true,
+        };
+        self.lock(request, false).await.map(drop)
+    }
+
     /// Waits until a layer is removed, and helps to fold it.
     pub(super) async fn wait_for_fold(&mut self, layer: &Layer) -> SqlResult<()> {
         let shared = &self.workspace.shared;
         // In older cluster versions, a fold never pauses, and no writer passes it.
         let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
-            self.waits.admit_writers().await;
+            match self.waits.has_tables() {
+                true => self.waits.end().await,
+                false => self.waits.unlock_fences().await,
+            }
             Fold::awaited(shared, layer)
         } else {
             self.waits.unlock_fences().await;
@@ -213,7 +268,10 @@ impl Commit {
                 .find(|table| self.footprint.tables().contains(table))
                 .map(keys::fence),
         );
-        self.within_timeout(fold.ended).await
+        self.workspace.enter(CommitPhase::Waiting, &Arc::default(), 0);
+        self.workspace
+            .within_timeout(fold, self.settings.lock_timeout_ms)
+            .await
     }
 
     /// The transaction is committed. The client waits for the fold all the same, as backpressure:
@@ -276,9 +334,13 @@ impl Commit {
     async fn wait_for_listed(&mut self, layer: &Layer) -> SqlResult<bool> {
         let shared = &self.workspace.shared;
         let listed = logged(shared.store().locks().await, "list the locks");
-        let may_lock_rows = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
-        let Some(entries) = listed.filter(|entries| may_lock_rows && is_whole(entries)) else {
-            return self.lock_tables(layer).await.map(|()| true);
+        let may_list = self.waits.row_lock_rounds < ROW_LOCK_ROUNDS;
+        let Some(entries) = listed.filter(|entries| may_list && is_whole(entries)) else {
+            match Feature::LargeData.is_enabled(&*self.snapshot.txn) {
+                true => Box::pin(self.lock_all_rows(layer)).await?,
+                false => self.lock_tables(layer).await?,
+            }
+            return Ok(true);
         };
         if all_rows::meets_packed(&entries, shared.resources.database, self.waits.session, layer) {
             return Box::pin(self.lock_all_rows(layer)).await.map(|()| true);

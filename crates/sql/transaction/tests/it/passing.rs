@@ -8,7 +8,7 @@ use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::{Begin, Store, Transaction, Validation};
 use meridian_sql_ir::temp::TempSpace;
 use meridian_sql_transaction::{CommitPhase, Transactions, Workspace, has_no_layers};
-use meridian_types::LockMode;
+use meridian_types::{Key, Lock, LockMode};
 use tokio::task::yield_now;
 
 use crate::layers::{lost_on, small, sum};
@@ -349,4 +349,20 @@ async fn a_second_large_commit_does_not_wait_for_a_fold_that_stands_still() {
     fill(&*txn, 7, 0..20, 3).await;
     tokio::time::timeout(limit, txn.commit()).await.unwrap().unwrap();
     assert_eq!((sum(&transactions).await, is_listed(&store).await), (70, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_layer_is_folded_before_a_lock_that_stops_the_writers_of_its_table() {
+    let (store, transactions) = current_cluster();
+    publish(&store, 20).await;
+    let txn = begin(&transactions).await;
+    for (table, mode, stays) in [
+        (8, LockMode::Share, true),
+        (7, LockMode::RowExclusive, true),
+        (7, LockMode::Share, false),
+    ] {
+        let key = Key(keys::table_version(table));
+        txn.await_folds(&[Lock { key, mode }], 0).await.unwrap();
+        assert_eq!(is_listed(&store).await, stays);
+    }
 }

@@ -164,6 +164,11 @@ pub(super) async fn lock_table(
     let Some((table, _)) = open.catalog.index(index) else {
         return Ok(());
     };
+    if let Some(waiting) = queueing.filter(|_| !spares_writers) {
+        // Even under the weaker mode, a schema change may queue behind it, and writers behind that.
+        let strongest = [table_lock(table.storage, LockMode::Share)];
+        Box::pin(open.workspace.await_folds(&strongest, waiting.timeout_ms)).await?;
+    }
     let descriptor = lock_on(keys::descriptor(table.oid), LockMode::ForKeyShare);
     let online = [
         table_lock(table.storage, LockMode::ShareUpdateExclusive),

@@ -1,5 +1,6 @@
-//! A listing does not tell which rows a bulk locker holds (R23d). Beside one, the publisher of a
-//! layer locks all its rows, which holds up no writer of other rows.
+//! A listing does not tell which rows a bulk locker holds (R23d), may be cut off, or may show new
+//! holders each time. The publisher of a layer then locks all its rows, which holds up no writer of
+//! other rows.
 
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_types::SqlResult;

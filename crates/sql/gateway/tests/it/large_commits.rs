@@ -581,14 +581,53 @@ async fn the_replay_of_a_large_transaction_passes_an_open_writer_of_another_row(
     let (cluster, a, b) = Cluster::open("").await;
     let c = cluster.servers[1].connect_with(READ_COMMITTED).await;
     rows(&a, "SET lock_timeout = 5000").await;
-    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id <= 100").await;
-    rows(&b, "UPDATE t SET n = 11 WHERE id = 77").await;
-    // A lock on the table would wait for this transaction.
-    rows(&c, "BEGIN; UPDATE t SET n = 6 WHERE id = 150").await;
-    rows(&a, "COMMIT").await;
-    rows(&c, "COMMIT").await;
-    assert_eq!(rows(&b, SUMS).await, ["200|315"]);
+    for begin in [
+        "BEGIN",
+        "BEGIN ISOLATION LEVEL SERIALIZABLE",
+        "BEGIN; SELECT pg_advisory_xact_lock(1)",
+    ] {
+        rows(&a, &format!("{begin}; UPDATE t SET n = n + 1 WHERE id <= 30")).await;
+        rows(&b, "UPDATE t SET n = n + 10 WHERE id = 7").await;
+        // A lock on the table would wait for this transaction.
+        rows(&c, "BEGIN; UPDATE t SET n = n + 5 WHERE id = 150").await;
+        rows(&a, "COMMIT").await;
+        rows(&c, "COMMIT").await;
+    }
+    assert_eq!(rows(&b, SUMS).await, ["200|335"]);
     cluster.assert_clean().await;
+}
+
+#[tokio::test]
+async fn a_replay_waits_for_a_busy_row_without_its_other_rows_or_its_table() {
+    let (cluster, a, b) = Cluster::open("").await;
+    let c = cluster.servers[1].connect_with(READ_COMMITTED).await;
+    rows(&a, "BEGIN; UPDATE t SET n = n + 1 WHERE id <= 30").await;
+    rows(&b, "UPDATE t SET n = 11 WHERE id = 7").await;
+    rows(&c, "BEGIN; UPDATE t SET n = 6 WHERE id = 20").await;
+    let awaited = "SELECT DISTINCT locktype FROM pg_locks WHERE NOT granted";
+    let holders = async {
+        // The commit waits for the first holder, and finds its conflict only afterwards.
+        eventually(&b, awaited, "tuple").await;
+        let gate = cluster.listings.gate.lock().await;
+        let listed = cluster.listings.made.notified();
+        rows(&c, "COMMIT").await;
+        listed.await;
+        // This grant is held back until the commit is refused, so the replay meets it.
+        let observer = ClientStore::new(cluster.servers[1].store());
+        let resume = async {
+            let is_shared = |entry: &LockEntry| entry.lock.mode == LockMode::ForShare;
+            while !observer.locks().await.unwrap().iter().any(is_shared) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            drop(gate);
+        };
+        join(rows(&c, "BEGIN; SELECT FROM t WHERE id = 25 FOR SHARE"), resume).await;
+        eventually(&b, awaited, "tuple").await;
+        rows(&b, "UPDATE t SET n = 2 WHERE id IN (1, 150)").await;
+        rows(&c, "ROLLBACK").await
+    };
+    join(rows(&a, "COMMIT"), holders).await;
+    assert_eq!(rows(&b, SUMS).await, ["200|247"]);
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@
 //! |---|---|
 //! | the first conflict | the key, and all rows that it writes if they are few. Additions share their locks |
 //! | the second | the same, exclusively |
-//! | more, or with a schema change, or if it is large | also the table of the key |
+//! | more, or with a schema change | also the table of the key |
 //!
-//! A large transaction first tries to lock just its [rows](written_rows) of that table.
+//! Until then, a large transaction also locks all its [rows](written_rows) of that table.
 
 mod written_rows;
 
@@ -27,6 +27,7 @@ use meridian_sql_types::session::Statement;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait};
 
+use self::written_rows::WrittenRows;
 use super::Engine;
 use super::client::EngineSession;
 use super::transaction::TransactionState;
@@ -36,6 +37,8 @@ use crate::syntax;
 const FEW_WRITES: usize = 48;
 /// After so many conflicts, locks on single keys have proved not to be enough.
 const CONFLICTS_BEFORE_TABLE_LOCK: usize = 3;
+/// So many conflicts with schema changes and index builders do not count towards that.
+const MAX_EXCUSED: usize = 20;
 /// How often the checks of a commit are repeated before it locks what they read.
 const RECHECKS: usize = 20;
 /// How long the next transaction of a session waits for the keys on which the last one failed.
@@ -49,6 +52,8 @@ pub(super) struct Contender {
     pub(super) refusals: Refusals,
     /// How many refusals were for a committed write.
     losses: usize,
+    /// How many of them were on a table's version, or in an index that is being built.
+    excused: usize,
     /// Its autocommit statement runs as a bulk load.
     pub(super) is_load: bool,
     /// The keys of the conflicts, and whether it has written them.
@@ -56,8 +61,7 @@ pub(super) struct Contender {
     locks: Vec<Lock>,
     /// The transaction's own locks come before this.
     mark: Option<usize>,
-    /// It has locked all rows that a large run has written in a table.
-    has_written_rows: bool,
+    written_rows: WrittenRows,
 }
 
 /// The rows on which a transaction has failed, and the text of its first statement.
@@ -102,7 +106,12 @@ impl Contender {
             self.back_off(engine).await;
             return Ok(written_at);
         }
-        if let Some(newest) = Box::pin(self.lock_written_rows(engine, open, refusal, usage, context)).await? {
+        // Stopping the other writers of the table would not have prevented these.
+        let is_excused = |key: &Bytes| is_version(key) || usage.is_written && open.is_in_new_index(key);
+        if written_at > 0 && refusal.key().is_some_and(is_excused) {
+            self.excused = MAX_EXCUSED.min(self.excused + 1);
+        }
+        if let Some(newest) = Box::pin(self.lock_written_rows(engine, open, usage, context)).await? {
             return Ok(written_at.max(newest));
         }
         let held = &open.scope.held;
@@ -160,7 +169,7 @@ impl Contender {
         let contended = written.iter().filter(|key| open.is_unique_key(key));
         let additions = open.scope.additions.lock();
         let mode = |key: &Bytes| {
-            let is_table = keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage));
+            let is_table = is_version(key);
             let is_guard = keys::index_of(key) == Some(0);
             let is_written = written.contains(key) || self.lost.get(key) == Some(&true);
             let storage = keys::storage(key).unwrap_or_default();
@@ -188,12 +197,6 @@ impl Contender {
             _ => lock_on(key.clone(), mode(key)),
         };
         let mut locks: BTreeSet<Lock> = keys.map(needed).collect();
-        // On a busy table, a large transaction would lose on another row each time.
-        let max_losses = if open.workspace.is_large() {
-            0
-        } else {
-            CONFLICTS_BEFORE_TABLE_LOCK
-        };
         for key in self.lost.keys() {
             let Some(storage) = keys::storage(key) else {
                 continue;
@@ -201,11 +204,18 @@ impl Contender {
             let version = keys::table_version(storage);
             if open.workspace.has_written_version(storage) {
                 locks.insert(table_lock(storage, self.version_mode(open, storage)));
-            } else if self.losses > max_losses && *key != version {
+            } else if self.needs_tables() && *key != version {
                 locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
             }
         }
         locks.into_iter().collect()
+    }
+
+    /// Whether only locks on the tables of its conflicts can keep it from starving.
+    fn needs_tables(&self) -> bool {
+        // On a busy table, a large transaction without its rows would lose on another each time.
+        self.written_rows == WrittenRows::Unavailable
+            || self.losses > self.excused + CONFLICTS_BEFORE_TABLE_LOCK
     }
 
     /// The mode for a table whose version it writes.
@@ -241,6 +251,10 @@ impl Contender {
             .clone();
         (!locks.is_empty()).then_some(LastConflict { locks, first })
     }
+}
+
+fn is_version(key: &Bytes) -> bool {
+    keys::storage(key).is_some_and(|storage| *key == keys::table_version(storage))
 }
 
 /// Whether an error is the end of a wait for a lock, which a newer snapshot would not avoid.
@@ -287,6 +301,13 @@ impl TransactionState {
         indexes.any(|(position, index)| {
             Some(index.id) == keys::index_of(key) && (position == 0 || index.is_unique)
         })
+    }
+
+    /// Whether a key is an entry of an index that is being built.
+    fn is_in_new_index(&self, key: &Bytes) -> bool {
+        let table = keys::storage(key).and_then(|storage| self.shared_table(storage));
+        let mut indexes = table.into_iter().flat_map(|table| table.indexes.iter());
+        indexes.any(|index| index.is_building && Some(index.id) == keys::index_of(key))
     }
 
     /// Whether only the writers of one row and the builder of its index write a key.

@@ -276,6 +276,18 @@ impl HeldLocks {
         }
     }
 
+    /// Releases the packed locks that the client has not asked for.
+    pub async fn release_packed_unpromised(&self) {
+        let firm = {
+            let all = &mut self.state.lock().bulk;
+            let position = all.iter().position(|bulk| bulk.tenure == Tenure::Firm);
+            position.map(|at| all.remove(at))
+        };
+        if let Some(bulk) = firm {
+            bulk.locker.unlock_all().await;
+        }
+    }
+
     /// Releases all its rows, if earlier attempts of the running statement have taken them and have
     /// packed some. Returns whether it has, so that it may wait for their tables.
     pub(crate) async fn give_up_rows(&self) -> bool {

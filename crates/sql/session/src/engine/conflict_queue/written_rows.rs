@@ -1,19 +1,20 @@
-//! After its first lost row, a large transaction locks the rows that it has written in that table.
-//! Its next run will probably write the same ones, and the writers of other rows go on.
+//! After a conflict, a large transaction locks the rows that it has written in that table. Its next
+//! run will probably write the same ones, and the writers of other rows go on. Any transaction that
+//! keeps losing to the builder of an index does the same with its entries there.
 //!
-//! It joins no queue for them: a holder that wants one of its earlier rows would get a deadlock.
-//! If a row stays busy, memory is scarce, or the next run loses too, it releases them and locks the
-//! table.
+//! It joins no queue while it holds them: a holder that wants one would get a deadlock. If a row
+//! stays busy, it releases all, waits for that one, and begins again.
 
-use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock};
-use meridian_sql_ir::catalog::{Table, keys};
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use meridian_sql_executor::{HeldLocks, Tenure, Waiting, lock_on, table_lock, wait_event};
+use meridian_sql_ir::catalog::keys;
 use meridian_sql_transaction::{Usage, logged};
-use meridian_sql_types::backends::WaitEvent;
-use meridian_sql_types::error::Refusal;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{Lock, LockMode, LockWait};
 
-use super::{Contender, has_ended_wait, watched};
+use super::{Contender, has_ended_wait, is_version, watched};
 use crate::engine::Engine;
 use crate::engine::locks::rows_of;
 use crate::engine::transaction::TransactionState;
@@ -24,6 +25,28 @@ const REQUEST_ROWS: usize = 1_024;
 const READ_ROWS: usize = 64;
 /// The pauses between the tries of a busy row double from 1 ms on.
 const TRIES: u32 = 8;
+/// So often it waits for a busy row and begins again.
+const ROUNDS: usize = 8;
+
+type Span = (Bytes, Bytes);
+
+/// The state of these locks.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum WrittenRows {
+    #[default]
+    Unlocked,
+    Locked,
+    /// It needs them, but cannot get them.
+    Unavailable,
+}
+
+enum Outcome {
+    /// With the newest write of the locked keys.
+    Granted(u64),
+    Busy(Lock),
+    /// Memory is scarce, or the store has no locks.
+    Unavailable,
+}
 
 impl Contender {
     /// Returns the newest write that the next run must see. `None`: it needs other locks.
@@ -31,62 +54,128 @@ impl Contender {
         &mut self,
         engine: &Engine,
         open: &TransactionState,
-        refusal: &Refusal,
         usage: Usage,
         context: &Context,
     ) -> SqlResult<Option<u64>> {
-        // Only locks of which the client knows nothing can be released.
-        if open.locks_writes() || open.changes_schema() || open.scope.held.has_promised() {
+        if self.written_rows == WrittenRows::Locked {
+            self.written_rows = WrittenRows::Unlocked;
+            self.release_rows(open).await;
+        }
+        let spans = self.contended_spans(open);
+        if spans.is_empty() || self.needs_tables() {
             return Ok(None);
         }
-        if std::mem::take(&mut self.has_written_rows) {
-            open.release_locks().await;
-        }
-        let is_first_loss = self.losses == 1 && refusal.written_at().is_some() && usage.is_written;
-        if !is_first_loss || !open.workspace.is_large() || open.packs_beyond().is_none() {
+        // A schema change reads whole tables.
+        if open.packs_beyond().is_none() || open.changes_schema() && !usage.is_written {
+            self.written_rows = WrittenRows::Unavailable;
             return Ok(None);
         }
-        // The next run of a serializable transaction also needs the rows that it only reads.
-        let storage = refusal.key().and_then(|key| keys::storage(key));
-        let storage = storage
-            .filter(|storage| !open.begin.serializable && !open.workspace.has_written_version(*storage));
-        let Some(table) = storage.and_then(|storage| open.shared_table(storage)) else {
+        // Its statements have locked their rows.
+        if open.locks_writes() {
             return Ok(None);
-        };
-        open.release_locks().await;
-        let newest = match lock_rows(engine, open, table, context).await {
+        }
+        let newest = match self.lock_spans(engine, open, &spans, context).await {
             Err(error) if has_ended_wait(&error) => return Err(error),
             locked => logged(locked, "lock the rows of a large transaction").flatten(),
         };
-        self.has_written_rows = newest.is_some();
-        if newest.is_none() {
-            open.release_locks().await;
+        if newest.is_some() {
+            self.written_rows = WrittenRows::Locked;
+        } else {
+            self.written_rows = WrittenRows::Unavailable;
+            self.release_rows(open).await;
         }
         Ok(newest)
     }
+
+    /// The ranges in which it should lock what it has written.
+    fn contended_spans(&self, open: &TransactionState) -> BTreeSet<Span> {
+        let is_large = self.losses > 0 && open.workspace.is_large();
+        let mut spans = BTreeSet::new();
+        for key in self.lost.keys().filter(|_| is_large || self.excused > 1) {
+            let table = keys::storage(key)
+                .filter(|storage| !is_version(key) && !open.workspace.has_written_version(*storage))
+                .and_then(|storage| open.shared_table(storage));
+            if let Some(table) = table {
+                let index = keys::index_of(key).filter(|_| open.is_in_new_index(key));
+                spans.extend(index.map(|index| keys::entries(table.storage, index)));
+                spans.extend(is_large.then(|| rows_of(table)));
+            }
+        }
+        spans
+    }
+
+    /// Releases what it has locked because of conflicts.
+    async fn release_rows(&mut self, open: &TransactionState) {
+        let (held, locks) = (&open.scope.held, std::mem::take(&mut self.locks));
+        let mark = *self.mark.get_or_insert(held.mark());
+        if held.has_promised() || open.changes_schema() {
+            held.release_packed_unpromised().await;
+            held.release_unpromised(&locks, mark).await;
+        } else {
+            open.release_locks().await;
+        }
+    }
+
+    /// Gives up its earlier locks, and waits for these. Returns their newest write.
+    async fn queue(
+        &mut self,
+        open: &TransactionState,
+        locks: Vec<Lock>,
+        context: &Context,
+    ) -> SqlResult<Option<u64>> {
+        self.release_rows(open).await;
+        self.locks.clone_from(&locks);
+        let _shown = context.backend.show_wait(wait_event(&locks));
+        let (watched, waiting) = (watched(&locks), Waiting::for_commit(context, Tenure::Firm));
+        let grant = open.scope.held.take(locks, watched, waiting).await?;
+        Ok(grant.map(|grant| grant.newest.0))
+    }
+
+    /// Locks the keys of its conflicts, even if it only reads them, and its writes in these ranges.
+    async fn lock_spans(
+        &mut self,
+        engine: &Engine,
+        open: &TransactionState,
+        spans: &BTreeSet<Span>,
+        context: &Context,
+    ) -> SqlResult<Option<u64>> {
+        let mut first = BTreeSet::from_iter(self.wanted(open));
+        for (start, _) in spans {
+            let written = keys::storage(start).filter(|storage| open.has_written(*storage));
+            first.extend(written.map(|storage| table_lock(storage, LockMode::RowExclusive)));
+        }
+        let first = Vec::from_iter(first);
+        'round: for _ in 0..ROUNDS {
+            let Some(mut newest) = self.queue(open, first.clone(), context).await? else {
+                break;
+            };
+            for span in spans {
+                match lock_span(engine, open, span.clone(), context).await? {
+                    Outcome::Granted(written_at) => newest = newest.max(written_at),
+                    Outcome::Busy(row) => {
+                        self.queue(open, vec![row], context).await?;
+                        continue 'round;
+                    }
+                    Outcome::Unavailable => return Ok(None),
+                }
+            }
+            return Ok(Some(newest));
+        }
+        Ok(None)
+    }
 }
 
-async fn lock_rows(
+async fn lock_span(
     engine: &Engine,
     open: &TransactionState,
-    table: &Table,
+    mut rest: Span,
     context: &Context,
-) -> SqlResult<Option<u64>> {
-    let held = &open.scope.held;
-    let of_table = vec![table_lock(table.storage, LockMode::RowExclusive)];
-    let grant = {
-        let _shown = context.backend.show_wait(WaitEvent::Relation);
-        held.take(of_table, Vec::new(), Waiting::for_commit(context, Tenure::Firm))
-            .await?
-    };
-    let Some(mut newest) = grant.map(|grant| grant.newest.0) else {
-        return Ok(None);
-    };
-    let mode = match open.scope.locks.removes_keys(table.storage) {
+) -> SqlResult<Outcome> {
+    let (held, mut newest) = (&open.scope.held, 0);
+    let mode = match keys::storage(&rest.0).is_some_and(|storage| open.scope.locks.removes_keys(storage)) {
         true => LockMode::ForUpdate,
         false => LockMode::ForNoKeyUpdate,
     };
-    let mut rest = rows_of(table);
     while held.reserve_packed(&context.memory, 0, 0) && !held.is_crowded() {
         let mut locks = Vec::new();
         while locks.len() < REQUEST_ROWS
@@ -96,18 +185,17 @@ async fn lock_rows(
             locks.extend(written.iter().map(|(key, _)| lock_on(key.to_vec().into(), mode)));
         }
         if locks.is_empty() {
-            return Ok(Some(newest));
+            return Ok(Outcome::Granted(newest));
         }
-        let Some(written_at) = try_all(engine, held, locks).await? else {
-            break;
-        };
-        newest = newest.max(written_at);
+        match try_all(engine, held, locks).await? {
+            Outcome::Granted(written_at) => newest = newest.max(written_at),
+            refused => return Ok(refused),
+        }
     }
-    Ok(None)
+    Ok(Outcome::Unavailable)
 }
 
-/// Returns the newest write of these rows, if it has got them all.
-async fn try_all(engine: &Engine, held: &HeldLocks, mut locks: Vec<Lock>) -> SqlResult<Option<u64>> {
+async fn try_all(engine: &Engine, held: &HeldLocks, mut locks: Vec<Lock>) -> SqlResult<Outcome> {
     let mut newest = 0;
     for attempt in 0..TRIES {
         let waiting = Waiting {
@@ -119,14 +207,14 @@ async fn try_all(engine: &Engine, held: &HeldLocks, mut locks: Vec<Lock>) -> Sql
             timeout_ms: 0,
         };
         let Some(grant) = held.take_packed(locks.clone(), watched(&locks), waiting).await? else {
-            break;
+            return Ok(Outcome::Unavailable);
         };
         newest = grant.newest.0.max(newest);
         locks.retain(|lock| !held.has(lock));
         if locks.is_empty() {
-            return Ok(Some(newest));
+            break;
         }
         engine.store.sleep(1 << attempt).await;
     }
-    Ok(None)
+    Ok(locks.pop().map_or(Outcome::Granted(newest), Outcome::Busy))
 }

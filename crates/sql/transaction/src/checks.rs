@@ -2,6 +2,7 @@
 //! snapshot (R25). A full set takes in keys that were not read. That can cause false conflicts, but
 //! hides none.
 
+mod guards;
 mod references;
 
 use std::cmp::Reverse;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 
+use self::guards::Guards;
 pub(crate) use self::references::References;
 use crate::{Span, successor};
 
@@ -38,6 +40,8 @@ pub(crate) struct Checks {
     references: Vec<(Arc<References>, Check)>,
     /// The size of all that were ever added.
     reference_bytes: usize,
+    /// From the first time that it was full.
+    guards: Option<Box<Guards>>,
     /// No check has a later epoch.
     last_epoch: u64,
     /// The epoch in which the running statement began.
@@ -91,6 +95,9 @@ impl Checks {
     }
 
     fn insert(&mut self, checked: Checked, check: Check) {
+        if let Some(guards) = &mut self.guards {
+            guards.note(&checked);
+        }
         if let Some(known) = self.all.get_mut(&checked) {
             return known.join(check);
         }
@@ -108,6 +115,8 @@ impl Checks {
     /// Closes half of the gaps: first those that are none, then those whose bounds have the longest
     /// common prefixes, so that a range leaves its index last.
     fn widen(&mut self) {
+        self.guards
+            .get_or_insert_with(|| Box::new(Guards::of(self.all.keys())));
         let all: Vec<_> = std::mem::take(&mut self.all).into_iter().collect();
         let mut reached = Bytes::new();
         let mut gaps = Vec::with_capacity(all.len());
@@ -155,6 +164,11 @@ impl Checks {
         self.all
             .retain(|(start, end), _| start < from || end.as_ref().map_or(start >= to, |end| end > to));
         self.bytes = self.all.keys().map(size).sum();
+    }
+
+    /// Whether this is a guard key that a full set may have taken in, but that nobody has added.
+    pub(crate) fn is_unneeded_guard(&self, key: &Bytes) -> bool {
+        self.guards.as_ref().is_some_and(|guards| guards.lacks(key))
     }
 
     /// Whether there is a check of just this key.

@@ -58,13 +58,15 @@ impl Commit {
         }
     }
 
-    /// Whether storage should decide about a conflict on this key, because it lies in a hull.
+    /// Whether storage should decide about a conflict on this key, because it lies in a hull, or
+    /// is the guard of a row to which the transaction does not refer.
     pub(super) fn may_be_other_reference(&self, key: &Bytes) -> bool {
         let hulls = self.owners_checks().iter().skip(self.plain_checks().len());
         self.refusals.total < MAX_REFUSALS
-            && hulls
-                .map(|(hull, _)| span_of(hull))
-                .any(|(start, end)| start <= *key && *key < end)
+            && (self.workspace.state().checks.is_unneeded_guard(key)
+                || hulls
+                    .map(|(hull, _)| span_of(hull))
+                    .any(|(start, end)| start <= *key && *key < end))
     }
 
     /// Its checks in the tables from which an announced layer removes referenced rows. A foreign

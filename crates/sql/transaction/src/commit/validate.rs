@@ -23,13 +23,16 @@ use super::{Commit, CommitPhase, validation};
 use crate::checks::Checked;
 use crate::layer::Layer;
 use crate::workspace::is_row_key;
-use crate::{Span, successor};
+use crate::{Span, Workspace, successor};
 
 /// With more tables, a commit checks the list of layers instead of their fences.
 const MAX_FENCES: usize = 1_000;
 /// The limits of one request to storage.
 const BATCH_KEYS: usize = 4_000;
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Each unneeded guard key costs another request, so a batch passes only so many.
+const MAX_PASSED_GUARDS: usize = 1_000;
 
 /// The tables that a commit writes or checks.
 pub(super) struct Footprint {
@@ -170,6 +173,8 @@ struct Batch {
     bytes: usize,
     /// The oldest first.
     read_layers: Vec<Arc<ReadLayer>>,
+    /// Set while all its ranges come from the read set of this workspace.
+    reader: Option<Arc<Workspace>>,
     /// See [`PartitionedWrites::exclusive`].
     exclusive: Vec<Span>,
 }
@@ -220,13 +225,32 @@ impl Batch {
         }
     }
 
-    /// Fails if a key has changed. It asks from the earliest snapshot for all, and bisects the
-    /// snapshots only if the answer may be too early for its key.
+    /// Fails if a key has changed that the transaction needs.
     async fn ask(&mut self, storage: &dyn Validation) -> SqlResult<()> {
-        let mut items = std::mem::take(&mut self.items);
+        let (mut items, mut passed) = (std::mem::take(&mut self.items), 0);
         self.bytes = 0;
+        while let Some((key, at)) = self.first_conflict(storage, &mut items).await? {
+            let is_unneeded = self
+                .reader
+                .as_ref()
+                .is_some_and(|reader| reader.state().checks.is_unneeded_guard(&key));
+            if !is_unneeded || passed == MAX_PASSED_GUARDS || !cut_out(&mut items, &key) {
+                return Err(Refusal::Conflict(key, at).error());
+            }
+            passed += 1;
+        }
+        Ok(())
+    }
+
+    /// Asks from the earliest snapshot for all, and bisects the snapshots only if the answer may be
+    /// too early for its key.
+    async fn first_conflict(
+        &self,
+        storage: &dyn Validation,
+        items: &mut [(u64, Checked)],
+    ) -> SqlResult<Option<(Bytes, u64)>> {
         items.sort();
-        let mut parts = vec![&items[..]];
+        let mut parts = vec![&*items];
         while let Some(part) = parts.pop() {
             let Some((&(earliest, _), &(latest, _))) = part.first().zip(part.last()) else {
                 continue;
@@ -236,9 +260,7 @@ impl Batch {
                 continue;
             }
             match storage.first_change(earliest, keys, spans).await? {
-                Some((key, at)) if at > latest || earliest == latest => {
-                    return Err(Refusal::Conflict(key, at).error());
-                }
+                Some((key, at)) if at > latest || earliest == latest => return Ok(Some((key, at))),
                 Some(_) => {
                     let middle = part[(part.len() - 1) / 2].0.min(latest - 1);
                     let (early, late) = part.split_at(part.partition_point(|(since, _)| *since <= middle));
@@ -247,8 +269,22 @@ impl Batch {
                 None => {}
             }
         }
-        Ok(())
+        Ok(None)
     }
+}
+
+/// Removes a key from the ranges. Returns whether one had it. A check of the key alone stays.
+fn cut_out(items: &mut Vec<(u64, Checked)>, key: &Bytes) -> bool {
+    let mut rests = Vec::new();
+    for (since, (start, end)) in &mut *items {
+        if *start <= *key && end.as_ref().is_some_and(|end| key < end) {
+            rests.push((*since, (successor(key), end.replace(key.clone()))));
+        }
+    }
+    let had_it = !rests.is_empty();
+    items.append(&mut rests);
+    items.retain(|(_, (start, end))| end.as_ref().is_none_or(|end| start < end));
+    had_it
 }
 
 /// The keys and the ranges, ascending and disjoint.
@@ -341,6 +377,7 @@ impl Commit {
     async fn ask_storage(&self) -> SqlResult<()> {
         let (storage, mut batch) = (validation(&*self.snapshot.txn)?, Batch::default());
         batch.read_layers = self.read_layers().await?;
+        batch.reader = Some(self.workspace.clone());
         batch.exclusive.clone_from(&self.partitioned.exclusive);
         let now = self.snapshot.timestamp.unwrap_or_default();
         for (key, version) in &self.partitioned.writes {
@@ -355,6 +392,7 @@ impl Commit {
             }
         }
         batch.ask(storage).await?;
+        batch.reader = None;
         let Some(staged) = self.unguarded_layer() else {
             return Ok(());
         };

@@ -366,3 +366,22 @@ async fn a_layer_is_folded_before_a_lock_that_stops_the_writers_of_its_table() {
         assert_eq!(is_listed(&store).await, stays);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_read_set_conflicts_only_on_the_guards_of_its_own_parents() {
+    for (id, is_referenced) in [(5, false), (6, true)] {
+        let (_store, transactions) = current_cluster();
+        let (txn, remover) = (small(&transactions, 1).await, begin(&transactions).await);
+        for half in 0..7_600 {
+            txn.check_key_since(keys::guard(&row(8, 2 * half)), txn.first_snapshot());
+        }
+        let guard = keys::guard(&row(8, id));
+        assert!(txn.usage(&guard).await.unwrap().since.is_some());
+        remover.delete(guard.clone()).await.unwrap();
+        remover.commit().await.unwrap();
+        match is_referenced {
+            true => assert_eq!(lost_on(txn.commit().await), Some(guard)),
+            false => txn.commit().await.unwrap(),
+        }
+    }
+}

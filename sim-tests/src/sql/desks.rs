@@ -1,6 +1,7 @@
 //! Desks that are reserved under locks which exclude each other at every isolation level, and
 //! visited under shared locks while they are open. Permits copy the code of a badge under FOR KEY
-//! SHARE, without a foreign key.
+//! SHARE, without a foreign key. They lock all badges, so tiny thresholds make them commit
+//! as layers.
 //!
 //! ```text
 //! in every snapshot: ∀ desk: |reservations of the desk| ≤ 1, and a closed desk has no visit
@@ -28,7 +29,7 @@ pub(super) const SETUP: &str = "
     CREATE TABLE reservation (id bigint PRIMARY KEY, desk int NOT NULL);
     CREATE TABLE visit (id bigint PRIMARY KEY);
     CREATE TABLE badge (id int PRIMARY KEY, code int NOT NULL UNIQUE, uses int NOT NULL);
-    INSERT INTO badge VALUES (0, 0, 0);
+    INSERT INTO badge SELECT id, -id, 0 FROM generate_series(0, 8) AS id;
     CREATE TABLE permit (id bigint PRIMARY KEY, code int NOT NULL);";
 
 pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
@@ -83,7 +84,12 @@ async fn issue_permit(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> 
         session.run(&format!("{NO_REPLAY}; SELECT id FROM badge")).await?;
         session.think().await;
     }
-    let code = integer(&session.run("SELECT code FROM badge FOR KEY SHARE").await?, 0);
+    let code = integer(
+        &session
+            .run("SELECT code FROM badge ORDER BY id FOR KEY SHARE")
+            .await?,
+        0,
+    );
     session.think().await;
     let id = rng.random::<u64>() >> 1;
     let text = format!("INSERT INTO permit VALUES ({id}, {code}); COMMIT");
@@ -92,7 +98,7 @@ async fn issue_permit(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> 
 
 /// Deletes only the permits with the present code, so that the auditor finds the others.
 async fn change_code(session: &mut Session) -> SqlResult<()> {
-    let text = "BEGIN; UPDATE badge SET code = code + 1 RETURNING code - 1";
+    let text = "BEGIN; UPDATE badge SET code = code + 1 WHERE id = 0 RETURNING code - 1";
     let old = integer(&session.run(text).await?, 0);
     session
         .run(&format!("DELETE FROM permit WHERE code = {old}"))
@@ -132,7 +138,7 @@ pub(super) async fn check(session: &mut Session) -> SqlResult<Option<String>> {
     if reservations > 1 {
         return Ok(Some(format!("desk {desk} has {reservations} reservations")));
     }
-    let text = "SELECT count(*) FROM permit, badge WHERE permit.code <> badge.code";
+    let text = "SELECT count(*) FROM permit, badge WHERE badge.id = 0 AND permit.code <> badge.code";
     let permits = integer(&session.run(text).await?, 0);
     if permits > 0 {
         return Ok(Some(format!("{permits} permits have an old code")));

@@ -1,19 +1,19 @@
 -- What a migration must report, for the part `report` of migrate.sh.
 
--- PostgreSQL compresses these keys to fit.
+-- PostgreSQL compresses these keys to fit. Meridian leaves the start of each value uncompressed.
 CREATE TABLE visit (id int PRIMARY KEY, url text);
 INSERT INTO visit SELECT g, repeat('utm=campaign&', CASE g WHEN 7 THEN 400 ELSE 1 END) FROM generate_series(1, 9) g;
-CREATE INDEX ON visit (url);
+CREATE INDEX visit_url_idx ON visit (url, lower(url), upper(url), reverse(url));
 GRANT SELECT ON visit TO office;
 CREATE TABLE pair (id text PRIMARY KEY, a text, b text);
-INSERT INTO pair VALUES ('', '', ''), (repeat('i', 1500), repeat('a', 1500), repeat('b', 1500));
-CREATE INDEX ON pair (a, b);
+INSERT INTO pair VALUES ('', '', ''), (repeat('i', 4000), repeat('a', 4000), repeat('b', 4000));
+CREATE INDEX pair_a_b_idx ON pair (a, b, upper(a));
+-- These fit in both.
 CREATE TABLE tagged (id int PRIMARY KEY, tags text[]);
 INSERT INTO tagged VALUES (1, '{}'), (2, ARRAY[repeat('t', 5000)]);
 CREATE INDEX ON tagged (tags);
 CREATE TABLE curve (id int PRIMARY KEY, points float8[] UNIQUE);
 INSERT INTO curve VALUES (1, '{}'), (2, array_fill(1, '{490}'));
--- These have longer texts, but shorter keys.
 INSERT INTO curve SELECT g, array_fill(g * pi(), '{100}') FROM generate_series(3, 42) g;
 CREATE TABLE short (id int PRIMARY KEY, body text, tags text[]);
 INSERT INTO short VALUES (1, repeat('s', 3900), '{}'), (2, repeat('s', 9000), array_fill('t'::text, '{3000}'));

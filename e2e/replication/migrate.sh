@@ -61,12 +61,11 @@ part_report() {
     sql "$owner" --file "$here/findings.sql"
     migrate 1
     says 'problem: .*role "office" does not exist' 'problem: .*\(id\)=\(7\) of public.visit.*visit_url_idx' \
-        'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.tagged.*tagged_tags_idx' \
-        'problem: .*\(id\)=\(2\) .*curve_points_key' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
+        'problem: .*public.pair.*pair_a_b_idx' 'problem: .*public.deep' 'problem: .*public.film.*268435457 bytes' \
         'unsupported: the column words of public.post .*stems' 'unsupported: table modern' \
         'unsupported: .*public.parted.*partitioned' 'note: .*collation de-DE' \
         'unsupported: routine public.in_'{trigger,loop,sql,dynamic,temporary,catalog,syntax,overload}
-    omits '(problem|unsupported): .*(harmless|public.short)'
+    omits '(problem|unsupported): .*(harmless|public.short|tagged_tags_idx|curve_points_key)'
     expect "$from" 'SELECT count(*) FROM pg_publication' 0
     expect "$through" "SELECT to_regclass('visit') IS NULL" t
 

@@ -10,8 +10,8 @@ use crate::server::{Server, error};
 /// A text that is too long for a key.
 const NOISE: &str = "(SELECT string_agg(md5(g::text), '') FROM generate_series(1, 600) g)";
 
-/// In a script, `LONG` is a text that is stored out of line unless it is unique, and `HUGE` one that
-/// always is.
+/// In a script, `LONG` is a text that is stored out of line unless it is unique, and `HUGE` one
+/// that always is.
 async fn run(client: &Client, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (text, expected) = line.split_once(" => ").unwrap_or((line, ""));

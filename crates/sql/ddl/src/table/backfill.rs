@@ -319,7 +319,7 @@ impl Ddl<'_> {
             let mut batch = batch.into_iter();
             while batch.len() > 0 {
                 let (mut copies, mut bytes) = (Vec::<Bytes>::with_capacity(batch.len()), 0);
-                // New values may be far larger than the old ones.
+                // New values, or the NULLs of a wide table, may take far more than the stored rows.
                 while bytes < BATCH_BYTES
                     && let Some(stored) = batch.next()
                 {
@@ -328,7 +328,8 @@ impl Ddl<'_> {
                     generator.complete(row)?;
                     match rewritten_row(new, row, &copier.is_carried, &stored, &mut packer)? {
                         Ok(copy) => {
-                            bytes += copy.len() + row.iter().map(size::heap).sum::<usize>();
+                            bytes +=
+                                copy.len() + size::buffer(row) + row.iter().map(size::heap).sum::<usize>();
                             copies.push(copy);
                         }
                         // For a new key alone, PostgreSQL reports duplicates before NULLs.

@@ -194,6 +194,12 @@ async fn a_new_primary_key_keeps_statistics_unless_they_are_stale() {
              b: TABLE size; TABLE columns => 101 id kind n
              b: INSERT INTO t SELECT generate_series(201, 400)
              a: ALTER TABLE t ADD PRIMARY KEY (id)
+             a: TABLE size; TABLE columns => -1
+             a: ANALYZE t
+             a: BEGIN; DELETE FROM t WHERE id = 1; ALTER TABLE t DROP CONSTRAINT t_pkey; TABLE size => 300
+             a: ROLLBACK; TABLE size => 301
+             b: DELETE FROM t WHERE id > 75
+             a: ALTER TABLE t DROP CONSTRAINT t_pkey
              a: TABLE size; TABLE columns => -1",
         )
         .await;

@@ -277,7 +277,8 @@ impl TransactionStatistics {
         let rows = rewritten.rows as f64;
         // Other processes may not have reported their changes yet.
         let is_stale = since.changed as f64 > policy::threshold(old, summary.rows)
-            || policy::has_outgrown(summary.rows, rows);
+            || policy::has_outgrown(summary.rows, rows)
+            || policy::has_outgrown(rows, summary.rows);
         if is_stale {
             return Ok(());
         }

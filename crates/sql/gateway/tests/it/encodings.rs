@@ -97,3 +97,38 @@ async fn all_texts_of_the_protocol_are_converted() {
         assert!(is_found, "{}: {responses:?}", sent.escape_ascii());
     }
 }
+
+/// There are enough messages for the server to join them.
+#[tokio::test]
+async fn copy_reports_its_first_faulty_row_and_skips_the_other_messages() {
+    let server = Server::open().await;
+    let address = std::env::var("POSTGRES_ADDRESS").map_or(server.address, |given| given.parse().unwrap());
+    let mut wire = Wire::connect(address).await;
+    wire.responses(&query(b"CREATE TEMP TABLE t (a int CHECK (a > 0))"))
+        .await;
+    let good = message(b'd', b"1\n").repeat(200);
+    // Two rows among the good ones, the type of the last response, and a part of it.
+    let cases: [(&[u8], &[u8], u8, &str); 4] = [
+        (b"x\n", b"\x95 \n", b'E', "C22P02"),
+        (b"0\n", b"\x95 \n", b'E', "C23514"),
+        (b"\x95 \n", b"x\n", b'E', "C22021"),
+        (b"2\n", b"3\n", b'C', "COPY 402"),
+    ];
+    for (first, second, kind, part) in cases {
+        let sent = [
+            query(b"COPY t FROM STDIN (ENCODING 'SJIS')"),
+            good.clone(),
+            message(b'd', first),
+            message(b'd', second),
+            good.clone(),
+            message(b'c', b""),
+        ];
+        let responses = wire.responses(&sent.concat()).await;
+        let kinds: Vec<u8> = responses.iter().map(|(kind, _)| *kind).collect();
+        assert_eq!(kinds, [b'G', kind], "{responses:?}");
+        assert!(
+            String::from_utf8_lossy(&responses[1].1).contains(part),
+            "{responses:?}"
+        );
+    }
+}

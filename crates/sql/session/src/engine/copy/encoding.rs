@@ -25,6 +25,7 @@ pub(super) struct Decoder {
 
 impl Decoder {
     /// Appends the next data in UTF-8. Data in UTF-8 is [validated](validate) later, by lines.
+    /// After an error, the lines before the faulty one have been appended.
     pub(super) fn decode(
         &mut self,
         charset: Charset,
@@ -55,9 +56,13 @@ impl Decoder {
             charset.whole_length(&self.undecoded)
         };
         let whole = self.undecoded.drain(..whole);
-        let text = charset
-            .decode(whole.as_slice())
-            .map_err(|error| with_advice(error, whole.as_slice()))?;
+        let text = charset.decode(whole.as_slice()).map_err(|error| {
+            let lines = whole.as_slice().split_inclusive(|byte| *byte == b'\n');
+            for line in lines.map_while(|line| charset.decode(line).ok()) {
+                out.extend_from_slice(line.as_bytes());
+            }
+            with_advice(error, whole.as_slice())
+        })?;
         out.extend_from_slice(text.as_bytes());
         Ok(())
     }

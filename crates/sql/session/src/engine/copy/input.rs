@@ -137,17 +137,23 @@ impl CopyIn {
     pub(super) fn read(&mut self, data: &[u8], is_last: bool) -> SqlResult<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let charset = self.format.charset;
-        match self.format.kind {
-            FormatKind::Binary => buffer.extend_from_slice(data),
-            _ if self.has_ended => return Ok(()),
-            // First, because the second byte of a character may look like a backslash.
-            _ => self.decoder.decode(charset, data, is_last, &mut buffer)?,
-        }
         let used = match self.format.kind {
-            FormatKind::Binary => self.read_binary(&buffer, is_last)?,
-            _ => self
-                .read_lines(&buffer, is_last)
-                .map_err(|error| self.at(error))?,
+            FormatKind::Binary => {
+                buffer.extend_from_slice(data);
+                self.read_binary(&buffer, is_last)?
+            }
+            _ if self.has_ended => return Ok(()),
+            _ => {
+                // First, because the second byte of a character may look like a backslash.
+                let decoded = self.decoder.decode(charset, data, is_last, &mut buffer);
+                // The errors of earlier lines come first, however the data was divided.
+                let read = self.read_lines(&buffer, is_last && decoded.is_ok());
+                let used = read.map_err(|error| self.at(error))?;
+                if !self.has_ended {
+                    decoded?;
+                }
+                used
+            }
         };
         self.bytes += used;
         self.frame.env.context.progress.update(|shown| {

@@ -100,12 +100,27 @@ impl FjallTree {
         };
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "its last ingestion cannot be read");
         let mut batch = self.finishing_batch();
+        let cleared = self.versions.get(encoding::CLEARED_KEY)?;
+        let cleared = cleared
+            .map_or(Some(0), |stored| encoding::number(&stored))
+            .ok_or_else(damaged)?;
+        let mut newest = cleared;
         for [first, last] in encoding::decode_spans(&list).ok_or_else(damaged)? {
             self.versions.tree.drop_range::<&[u8], _>(first..=last)?;
             // A compaction may have merged the file with others.
             for record in self.versions.range::<&[u8], _>(first..=last) {
-                self.remove(&mut batch, &record.into_inner()?.0);
+                let (key, _) = record.into_inner()?;
+                newest = newest.max(encoding::split_version(&key).map_or(0, |(_, at)| at.0));
+                self.remove(&mut batch, &key);
             }
+        }
+        if newest > cleared {
+            // Compactions may still meet these versions, which a replaced journal does not repeat.
+            self.insert(
+                &mut batch,
+                encoding::CLEARED_KEY,
+                newest.to_be_bytes().to_vec().into(),
+            );
         }
         self.commit_admitted(batch)
     }

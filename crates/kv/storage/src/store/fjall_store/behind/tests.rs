@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 
 use meridian_types::Timestamp;
@@ -42,7 +43,8 @@ fn assert_has(tree: &FjallTree, rounds: u64) {
     let stored = tree
         .versions
         .iter()
-        .map(|record| record.into_inner().unwrap().0.to_vec());
+        .map(|record| record.into_inner().unwrap().0.to_vec())
+        .filter(|key| key.as_slice() != encoding::CLEARED_KEY);
     assert_eq!(stored.collect::<BTreeSet<Vec<u8>>>(), expected);
     let files = tree.versions.tree.current_version();
     assert!(files.iter_levels().skip(1).all(|level| level.run_count() <= 1));
@@ -91,18 +93,28 @@ fn a_load_is_written_once_beside_small_commits() {
 fn an_ingestion_that_lacks_its_last_batch_is_rolled_back() {
     for is_compacted in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let tree = open(dir.path());
-        load(&tree, 0);
-        let lost = keys(1);
-        assert!(tree.add_behind(&insertions(&lost)).unwrap().is_some());
+        load(&open(dir.path()), 0);
+        // The second opening cuts off the space that fjall has reserved for its log.
+        let (tree, log, lost) = (open(dir.path()), dir.path().join("0.jnl"), keys(1));
+        let last_batch = tree.add_behind(&insertions(&lost)).unwrap().unwrap();
+        let synced = fs::read(&log).unwrap();
+        tree.commit(last_batch).unwrap();
         assert!(tree.get(&lost[50]).unwrap().is_some());
         if is_compacted {
             tree.versions.major_compact().unwrap();
         }
         drop(tree);
 
+        // One power loss takes the last batch, and another one that of the rollback.
+        for _ in 0..2 {
+            fs::write(&log, &synced).unwrap();
+            assert_has(&open(dir.path()), 1);
+        }
         let tree = open(dir.path());
         assert_has(&tree, 1);
+        let cleared = tree.get(encoding::CLEARED_KEY).unwrap();
+        let cleared = cleared.and_then(|stored| encoding::number(&stored));
+        assert_eq!(cleared, is_compacted.then_some(2 * ROWS - 1));
         let is_ingested = tree.ingest_behind(&insertions(&lost)).unwrap();
         assert_eq!(is_ingested, !is_compacted, "removals would hide it");
         drop(tree);

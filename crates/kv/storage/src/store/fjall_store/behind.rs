@@ -202,6 +202,7 @@ impl FjallTree {
             *own = Level {
                 bytes: level.size(),
                 records: files.map(|file| file.metadata.item_count).sum(),
+                files: level.table_count() as u64,
                 fitting_bytes: fitting.map(|span| span.bytes).sum(),
             };
         }

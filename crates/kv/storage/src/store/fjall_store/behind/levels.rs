@@ -11,11 +11,15 @@ const LAST: usize = LEVELS - 1;
 const MAX_WORK: u64 = 48 << 20;
 /// Merging a record takes about as long as merging so many bytes.
 const RECORD_WORK: u64 = 64;
+/// A level may have so many files of any size. Nothing merges those of a load, and reads wait while
+/// fjall changes a level, in a time that grows with the square of its files.
+const SMALL_FILES: u64 = 256;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Level {
     pub bytes: u64,
     pub records: u64,
+    pub files: u64,
     /// The bytes of those spans of the load that overlap none of its files.
     pub fitting_bytes: u64,
 }
@@ -23,6 +27,11 @@ pub(super) struct Level {
 impl Level {
     fn work(&self) -> u64 {
         self.bytes.max(self.records * RECORD_WORK)
+    }
+
+    /// Whether it can take three quarters of changes of so many bytes, as further files.
+    fn takes(&self, bytes: u64) -> bool {
+        self.fitting_bytes * 4 >= bytes * 3 && self.files < SMALL_FILES + self.bytes / (FILE_BYTES / 2)
     }
 }
 
@@ -67,7 +76,7 @@ pub(super) fn choose(levels: &[Level; LEVELS], bytes: u64) -> Option<Choice> {
         .find_map(|cover| {
             let has_room =
                 |target: usize| target == LAST || levels[target].bytes + bytes <= capacity(target - cover);
-            let fits = |target: &usize| levels[*target].fitting_bytes * 4 >= bytes * 3 && has_room(*target);
+            let fits = |target: &usize| levels[*target].takes(bytes) && has_room(*target);
             (cover + 1..LEVELS)
                 .rfind(fits)
                 .map(|target| Choice { cover, target })
@@ -85,6 +94,7 @@ mod tests {
         let level = |size: u64, fits: bool| Level {
             bytes: size << 20,
             records: size,
+            files: size.div_ceil(16),
             fitting_bytes: if fits { LOAD } else { LOAD / 2 },
         };
         let mut levels = [level(0, true); LEVELS];
@@ -116,6 +126,15 @@ mod tests {
         assert_eq!(chosen(&[(0, 20, false), (5, 20, false)]), Some((5, 6)));
         assert_eq!(chosen(&[(0, 20, false), (5, 60, false)]), Some((4, 6)));
         assert_eq!(chosen(&[(0, 60, false)]), None);
+    }
+
+    #[test]
+    fn small_files_do_not_pile_up() {
+        for (files, target) in [(260, Some(6)), (270, None)] {
+            let mut found = levels(&[(5, 1, false), (6, 80, true)]);
+            found[6].files = files;
+            assert_eq!(choose(&found, LOAD).map(|choice| choice.target), target);
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ mod spans;
 mod tests;
 
 use std::io;
-use std::ops::{Range, RangeInclusive};
+use std::ops::{Bound, Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, MutexGuard};
 
@@ -29,7 +29,7 @@ use lsm_tree::compaction::{MoveDown, PullDown};
 use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::table::Writer;
-use lsm_tree::{InternalValue, Table, ValueType};
+use lsm_tree::{InternalValue, Memtable, SeqNo, Table, ValueType};
 
 use super::reclaim::interrupted;
 use super::{FjallBatch, FjallTree, KEYS_TO_A_RESTART};
@@ -141,8 +141,7 @@ impl FjallTree {
         // In this order, because a thread of fjall may seal the memtable at any time.
         let memtable = self.versions.tree.active_memtable();
         self.flush_sealed(flushing)?;
-        let unflushed: Vec<Slice> = memtable.iter().map(|record| record.key.user_key).collect();
-        let vacant = spans::vacant(changes, |key| self.neighbours(&Slice::from(key), &unflushed))?;
+        let vacant = spans::vacant(changes, |key| self.neighbours(&Slice::from(key), &memtable))?;
         let spans = vacant.into_iter().map(|span| Span {
             keys: Slice::from(changes[span.start].0)..=Slice::from(changes[span.end - 1].0),
             bytes: bytes_of(&changes[span.clone()]),
@@ -161,10 +160,12 @@ impl FjallTree {
     }
 
     /// Removals count, because they would hide a record with the sequence number 0.
-    fn neighbours(&self, key: &Slice, unflushed: &[Slice]) -> fjall::Result<Neighbours<Slice>> {
-        let (lower, higher) = unflushed.split_at(unflushed.partition_point(|other| other < key));
-        let mut before: Vec<Slice> = lower.last().cloned().into_iter().collect();
-        let mut after: Vec<Slice> = higher.first().cloned().into_iter().collect();
+    fn neighbours(&self, key: &Slice, memtable: &Memtable) -> fjall::Result<Neighbours<Slice>> {
+        let probe = InternalValue::from_components(key.clone(), Slice::empty(), SeqNo::MAX, ValueType::Value);
+        let lower = memtable.items.upper_bound(Bound::Excluded(&probe.key));
+        let higher = memtable.items.lower_bound(Bound::Included(&probe.key));
+        let mut before: Vec<Slice> = lower.iter().map(|entry| entry.key().user_key.clone()).collect();
+        let mut after: Vec<Slice> = higher.iter().map(|entry| entry.key().user_key.clone()).collect();
         let version = self.versions.tree.current_version();
         for file in version.iter_tables() {
             let keys = &file.metadata.key_range;
@@ -224,7 +225,7 @@ impl FjallTree {
             let Some(found) = self.settled_levels(spans) else {
                 break;
             };
-            let Some(choice) = levels::choose(&found, bytes) else {
+            let Some(choice) = levels::choose(&found, bytes, self.table_bytes()) else {
                 break;
             };
             if found[0].records == 0 && found[choice.cover].records > 0 {

@@ -7,8 +7,9 @@ use crate::store::fjall_store::FILE_BYTES;
 
 pub(super) const LEVELS: usize = 7;
 const LAST: usize = LEVELS - 1;
-/// The most [`Level::work`] for which a write waits: about that of writing its own files.
-const MAX_WORK: u64 = 48 << 20;
+/// A write waits for the [`Level::work`] of a memtable and this much. That is about the work of its
+/// own files: with more, the write buffer would fill up meanwhile, and stall all commits.
+const EXTRA_WORK: u64 = 16 << 20;
 /// Merging a record takes about as long as merging so many bytes.
 const RECORD_WORK: u64 = 64;
 /// A level may have so many files of any size. Nothing merges those of a load, and reads wait while
@@ -61,15 +62,16 @@ pub(super) fn are_settled(levels: &[Level; LEVELS]) -> bool {
 
 /// The lowest levels with which three quarters of changes of so many bytes are written once. The
 /// rest goes through the memtable, which is slow.
-pub(super) fn choose(levels: &[Level; LEVELS], bytes: u64) -> Option<Choice> {
+pub(super) fn choose(levels: &[Level; LEVELS], bytes: u64, memtable_bytes: u64) -> Option<Choice> {
     let (top, total) = (
         top(levels),
         bytes + levels.iter().map(|level| level.bytes).sum::<u64>(),
     );
     // Each level slows reads and delays removals. So there is at most one more than the size needs.
     let is_allowed = |cover: usize| cover == top || cover >= LAST - 2 || total > capacity(LAST - 2 - cover);
+    let max_work = memtable_bytes + EXTRA_WORK;
     let is_quick =
-        |cover: usize| levels[0].records == 0 || levels[0].work() + levels[cover].work() <= MAX_WORK;
+        |cover: usize| levels[0].records == 0 || levels[0].work() + levels[cover].work() <= max_work;
     let covers = (1..=top).rev();
     covers
         .filter(|cover| is_allowed(*cover) && is_quick(*cover))
@@ -105,7 +107,7 @@ mod tests {
     }
 
     fn chosen(used: &[(usize, u64, bool)]) -> Option<(usize, usize)> {
-        choose(&levels(used), LOAD).map(|choice| (choice.cover, choice.target))
+        choose(&levels(used), LOAD, LOAD).map(|choice| (choice.cover, choice.target))
     }
 
     #[test]
@@ -126,6 +128,8 @@ mod tests {
         assert_eq!(chosen(&[(0, 20, false), (5, 20, false)]), Some((5, 6)));
         assert_eq!(chosen(&[(0, 20, false), (5, 60, false)]), Some((4, 6)));
         assert_eq!(chosen(&[(0, 60, false)]), None);
+        let of_small_store = choose(&levels(&[(0, 4, false), (5, 20, false)]), LOAD, 4 << 20);
+        assert_eq!(of_small_store, Some(Choice { cover: 4, target: 6 }));
     }
 
     #[test]
@@ -133,7 +137,7 @@ mod tests {
         for (files, target) in [(260, Some(6)), (270, None)] {
             let mut found = levels(&[(5, 1, false), (6, 80, true)]);
             found[6].files = files;
-            assert_eq!(choose(&found, LOAD).map(|choice| choice.target), target);
+            assert_eq!(choose(&found, LOAD, LOAD).map(|choice| choice.target), target);
         }
     }
 

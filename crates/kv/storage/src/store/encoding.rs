@@ -10,7 +10,7 @@
 //!           0x00  'h'                       horizon
 //!           0x00  'l'                       set by every batch without positions
 //!           0x00  'i'                       present while the store is being restored
-//!           0x00  'r'                       the newest commit that a restore or a rollback has removed
+//!           0x00  'r'                       the newest commit removed by a restore or a rollback
 //!           0x00  'u'                       the spans of an unfinished ingestion
 //!           0x00  'p'  stream (8 bytes)     progress
 //! escaped   0x00 -> 0x00 0xff

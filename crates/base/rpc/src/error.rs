@@ -23,8 +23,8 @@ pub const DOMAIN: &str = "meridian";
 const MAX_STATUS_BYTES: usize = 4 << 10;
 /// Most bytes of each text in a status. Texts are cut further if the status is still too large.
 const STATUS_TEXT_BYTES: usize = 1 << 10;
-/// Most bytes of each text of an error inside a session. The longest key fits.
-const SESSION_TEXT_BYTES: usize = 32 << 10;
+/// Most bytes of each text of an error inside a session. The longest key fits, all escaped.
+const SESSION_TEXT_BYTES: usize = 4 * meridian_types::limits::MAX_KEY_BYTES;
 /// Bytes that HTTP/2 counts for each header besides its name and value.
 const HEADER_OVERHEAD: usize = 32;
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::v1::ReplicaStatus;
+use meridian_types::limits::MAX_SPLIT_KEY_BYTES;
 use meridian_types::{ClusterVersion, Key, RangeMap, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -126,13 +127,15 @@ async fn keep_reporting(shared: &Shared) {
             let sizes = usage.sizes.lock();
             (sizes.bytes(), sizes.borders(PARTS))
         };
+        // The reports of all replicas of a node must fit into one message.
+        let cut = |key: Key| key.0.slice(..key.0.len().min(MAX_SPLIT_KEY_BYTES));
         *usage.report.lock() = ReplicaStatus {
             measured: usage.is_measured.load(Relaxed),
             bytes,
             reads_per_s,
             writes_per_s,
-            split_by_size: by_size.into_iter().map(|key| key.0).collect(),
-            split_by_load: by_load.unwrap_or_default().0,
+            split_by_size: by_size.into_iter().map(cut).collect(),
+            split_by_load: cut(by_load.unwrap_or_default()),
             ..ReplicaStatus::default()
         };
         shared.common.activity.sleep(TICK).await;

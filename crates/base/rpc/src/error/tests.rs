@@ -70,7 +70,7 @@ fn every_error_survives_statuses_and_session_messages() {
 #[test]
 fn every_status_is_small_even_with_long_texts() {
     let quoted = [
-        vec![0xff; 4_096],
+        vec![0xff; meridian_types::limits::MAX_KEY_BYTES],
         vec![b' '; 4_096],
         vec![b'k'; 600],
         vec![b'"'; 100_000],

@@ -115,3 +115,16 @@ async fn an_existing_index_takes_them_from_cluster_version_15() {
         SELECT length(v) FROM t ORDER BY v => 4000 20000 1";
     run(&client, after).await;
 }
+
+#[tokio::test]
+async fn changes_of_long_bit_strings_leave_no_chunks_behind() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "
+        CREATE TABLE t (id int PRIMARY KEY, b varbit); CREATE INDEX ON t (b); SET enable_seqscan = off
+        INSERT INTO t VALUES (1, repeat('01', 20000)::varbit), (2, repeat('10', 20000)::varbit)
+        UPDATE t SET b = '0' WHERE b > '1' RETURNING id => 2
+        DELETE FROM t WHERE b > '0' RETURNING id => 1";
+    run(&client, script).await;
+    server.verify().await;
+}

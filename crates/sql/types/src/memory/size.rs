@@ -150,6 +150,7 @@ pub fn copied_row(row: &[Datum], context: &Context) -> usize {
 pub fn stored_row(row: &[Datum]) -> usize {
     let stored = |value: &Datum| match value {
         Datum::Bytea(bytes) => bytes.len(),
+        Datum::Opaque(_, bytes) => written(value, 0).max(bytes.len()),
         Datum::Jsonb(_) | Datum::Array(_) => flattened(value, heap(value)),
         value => written(value, 0),
     };

@@ -178,6 +178,12 @@ impl<'a> NestedLoop<'a> {
                     };
                     bytes +=
                         size::slot::<(Bytes, Row)>() + size_of_val(row.as_slice()) + key.len() + value.len();
+                    if decoder.may_expand(&key, &value) {
+                        bytes += row.iter().map(size::heap).sum::<usize>();
+                        if held.bytes() + bytes > MAX_CHUNK_BYTES {
+                            return Ok(None);
+                        }
+                    }
                     rows.push((key, row));
                 }
             }

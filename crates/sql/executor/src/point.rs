@@ -283,6 +283,10 @@ impl<'a> Evaluation<'a> {
                 }
             }
             let decoder = decoder.get_or_insert_with(|| RowDecoder::cached(scan, &env.catalog));
+            // Only the executor counts the memory of expanded values.
+            if scan.is_index_only && decoder.may_expand(key, value) {
+                return None;
+            }
             let mut row = Row::new();
             if decoder.decode(key, value, &mut row).is_err() {
                 let plain = self.with_large(scan, value)?;

@@ -161,7 +161,8 @@ impl RowDecoder {
     }
 
     /// Whether decoding an entry may expand a compressed value of a key.
-    pub(crate) fn may_expand(&self, key: &[u8], value: &[u8]) -> bool {
+    #[inline]
+    pub fn may_expand(&self, key: &[u8], value: &[u8]) -> bool {
         !self.indexed.is_empty() && key.len() > key::PLAIN_BYTES
             || !self.primary.is_empty() && value.len() > key::PLAIN_BYTES
     }

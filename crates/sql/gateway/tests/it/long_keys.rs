@@ -128,3 +128,15 @@ async fn changes_of_long_bit_strings_leave_no_chunks_behind() {
     run(&client, script).await;
     server.verify().await;
 }
+
+#[tokio::test]
+async fn a_lookup_join_finds_more_expanded_values_than_it_holds_at_once() {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    let script = "
+        CREATE TABLE t (id int PRIMARY KEY, n int, a int[]); CREATE INDEX ON t (n, a)
+        INSERT INTO t SELECT g, g, array_fill(7, '{50000}') FROM generate_series(1, 4) g
+        SET enable_seqscan = off; SET enable_hashjoin = off
+        SELECT sum(a[g]) FROM generate_series(1, 5) g LEFT JOIN t ON n = g => 28";
+    run(&client, script).await;
+}

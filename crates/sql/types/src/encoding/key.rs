@@ -43,7 +43,7 @@ use crate::types::inet::{from_octets, octets};
 use crate::types::opaque::citext::sort_key;
 use crate::types::order::{interval_length, utc_time};
 use crate::value::{Array, EnumValue, Interval};
-use crate::{Datum, Oid, SqlResult};
+use crate::{Datum, Oid, SqlResult, interrupt};
 
 /// Longest key of an index entry. The store's limit is a little higher, so that it can be searched
 /// for a key that [`append_to_index`] has cut.
@@ -258,6 +258,7 @@ fn take_from_long(bytes: &mut &[u8], ty: Oid, mask: u8) -> SqlResult<Datum> {
     }
     let mut rest = all.iter().map(|byte| byte ^ mask);
     let plain = long::expand(&mut rest).ok_or_else(|| corrupt("a compressed value in a key"))?;
+    interrupt::spend(plain.len())?;
     *bytes = &all[all.len() - rest.len()..];
     Reader {
         bytes: &plain,

@@ -375,7 +375,7 @@ mod tests {
     fn values_at_a_limit_are_accepted_and_larger_ones_refused() {
         let value = |length| Some(Bytes::from(vec![0; length]));
         assert!(WriteBuffer::check(b"", None, 0).is_err());
-        for (length, fits) in [(1, true), (4_095, true), (4_096, true), (4_097, false)] {
+        for (length, fits) in [(1, true), (16_383, true), (16_384, true), (16_385, false)] {
             assert_eq!(
                 WriteBuffer::check(&vec![1; length], None, 0).is_ok(),
                 fits,

@@ -352,4 +352,21 @@ mod tests {
         assert!(is_covered(1, &[2]) && is_covered(2, &[1]));
         assert!(!is_covered(1, &[]) && !is_covered(1, &[3]) && !is_covered(1, &[4]));
     }
+
+    #[test]
+    fn a_deleted_range_may_end_after_the_longest_key_of_the_cluster_version() {
+        for (version, longest) in [
+            (ClusterVersion::LARGE_DATA, 4_096),
+            (ClusterVersion::WIDER_LIMITS, 16_384),
+        ] {
+            let is_taken = |bytes: usize| {
+                let range = DeletedRange {
+                    start: "a".into(),
+                    end: vec![b'k'; bytes].into(),
+                };
+                deleted_ranges(vec![range], version).is_ok()
+            };
+            assert!(is_taken(longest + 1) && !is_taken(longest + 2));
+        }
+    }
 }

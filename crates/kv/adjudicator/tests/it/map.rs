@@ -5,13 +5,13 @@ use meridian_rpc::internal::change_request::Change;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::refused::Reason;
 use meridian_rpc::internal::{
-    Closure, FeedRequest, FeedStart, MergeRanges, MoveRange, SplitRange, StreamLsn, feed_event,
+    Closure, FeedRequest, FeedStart, MergeRanges, MoveRange, SplitRange, StreamLsn, decision, feed_event,
 };
 use meridian_rpc::v1::lock_request::Action;
 use meridian_types::{ClusterVersion, NodeName, StreamId, Timestamp};
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, Txn};
+use super::cluster::{Cluster, STREAM, Txn};
 use super::locks::{ask, locked, request};
 use super::real_journal::RealJournal;
 
@@ -455,11 +455,20 @@ async fn long_keys_are_written_only_from_cluster_version_15() {
         refused.message.contains("before cluster version 15"),
         "{refused:?}"
     );
+    let lock = request(1, Action::WaitPatiently, &key[..4_097]);
+    let id = ask(&mut owner, STREAM, lock.clone()).await;
+    let answer = owner.answer(id).await;
+    assert!(
+        matches!(&answer, decision::Result::Refused(own) if own.message == refused.message),
+        "{answer:?}"
+    );
     cluster
         .change("a1", Change::RaiseVersion(ClusterVersion::WIDER_LIMITS.0))
         .await;
     // The owner learns the version from the range map.
     sleep(std::time::Duration::from_secs(2)).await;
+    let id = ask(&mut owner, STREAM, lock).await;
+    locked(&mut owner, id).await;
     let txn = Txn::writing(cluster.new_txn(), cluster.now(), &key[1..]);
     owner.commit(&txn).await;
     let txn = Txn::writing(cluster.new_txn(), cluster.now(), key);

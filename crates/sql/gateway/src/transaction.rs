@@ -109,7 +109,10 @@ impl ClientTransaction {
     /// Reads in large batches, and in smaller ones when an answer would be too large.
     async fn read_batches(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         let mut found: Vec<Option<Bytes>> = Vec::new();
-        let mut batch_size = BATCH;
+        let is_long = |key: &Bytes| key.len() > limits::MAX_KEY_BYTES / 4;
+        // A request shares its message with those of other sessions.
+        let is_large = keys.len() > BATCH / 4 && keys.iter().any(is_long);
+        let mut batch_size = if is_large { BATCH / 4 } else { BATCH };
         while let Some(batch) = keys[found.len()..].chunks(batch_size).next() {
             match self.txn.batch_get(batch).await {
                 Ok(values) if found.is_empty() => found = values,

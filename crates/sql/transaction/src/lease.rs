@@ -166,8 +166,18 @@ impl Leases {
         let ended = std::mem::take(&mut *self.ended.lock());
         for marks in ended.chunks(resources.thresholds.chunk_keys()) {
             let txn = resources.store.begin(Begin::default()).await?;
+            let asked: Vec<Bytes> = marks
+                .iter()
+                .filter(|(_, stamp)| stamp.is_some())
+                .map(|(mark, _)| mark.clone())
+                .collect();
+            let found = match asked.is_empty() {
+                true => Vec::new(),
+                false => txn.get(asked, false).await?,
+            };
+            let mut found = found.into_iter();
             for (mark, stamp) in marks {
-                if stamp.is_none() || txn.get(vec![mark.clone()], false).await?.pop().flatten() == *stamp {
+                if stamp.is_none() || found.next().flatten() == *stamp {
                     txn.put(mark.clone(), Bytes::new()).await?;
                 }
             }

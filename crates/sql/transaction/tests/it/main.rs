@@ -10,6 +10,7 @@ mod model;
 mod passing;
 mod retry;
 mod store;
+mod unpublished;
 
 use std::sync::Arc;
 

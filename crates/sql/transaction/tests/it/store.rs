@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use meridian_sql_ir::catalog::keys::storage;
 use meridian_sql_ir::store::{
     Begin, ChecksSince, CommitOptions, KeyValue, Locker, OnCommit, Pages, ProgramPage, ProgramPages,
     ProgramScan, Scan, Store, Transaction, Validation,
@@ -222,8 +223,12 @@ impl Txn {
 
 impl Transaction for Txn {
     fn get(&self, keys: Vec<Bytes>, for_update: bool) -> BoxFuture<'_, SqlResult<Vec<Option<Bytes>>>> {
-        assert!(!for_update && self.own().writes.is_empty());
+        assert!(self.own().writes.is_empty());
         let at = self.start();
+        for key in keys.iter().filter(|_| for_update) {
+            assert!(storage(key).is_none(), "the workspace checks the rows");
+            self.own().checks.push((point(key), at));
+        }
         let found = keys.iter().map(|key| self.store.state().value(key, at)).collect();
         yield_now().map(|()| Ok(found)).boxed()
     }

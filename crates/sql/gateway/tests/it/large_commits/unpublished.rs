@@ -8,6 +8,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::{Cluster, READ_COMMITTED};
+use crate::embedded::overwrite;
 use crate::server::{code, rows};
 
 /// A rollback to a savepoint rules a replay out.
@@ -36,12 +37,8 @@ impl Cluster {
         client.scan(range, ScanOptions::default()).await.unwrap().len()
     }
 
-    async fn put_key(&self, key: Bytes, value: &'static [u8]) {
-        self.servers[0]
-            .store()
-            .put(Key(key), Bytes::from_static(value))
-            .await
-            .unwrap();
+    async fn put_key(&self, key: Bytes, value: &[u8]) {
+        overwrite(&self.servers[0].store(), &Key(key), value).await;
     }
 
     /// No mark is left, and garbage collection has taken nothing that is published.
@@ -186,4 +183,23 @@ async fn a_snapshot_between_the_chunks_and_the_commit_never_gets_the_table() {
         code(&b, "SELECT count(*) FROM e").await,
         SqlState::UNDEFINED_TABLE
     );
+}
+
+#[tokio::test]
+async fn each_row_has_one_event_also_if_its_publication_is_newer() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let inserts = "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('s', NULL, NULL, \
+        'proto_version', '1', 'publication_names', 'p') WHERE get_byte(data, 0) = ascii('I')";
+    rows(
+        &b,
+        "SELECT slot_name FROM pg_create_logical_replication_slot('s', 'pgoutput')",
+    )
+    .await;
+    rows(&a, &format!("BEGIN; {NO_REPLAY}; {NEW_TABLE}; {FILL}")).await;
+    rows(&b, "CREATE PUBLICATION p FOR ALL TABLES").await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(rows(&b, inserts).await, ["30"]);
+    rows(&a, &format!("BEGIN; TRUNCATE e; {FILL}; {INDEX}; COMMIT")).await;
+    assert_eq!(rows(&b, inserts).await, ["60"]);
+    assert_eq!(cluster.engine.verify().await.unwrap(), [""; 0]);
 }

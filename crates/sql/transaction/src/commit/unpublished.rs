@@ -21,7 +21,7 @@ use super::{CommitPhase, validation};
 use crate::lease::Lease;
 use crate::overlay::Writes;
 use crate::pipeline::{Pipeline, persist, write};
-use crate::workspace::Size;
+use crate::workspace::{Size, is_row_key};
 use crate::{CHUNK_BYTES, Span, Throttle, Workspace, successor};
 
 /// A lease costs a commit, so its keys must exceed this fraction of what a commit takes.
@@ -83,6 +83,18 @@ pub(crate) struct Unpublished {
     leased: BTreeMap<Target, Leased>,
     /// The keys that neither the commit nor its layer carries. Ascending and disjoint.
     pub(crate) omitted: Vec<Span>,
+}
+
+impl Unpublished {
+    /// Whether one of its own chunks may have stored this key.
+    pub(crate) fn is_leased(&self, key: &[u8]) -> bool {
+        keys::storage(key)
+            .filter(|_| is_row_key(key))
+            .is_some_and(|storage| {
+                let has = |index: Option<u32>| self.leased.contains_key(&Target { storage, index });
+                has(None) || has(keys::index_of(key))
+            })
+    }
 }
 
 #[derive(Clone)]

@@ -18,6 +18,7 @@ use meridian_types::RowLookup;
 use super::Workspace;
 use super::writes::read_only;
 use crate::Span;
+use crate::block::Version;
 use crate::buffer::{Mark, Reading};
 use crate::checks::References;
 use crate::load::Chunks;
@@ -165,7 +166,7 @@ impl Workspace {
     ) -> SqlResult<Vec<Option<Bytes>>> {
         self.note_keys(sight, &keys, for_update)?;
         let own = match sight {
-            Sight::Committed => Vec::new(),
+            Sight::Committed => self.hide_chunks(&keys),
             _ => {
                 self.buffer
                     .get(&keys, sight.mark().map(Arc::as_ref), false)
@@ -180,9 +181,23 @@ impl Workspace {
             .read_under(others.map(|(key, _)| key).collect())
             .await?
             .into_iter();
-        let value =
-            |own: Option<crate::block::Version>| own.map_or_else(|| found.next().flatten(), |own| own.value);
+        let value = |own: Option<Version>| own.map_or_else(|| found.next().flatten(), |own| own.value);
         Ok(own.into_iter().map(value).collect())
+    }
+
+    /// Tombstones for the keys under its own leases. The store has them, but they are not among the
+    /// committed rows, whose violations of a foreign key a redo tolerates.
+    fn hide_chunks(&self, keys: &[Bytes]) -> Vec<Option<Version>> {
+        let state = self.state();
+        if state.loads.is_empty() && state.unpublished.is_none() {
+            return Vec::new();
+        }
+        let is_own = |key: &Bytes| {
+            state.load_of(key).is_some() || state.unpublished.as_ref().is_some_and(|it| it.is_leased(key))
+        };
+        keys.iter()
+            .map(|key| is_own(key).then(Version::default))
+            .collect()
     }
 
     /// The values of keys that the buffer lacks.

@@ -9,6 +9,7 @@ use meridian_sql_transaction::{CommitSettings, Transactions, Workspace};
 use meridian_sql_types::Oid;
 use meridian_sql_types::error::state;
 
+use crate::layers::{lost_on, small};
 use crate::store::{Fault, TestStore};
 use crate::{begin, cluster, fill, number, row, values};
 
@@ -89,4 +90,45 @@ async fn nothing_is_written_once_the_mark_has_another_stamp() {
     store.sleep(10_000).await;
     transactions.end_leases().await.unwrap();
     assert_eq!(store.state().commits, commits);
+}
+
+/// Lets the present attempt lose, and begins the next one.
+async fn redo(transactions: &Arc<Transactions>, txn: &Workspace) {
+    small(transactions, 0).await.commit().await.unwrap();
+    assert_eq!(lost_on(txn.commit().await), Some(row(7, 0)));
+    assert!(txn.rebase(None).await.unwrap());
+    begin_attempt(txn).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redo_does_not_take_its_own_chunks_for_committed_rows() {
+    let (store, transactions, txn) = filled(15, 20).await;
+    redo(&transactions, &txn).await;
+    assert!(store.keys().contains(&row(NEW, 0)));
+    let found = txn.committed().get(vec![row(NEW, 0), row(7, 0)], false).await;
+    assert_eq!(found.unwrap(), [None, Some(number(100))]);
+    let commits = store.state().commits;
+    txn.commit().await.unwrap();
+    assert_eq!(store.state().commits, commits + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rows_of_its_own_load_are_no_committed_rows() {
+    let (_store, transactions) = cluster();
+    let txn = begin(&transactions).await;
+    let storage = txn.begin_bulk_load().await.unwrap().unwrap();
+    fill(&*txn, storage, 0..20, 1).await;
+    txn.flush_loads().await.unwrap();
+    let found = txn.committed().get(vec![row(storage, 0)], false).await;
+    assert!(found.unwrap()[0].is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redo_with_other_rows_does_not_publish_the_earlier_chunks() {
+    let (store, transactions, txn) = filled(15, 20).await;
+    txn.put(row(NEW, 0), number(2)).await.unwrap();
+    redo(&transactions, &txn).await;
+    txn.put(row(NEW, 0), number(3)).await.unwrap();
+    assert_eq!(lost_on(txn.commit().await), None);
+    assert!(store.keys().contains(&keys::garbage(NEW)));
 }

@@ -109,6 +109,7 @@ struct Leased {
 struct Contents {
     size: Size,
     last_epoch: u64,
+    has_values: bool,
 }
 
 /// Only a replay, which takes other ids, can commit the transaction.
@@ -185,6 +186,7 @@ impl Workspace {
                 let bytes = self.write_bytes(&key, version.value.as_ref());
                 contents.size.add(Size { keys: 1, bytes });
                 contents.last_epoch = contents.last_epoch.max(version.epoch);
+                contents.has_values |= version.value.is_some();
             }
         }
         Ok(contents)
@@ -326,6 +328,11 @@ impl PartitionedWrites {
                 Some(earlier) if earlier.stored == Some(contents) => earlier.lease.clone(),
                 Some(_) => return Err(needs_other_id()),
                 None if contents.size.is_within(least) => continue,
+                // ON COMMIT DELETE ROWS deletes anew in each attempt, which no lease would outlast.
+                None if !contents.has_values => {
+                    workspace.omit(target);
+                    continue;
+                }
                 None => workspace.store_target(target, table, contents).await?,
             });
             workspace.omit(target);

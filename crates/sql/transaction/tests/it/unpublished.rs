@@ -132,3 +132,18 @@ async fn a_redo_with_other_rows_does_not_publish_the_earlier_chunks() {
     assert_eq!(lost_on(txn.commit().await), None);
     assert!(store.keys().contains(&keys::garbage(NEW)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_attempt_may_delete_all_rows() {
+    let (store, transactions, txn) = filled(15, 20).await;
+    for is_refused in [true, false] {
+        for id in 0..20 {
+            txn.delete(row(NEW, id)).await.unwrap();
+        }
+        if is_refused {
+            redo(&transactions, &txn).await;
+        }
+    }
+    txn.commit().await.unwrap();
+    assert_eq!(store.keys(), [row(7, 0)]);
+}

@@ -224,6 +224,7 @@ impl TransactionState {
             {
                 let (start, end) = keys::table_contents(storage);
                 watched.push(KeyRange::new(Key(start), Key(end)));
+                watched.extend(self.marks_of_new_indexes(storage));
             }
         }
         let has_writers = |storage| {
@@ -271,6 +272,20 @@ impl TransactionState {
             held.note_outdated(grant.newest.0);
         }
         Ok(())
+    }
+
+    /// The holder of a table may lease the same index id and then fail (R29a). Later statements
+    /// would read its chunks, which can still be in flight when its lock ends.
+    fn marks_of_new_indexes(&self, storage: u32) -> Vec<KeyRange> {
+        let Some((old, new)) = self
+            .shared_table(storage)
+            .zip(self.catalog.table_stored_at(storage))
+        else {
+            return Vec::new();
+        };
+        old.added_indexes(new)
+            .map(|index| KeyRange::point(Key(keys::dropped_index(storage, index.id))))
+            .collect()
     }
 
     /// A user of a sequence may go on to alter it, so this wait precedes the sequence's lock. Users

@@ -10,6 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::{Cluster, READ_COMMITTED};
 use crate::embedded::overwrite;
 use crate::server::{code, rows};
+use crate::waits::script::eventually;
 
 /// A rollback to a savepoint rules a replay out.
 const NO_REPLAY: &str = "SAVEPOINT s; ROLLBACK TO s";
@@ -202,4 +203,22 @@ async fn each_row_has_one_event_also_if_its_publication_is_newer() {
     rows(&a, &format!("BEGIN; TRUNCATE e; {FILL}; {INDEX}; COMMIT")).await;
     assert_eq!(rows(&b, inserts).await, ["60"]);
     assert_eq!(cluster.engine.verify().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_index_takes_another_id_if_its_own_is_leased_while_it_waits() {
+    let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
+    let storage = storage_of(&a, "t").await;
+    rows(&b, "BEGIN; LOCK t IN EXCLUSIVE MODE").await;
+    rows(&a, &format!("BEGIN; {NO_REPLAY}")).await;
+    let failing_holder = async {
+        eventually(&b, "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted", "t").await;
+        cluster
+            .put_key(keys::dropped_index(storage, NEXT_ID), STAMP)
+            .await;
+        rows(&b, "ROLLBACK").await;
+    };
+    join(rows(&a, INDEX), failing_holder).await;
+    rows(&a, "COMMIT").await;
+    assert_eq!(cluster.count_keys(keys::entries(storage, NEXT_ID + 1)).await, 200);
 }

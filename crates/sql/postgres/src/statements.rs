@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_sql_types::error::state;
-use meridian_sql_types::memory::{Held, size};
+use meridian_sql_types::memory::{Held, Surplus, size};
 use meridian_sql_types::session::{
     CursorDeclaration, CursorName, NamedStatement, Portal, Prepared, Reparse, Session, Statement,
+    TREE_BYTES_PER_BYTE,
 };
 use meridian_sql_types::{Context, Datum};
 
 use crate::stop::Stop;
 use crate::values::Format;
 
-/// So many small portals of a session do not count as memory.
-const UNCOUNTED_PORTALS: usize = 1_000;
+/// Further named portals of a session are surplus.
+const USUAL_PORTALS: usize = 1_000;
 /// What each further one counts for the state of its execution.
 const PORTAL_BYTES: usize = 16 << 10;
 const SMALL_PORTAL_BYTES: usize = 1 << 10;
@@ -26,6 +27,19 @@ pub(crate) struct Bound {
     pub(crate) formats: Vec<Format>,
     pub(crate) progress: Progress,
     pub(crate) _held: Option<Held>,
+}
+
+impl Bound {
+    /// Counts the memory of a named portal, unless it is small.
+    pub(crate) fn hold(name: &str, parameters: &[Datum], context: &Context) -> Result<Option<Held>, Stop> {
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let bytes =
+            2 * name.len() + size_of_val(parameters) + parameters.iter().map(size::heap).sum::<usize>();
+        let held = (bytes > SMALL_PORTAL_BYTES).then(|| context.memory.retain(bytes));
+        held.transpose().map_err(Stop::Refused)
+    }
 }
 
 /// Checks the name of a prepared statement.
@@ -55,7 +69,13 @@ pub(crate) enum Progress {
 pub(crate) struct Named {
     unnamed: Option<Arc<Prepared>>,
     unnamed_portal: Option<Bound>,
-    portals: BTreeMap<String, (Bound, CursorName)>,
+    portals: BTreeMap<String, (Bound, Registration)>,
+}
+
+/// What only a portal with a name has.
+struct Registration {
+    _name: CursorName,
+    _surplus: Option<Surplus>,
 }
 
 impl Named {
@@ -106,30 +126,11 @@ impl Named {
         }
     }
 
-    /// Counts the memory of a new named portal, unless it is small and one of few.
-    pub(crate) fn hold_portal(
-        &self,
-        name: &str,
-        parameters: &[Datum],
-        context: &Context,
-    ) -> Result<Option<Held>, Stop> {
-        if name.is_empty() {
-            return Ok(None);
-        }
-        let mut bytes =
-            2 * name.len() + size_of_val(parameters) + parameters.iter().map(size::heap).sum::<usize>();
-        if self.portals.len() >= UNCOUNTED_PORTALS {
-            bytes += PORTAL_BYTES;
-        }
-        let held = (bytes > SMALL_PORTAL_BYTES).then(|| context.memory.retain(bytes));
-        held.transpose().map_err(Stop::Refused)
-    }
-
     /// Adds a portal. An unnamed one replaces the last.
     pub(crate) fn add_portal(
         &mut self,
         name: String,
-        bound: Bound,
+        mut bound: Bound,
         session: &mut dyn Session,
     ) -> Result<(), Stop> {
         let registered = if name.is_empty() {
@@ -144,12 +145,19 @@ impl Named {
                 is_scrollable: false,
                 created_at: context.clock_time(),
             };
-            Some(
-                context
+            let surplus = (self.portals.len() >= USUAL_PORTALS).then(|| {
+                // A portal keeps the tree of its statement from being evicted or closed.
+                let tree = bound.prepared.statement.text.len() * TREE_BYTES_PER_BYTE;
+                let parameters = bound._held.take().map_or(0, |held| held.bytes());
+                Surplus::take(&context.memory, PORTAL_BYTES + tree + parameters, "portals")
+            });
+            Some(Registration {
+                _name: context
                     .objects
                     .add_cursor(&name, declaration)
                     .map_err(Stop::Refused)?,
-            )
+                _surplus: surplus.transpose().map_err(Stop::Refused)?,
+            })
         };
         match registered {
             Some(registered) => drop(self.portals.insert(name, (bound, registered))),
@@ -212,7 +220,7 @@ mod tests {
         });
         let mut named = Named::default();
         let context = Context {
-            memory: Arc::new(Budget::new(8 << 20)),
+            memory: Arc::new(Budget::new(32 << 20)),
             ..Context::default()
         };
         let reparse = |_: &Arc<Statement>| -> Reparse { Box::new(|| Ok(Arc::new(Statement::empty("")))) };
@@ -224,8 +232,8 @@ mod tests {
         assert!(matches!(refused, Some(Stop::Refused(error)) if error.code == "53200"));
         assert!(context.objects.statements().len() > 10_000);
         assert!(
-            context.memory.reserve(64 << 10).is_ok(),
-            "small statements still run"
+            context.memory.reserve(10 << 20).is_ok(),
+            "large statements still run"
         );
     }
 }

@@ -16,6 +16,7 @@
 mod budget;
 mod eviction;
 pub mod size;
+mod surplus;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 pub use self::budget::Budget;
 pub use self::eviction::Evictable;
 pub(crate) use self::eviction::EvictionQueue;
+pub use self::surplus::Surplus;
 use crate::tenant::add_within;
 use crate::{Datum, SqlResult};
 

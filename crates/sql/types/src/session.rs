@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 
 pub use self::hop::Hop;
 pub use self::inbox::{INBOX_BYTES, Inbox, Notification, NotificationParts};
-pub use self::named_statement::{NamedStatement, Reparse};
+pub use self::named_statement::{NamedStatement, Reparse, TREE_BYTES_PER_BYTE};
 pub use self::objects::{CursorDeclaration, CursorName, SessionObjects};
 pub use self::refusal::Refusal;
 pub use self::replication::{Confirm, Replication, Reply, StandbyStatus, Wal, WalSender};

@@ -66,6 +66,7 @@ impl Usage {
 #[derive(Debug, Default)]
 struct Counter {
     used: AtomicUsize,
+    surplus: AtomicUsize,
     evictable: EvictionQueue,
 }
 
@@ -90,7 +91,11 @@ impl Tenants {
             user: share("role", user, of_user),
             database: share("database", database, of_database),
         });
-        Tenant { memory, temp_files }
+        Tenant {
+            memory,
+            session_surplus: AtomicUsize::new(0),
+            temp_files,
+        }
     }
 }
 
@@ -98,6 +103,8 @@ impl Tenants {
 #[derive(Debug)]
 pub struct Tenant {
     pub(crate) memory: Shares,
+    /// The [`Surplus`](crate::memory::Surplus) of this session alone.
+    pub(crate) session_surplus: AtomicUsize,
     /// The bytes of temporary files.
     pub temp_files: Shares,
 }
@@ -136,6 +143,11 @@ impl Shares {
     /// The limits of both, each with its usage and its evictable values.
     pub(crate) fn limits(&self) -> [(usize, &AtomicUsize, &EvictionQueue); 2] {
         [&self.user, &self.database].map(|share| (share.limit, &share.counter.used, &share.counter.evictable))
+    }
+
+    /// The limits of both, each with its [`Surplus`](crate::memory::Surplus).
+    pub(crate) fn surpluses(&self) -> [(usize, &AtomicUsize); 2] {
+        [&self.user, &self.database].map(|share| (share.limit, &share.counter.surplus))
     }
 
     /// Counts bytes for both, or returns the one that is exhausted. `usable`: how much of a limit

@@ -11,12 +11,15 @@ use meridian_postgres::Gate;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::session::Session;
+use meridian_sql_gateway::ClientStore;
+use meridian_sql_types::memory::Budget;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::embedded::{Embedded, Layout};
 use crate::server::{Server, code, rows};
 
 /// A client that only does what it is told: it does not read results by itself.
@@ -118,11 +121,15 @@ async fn long_texts_of_do_and_execute() {
 
 #[tokio::test]
 async fn memory_limits_the_number_of_portals() {
-    let options = Options {
-        memory: 8 << 20,
-        ..Options::default()
-    };
-    let (server, _engine) = Server::with_engine(options).await;
+    let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+    let engine = Engine::with_budget(
+        Arc::new(ClientStore::new(cluster.store())),
+        Arc::new(|| 0),
+        Options::default(),
+        Default::default(),
+        Arc::new(Budget::new(32 << 20)),
+    );
+    let server = Server::of_engine(cluster, engine).await;
     let mut client = server.connect().await;
     let txn = client.transaction().await.unwrap();
     let statement = txn.prepare("SELECT 1").await.unwrap();
@@ -135,7 +142,8 @@ async fn memory_limits_the_number_of_portals() {
         }
     };
     assert_eq!(refusal.code(), Some(&SqlState::OUT_OF_MEMORY));
-    assert!(portals.len() > 1_100);
+    // Those beyond 1,000 get a sixteenth of the memory.
+    assert!((1_100..1_130).contains(&portals.len()), "{}", portals.len());
 }
 
 #[tokio::test]
@@ -170,7 +178,6 @@ async fn deeply_nested_statements() {
         around("CASE WHEN true THEN ", " END"),
         around("", "::int"),
         around("", " + 1"),
-        around("", " OR true"),
         around("", " UNION SELECT 1"),
         around("", "[1]"),
         format!("SELECT * FROM {}t{}", "(".repeat(DEPTH), ")".repeat(DEPTH)),

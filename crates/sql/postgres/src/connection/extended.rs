@@ -188,9 +188,7 @@ impl Connection {
         let parameters = parameters(&bind, &prepared, session.context()).map_err(Stop::Refused)?;
         let formats = result_formats(&bind.result_formats, &prepared).map_err(Stop::Refused)?;
         let bound = Bound {
-            _held: self
-                .named
-                .hold_portal(&bind.portal, &parameters, session.context())?,
+            _held: Bound::hold(&bind.portal, &parameters, session.context())?,
             prepared,
             formats,
             progress: Progress::New(parameters),

@@ -29,6 +29,7 @@ enum Scope {
 struct Pool {
     limit: usize,
     used: AtomicUsize,
+    surplus: AtomicUsize,
     evictable: EvictionQueue,
     tenants: Tenants,
 }
@@ -51,6 +52,7 @@ impl Budget {
         Self(Scope::Process(Pool {
             limit,
             used: AtomicUsize::new(0),
+            surplus: AtomicUsize::new(0),
             evictable: EvictionQueue::default(),
             tenants: Tenants::default(),
         }))
@@ -90,6 +92,11 @@ impl Budget {
     /// How many bytes are in use in the process.
     pub fn used(&self) -> usize {
         self.pool().used.load(Relaxed)
+    }
+
+    /// How many of them are [`Surplus`](super::Surplus).
+    pub(super) fn surplus(&self) -> &AtomicUsize {
+        &self.pool().surplus
     }
 
     /// The limit that one statement should get of it.
@@ -230,6 +237,7 @@ fn exhausted(share: &Share) -> SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::Surplus;
 
     const MIB: usize = 1 << 20;
 
@@ -313,6 +321,24 @@ mod tests {
         let _large = bob.reserve(70 * MIB).unwrap();
         assert_eq!(alive(), [false; 3]);
         assert!(!bob.is_scarce());
+    }
+
+    #[test]
+    fn a_pool_of_sessions_that_leak_leaves_most_of_each_limit() {
+        for (total, of_database) in [(64, None), (1_000, Some(64))] {
+            let process = Arc::new(Budget::new(total * MIB));
+            let open = |user| session(&process, (user, None), ("shop", of_database));
+            let pool = ["ann"; 6].map(open);
+            // The second round shows that everything was given back.
+            for _ in 0..2 {
+                let leaked = pool.each_ref().map(|budget| {
+                    Vec::from_iter(std::iter::from_fn(|| Surplus::take(budget, MIB, "portals").ok()))
+                });
+                assert_eq!(leaked.each_ref().map(Vec::len), [4, 4, 4, 4, 0, 0]);
+                open("bob").reserve(36 * MIB).unwrap();
+            }
+            assert_eq!(process.used(), 0);
+        }
     }
 
     #[test]

@@ -7,12 +7,17 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::{Prepared, ResultColumn, Statement};
-use crate::memory::{Budget, Evictable, Held};
+use crate::memory::{Budget, Evictable, Held, Surplus};
 use crate::{Oid, SqlResult};
 
 /// The memory of the tree and plan of a short statement, which does not count it by itself, for
 /// each byte of its text.
-const TREE_BYTES_PER_BYTE: usize = 80;
+pub const TREE_BYTES_PER_BYTE: usize = 80;
+/// More than drivers cache. Further statements of a session are surplus.
+const USUAL_STATEMENTS: usize = 10_000;
+/// From this number on, so are the large ones.
+const FEW_STATEMENTS: usize = 1_000;
+const LARGE_STATEMENT_BYTES: usize = 8 << 10;
 
 /// Parses a statement again, with the settings of the first time.
 pub type Reparse = Box<dyn Fn() -> SqlResult<Arc<Statement>> + Send + Sync>;
@@ -39,6 +44,8 @@ pub struct NamedStatement {
     budget: Arc<Budget>,
     /// Counts what an eviction leaves.
     memory: Held,
+    /// Counts it instead, in a session with many.
+    _surplus: Option<Box<Surplus>>,
 }
 
 impl NamedStatement {
@@ -57,6 +64,7 @@ impl NamedStatement {
         let bytes = 2 * size_of::<Self>() + text.len() + size_of_val(&*prepared.parameters) + column_bytes;
         Ok(Self {
             memory: budget.reserve(bytes)?,
+            _surplus: None,
             text,
             parameters: prepared.parameters.clone(),
             is_from_sql: false,
@@ -76,10 +84,15 @@ impl NamedStatement {
         self.custom_plans.load(Ordering::Relaxed)
     }
 
-    /// Counts its name too, and fails if only the memory for small statements is left.
-    pub(super) fn retain(&mut self, name: &str) -> SqlResult<()> {
-        self.memory.add(name.len())?;
-        self.budget.check_room()
+    /// Fails if a session that has so many others cannot keep it.
+    pub(super) fn admit(&mut self, name: &str, others: usize) -> SqlResult<()> {
+        let bytes = self.memory.bytes() + name.len();
+        if others >= USUAL_STATEMENTS || others >= FEW_STATEMENTS && bytes > LARGE_STATEMENT_BYTES {
+            self.memory.clear();
+            let surplus = Surplus::take(&self.budget, bytes, "prepared statements")?;
+            self._surplus = Some(Box::new(surplus));
+        }
+        Ok(())
     }
 
     /// The statement with its syntax tree.

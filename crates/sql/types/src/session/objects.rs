@@ -11,9 +11,6 @@ use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
 use crate::{Seldom, SqlError, SqlResult};
 
-/// More than drivers cache. A session with more may be leaking them, so it must leave the memory
-/// for small statements to others.
-const USUAL_STATEMENTS: usize = 10_000;
 /// The notices of a statement wait for its end. Those beyond so many bytes are left out.
 const MAX_NOTICE_BYTES: usize = 32 << 20;
 
@@ -107,9 +104,7 @@ impl SessionObjects {
             let what = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
         }
-        if statements.len() >= USUAL_STATEMENTS {
-            named.retain(&name)?;
-        }
+        named.admit(&name, statements.len())?;
         statements.insert(name, named);
         Ok(())
     }

@@ -18,7 +18,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_plpgsql::{CachedBody, CallStack};
 use meridian_sql_types::settings::SettingRequest;
-use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::stack::{Nested, with_stack};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
@@ -320,23 +320,18 @@ impl State {
 pub(crate) fn guarded<'a, T: 'a>(
     work: impl Future<Output = T> + Send + 'a,
 ) -> impl Future<Output = T> + Send + 'a {
-    Guarded(Some(Box::pin(work)))
+    let work: BoxFuture<'a, T> = Box::pin(work);
+    Guarded(Nested(Some(work)))
 }
 
-struct Guarded<'a, T>(Option<BoxFuture<'a, T>>);
+struct Guarded<'a, T>(Nested<BoxFuture<'a, T>>);
 
 impl<T> Future for Guarded<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, task: &mut std::task::Context<'_>) -> Poll<T> {
-        self.0
-            .as_mut()
+        let Nested(work) = &mut self.0;
+        work.as_mut()
             .map_or(Poll::Pending, |work| with_stack(|| work.as_mut().poll(task)))
-    }
-}
-
-impl<T> Drop for Guarded<'_, T> {
-    fn drop(&mut self) {
-        with_stack(|| drop(self.0.take()));
     }
 }

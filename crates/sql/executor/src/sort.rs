@@ -101,10 +101,7 @@ fn is_sort_for(plan: &Plan, ties: Option<&[SortKey]>) -> bool {
         (Plan::Project(input, _), None) => is_sort_for(input, None),
         (Plan::Project(input, exprs), Some(ties)) => {
             let mut ties = ties.to_vec();
-            for key in &mut ties {
-                key.expr.inline_projection(exprs);
-            }
-            is_sort_for(input, Some(&ties))
+            ties.iter_mut().all(|key| key.expr.inline_projection(exprs)) && is_sort_for(input, Some(&ties))
         }
         _ => false,
     }

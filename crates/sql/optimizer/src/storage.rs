@@ -152,8 +152,8 @@ fn pushed_scan<'a>(plan: &'a mut Plan, exprs: &mut [&mut Expr]) -> Option<&'a mu
             if !columns.iter().all(is_repeatable) {
                 return None;
             }
-            for expr in &mut *exprs {
-                expr.inline_projection(columns);
+            if !exprs.iter_mut().all(|expr| expr.inline_projection(columns)) {
+                return None;
             }
             // Below further projections, the expressions could grow exponentially.
             matches!(**input, Plan::Scan(_)).then(|| pushed_scan(input, exprs))?

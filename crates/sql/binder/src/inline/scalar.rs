@@ -58,6 +58,9 @@ fn only_value(mut body: Body) -> Option<Expr> {
         let [(id, definition)] = columns.as_slice() else {
             return None;
         };
+        if !value.may_grow() {
+            return None;
+        }
         value.replace(&mut |node| {
             matches!(node.kind, Kind::Var(used) if used == *id).then(|| definition.clone())
         });

@@ -1,10 +1,11 @@
 //! Automatically updatable views: those whose rows are each one row of a single relation.
 
 use meridian_sql_ir::catalog::{Object, View};
-use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::logical::{ColumnId, visit_deep};
+use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::logical::{ColumnId, Plan, visit_deep};
 use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 
 use crate::scope::{Range, is_column};
@@ -15,6 +16,8 @@ type Updatable<T> = Result<T, &'static str>;
 
 /// Columns are substituted for their names, so views over views can grow exponentially.
 const MAX_COLUMN_NODES: usize = 10_000;
+/// The expression that names a column adds its own height, and trees are dropped by recursion.
+const MAX_COLUMN_HEIGHT: usize = 1_200;
 
 const NOT_SINGLE: &str =
     "Views that do not select from a single table or view are not automatically updatable.";
@@ -115,10 +118,29 @@ impl<'q> Simple<'q> {
     }
 }
 
+/// The levels of an expression, with those of the expressions in its subqueries.
+fn height(expr: &Expr) -> usize {
+    with_stack(|| {
+        let mut below = match &expr.kind {
+            Kind::Subquery(subquery) => highest_expr(&subquery.query.plan),
+            _ => 0,
+        };
+        expr.for_each_child(&mut |child| below = below.max(height(child)));
+        below + 1
+    })
+}
+
+fn highest_expr(plan: &Plan) -> usize {
+    let mut highest: usize = 0;
+    plan.for_each_input(&mut |input| highest = highest.max(highest_expr(input)));
+    plan.exprs(&mut |expr| highest = highest.max(height(expr)));
+    highest
+}
+
 fn check_size(view: &View, column: &Expr) -> SqlResult<()> {
     let mut nodes = 0;
     visit_deep(column, &mut |_| nodes += 1);
-    if nodes > MAX_COLUMN_NODES {
+    if nodes > MAX_COLUMN_NODES || nodes > MAX_COLUMN_HEIGHT && height(column) > MAX_COLUMN_HEIGHT {
         let what = format!(
             "the columns of view \"{}\" are too complex to write through it",
             view.name

@@ -15,6 +15,40 @@ async fn the_longest_chains_run() {
 }
 
 #[tokio::test]
+async fn the_expressions_of_nested_queries_do_not_become_one_tree() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    // As one tree, it would have 40 to the power of 8 leaves.
+    let level = format!("SELECT a{} AS a FROM (", " * a".repeat(39));
+    let nested = |inner: &str| format!("{}{inner}{}", level.repeat(8), ") q".repeat(8));
+    for query in [
+        format!("{} ORDER BY 1 LIMIT 1", nested("TABLE t")),
+        format!("{} ORDER BY 1 FETCH FIRST ROW WITH TIES", nested("TABLE t")),
+        format!(
+            "CREATE FUNCTION f(int) RETURNS int LANGUAGE sql AS '{}'; SELECT f(a) FROM t",
+            nested("SELECT $1 AS a")
+        ),
+    ] {
+        assert_eq!(rows(&client, &query).await, ["1"]);
+    }
+}
+
+#[tokio::test]
+async fn the_columns_of_written_views_have_a_limited_height() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    let chain = " + 1".repeat(610);
+    let create = format!(
+        "{TABLE}; CREATE VIEW v AS SELECT a, a{chain} AS n FROM t;
+        CREATE VIEW w AS SELECT a, (SELECT n{chain}) AS n FROM v"
+    );
+    rows(&client, &create).await;
+    assert_eq!(code(&client, "DELETE FROM w").await.code(), "54001");
+    assert_eq!(rows(&client, "DELETE FROM v RETURNING n").await, ["611"]);
+}
+
+#[tokio::test]
 async fn calls_and_conditionals_nest_deeply() {
     let server = Server::open_fake().await;
     let client = server.connect().await;

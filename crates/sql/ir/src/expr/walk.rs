@@ -9,6 +9,9 @@ use meridian_sql_types::types::cast;
 use super::{Expr, Kind, Subscript};
 use crate::function::{Implementation, Volatility};
 
+/// See [`Expr::may_grow`]. A program for storage nodes has no more nodes.
+const MAX_GROWING_NODES: usize = 512;
+
 /// The one list of children, for shared and for mutable references.
 macro_rules! each_child {
     ($kind:expr, $visit:ident, $iter:ident, $operands:ident) => {
@@ -121,12 +124,28 @@ impl Expr {
         }
     }
 
+    /// Whether it is small enough for definitions to replace its columns. Otherwise the heights
+    /// of nested queries would add up to a tree that overflows the stack when it is dropped.
+    pub fn may_grow(&self) -> bool {
+        let mut nodes = 0;
+        !self.any(&mut |_| {
+            nodes += 1;
+            nodes > MAX_GROWING_NODES
+        })
+    }
+
     /// Rewrites a lowered expression over a projection to one over the input of the projection.
-    pub fn inline_projection(&mut self, columns: &[Self]) {
+    /// Returns `false`, and changes nothing, if it is too large for that.
+    #[must_use]
+    pub fn inline_projection(&mut self, columns: &[Self]) -> bool {
+        if !self.may_grow() {
+            return false;
+        }
         self.replace(&mut |node| match node.kind {
             Kind::Column(position) => columns.get(position).cloned(),
             _ => None,
         });
+        true
     }
 
     /// The positions of the columns that a lowered expression uses.

@@ -167,11 +167,15 @@ pub(super) fn below_projection(wanted: &Wanted, columns: &[(ColumnId, Expr)]) ->
             .map(|(_, expr)| expr)
     };
     let is_plain = |id: &ColumnId| definition(id).is_none_or(is_repeatable);
+    let is_column = |id: &ColumnId| definition(id).is_none_or(|value| matches!(value.kind, Kind::Var(_)));
     let mut below = wanted.clone();
     let plain = below
         .order
         .iter()
-        .take_while(|key| free_columns(&key.expr).iter().all(is_plain))
+        .take_while(|key| {
+            let used = free_columns(&key.expr);
+            used.iter().all(is_column) || used.iter().all(is_plain) && key.expr.may_grow()
+        })
         .count();
     if plain < below.order.len() {
         if plain == 0 || !below.accepts_prefix {

@@ -261,6 +261,7 @@ fn rule_description(rule: Rule) -> &'static str {
         Rule::LayerLease => "SQL: a transaction publishes keys that were collected as garbage",
         Rule::LayerBlocks => "SQL: a commit passes a block of a layer that has its key",
         Rule::LayerRevoked => "SQL: a layer stays announced after a write of one of its keys",
+        Rule::StagedMarker => "SQL: a layer stays announced after a change of a row that it shares",
         Rule::MarkedIndexId => "R29a: an index takes an id that has the entries of a failed commit",
         Rule::FoldTime => "SQL: a write after the fold of its key is taken for the fold",
         Rule::ReadHorizon => "R6: reads below the horizon are answered",

@@ -245,6 +245,7 @@ impl Mutation {
                 | Rule::LayerBlocks
                 | Rule::FoldTime,
             ) => ("large and long SQL transactions, lost locks", sql::large),
+            Self::Rule(Rule::StagedMarker) => ("layers of shared locks, lost locks", sql::sharing_many_keys),
             Self::Rule(Rule::PackedLock) => ("large SQL transactions that lock their rows", sql::packing),
             Self::Rule(Rule::LayerLease) => (
                 "large SQL transactions whose leases end at once",

@@ -173,7 +173,7 @@ const fn rule(work: Work) -> &'static str {
         Work::Rooms => "SQL: holders of a lock exclude each other",
         Work::Payments => "SQL: migrations lose no row of others",
         Work::Jobs => "SQL: every job is done once",
-        Work::Desks => "SQL: locks exclude each other at every level",
+        Work::Desks | Work::Permits => "SQL: locks exclude each other at every level",
         Work::Stock => stock::RULE,
         Work::Lots => lots::RULE,
         Work::Gauges => gauges::RULE,

@@ -98,7 +98,7 @@ const fn changes(work: Work) -> &'static [&'static str] {
             "CREATE INDEX IF NOT EXISTS job_priority ON job (priority, id)",
             "DROP INDEX IF EXISTS job_priority",
         ],
-        Work::Desks => &[
+        Work::Desks | Work::Permits => &[
             "CREATE INDEX IF NOT EXISTS reservation_desk ON reservation (desk)",
             "DROP INDEX IF EXISTS reservation_desk",
             "CREATE TABLE IF NOT EXISTS lanyard (badge int REFERENCES badge)",

@@ -77,6 +77,14 @@ pub(super) async fn step(session: &mut Session, rng: &mut StdRng) -> SqlResult<(
     session.run(&format!("{text}; COMMIT")).await.map(|_| ())
 }
 
+/// Codes change often enough to fall between the validation of a permit and its publication.
+pub(super) async fn permit_step(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
+    match rng.random_bool(0.6) {
+        true => issue_permit(session, rng).await,
+        false => change_code(session).await,
+    }
+}
+
 async fn issue_permit(session: &mut Session, rng: &mut StdRng) -> SqlResult<()> {
     session.run("BEGIN").await?;
     if rng.random_bool(0.7) {

@@ -133,6 +133,8 @@ pub enum Work {
     Jobs,
     /// Reservations and visits under all kinds of locks.
     Desks,
+    /// Only the permits of [`Self::Desks`]. Both have the same tables, so no plan has both.
+    Permits,
     /// Additions with bounds, and as a mutex.
     Stock,
     /// Large, small and long transactions on one table.
@@ -190,6 +192,7 @@ impl Work {
             Self::Payments => "payments",
             Self::Jobs => "jobs",
             Self::Desks => "desks",
+            Self::Permits => "permits",
             Self::Stock => "stock",
             Self::Lots => "lots",
             Self::Gauges => "gauges",
@@ -210,7 +213,7 @@ impl Work {
             Self::Rooms => rooms::SETUP,
             Self::Payments => payments::SETUP,
             Self::Jobs => jobs::SETUP,
-            Self::Desks => desks::SETUP,
+            Self::Desks | Self::Permits => desks::SETUP,
             Self::Stock => stock::SETUP,
             Self::Lots => lots::SETUP,
             Self::Gauges => gauges::SETUP,
@@ -252,6 +255,7 @@ impl Work {
             Self::Payments => payments::step(session, rng, notes).await,
             Self::Jobs => jobs::step(session, rng, notes).await,
             Self::Desks => desks::step(session, rng).await,
+            Self::Permits => desks::permit_step(session, rng).await,
             Self::Stock => stock::step(session, rng, notes).await,
             Self::Lots => lots::step(session, rng, notes).await,
             Self::Gauges => gauges::step(session, rng, notes).await,
@@ -272,7 +276,7 @@ impl Work {
             Self::Rooms => rooms::check(session).await,
             Self::Payments => payments::check(session).await,
             Self::Jobs => jobs::check(session).await,
-            Self::Desks => desks::check(session).await,
+            Self::Desks | Self::Permits => desks::check(session).await,
             Self::Stock => stock::check(session).await,
             Self::Lots => lots::check(session).await,
             Self::Gauges => gauges::check(session).await,
@@ -394,7 +398,7 @@ impl Process {
     fn may_deadlock(&self, work: Work) -> bool {
         let asks_for_locks = matches!(
             work,
-            Work::Rooms | Work::Payments | Work::Jobs | Work::Desks | Work::Transfers
+            Work::Rooms | Work::Payments | Work::Jobs | Work::Desks | Work::Permits | Work::Transfers
         );
         asks_for_locks || self.plan.read_committed.contains(&work)
     }

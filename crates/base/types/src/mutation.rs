@@ -278,6 +278,8 @@ pub enum Rule {
     LayerBlocks,
     /// SQL: the writer of a staged key revokes the announcement of its layer.
     LayerRevoked,
+    /// SQL: whoever checks a staged marker revokes the announcement of its layer.
+    StagedMarker,
     /// SQL: a key that was read from a layer is checked from the fold of its block.
     FoldTime,
     /// R29a: no index takes an id whose entries are marked as garbage.
@@ -360,7 +362,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 158] = [
+    pub const ALL: [Self; 159] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -480,6 +482,7 @@ impl Rule {
         Self::LayerLease,
         Self::LayerBlocks,
         Self::LayerRevoked,
+        Self::StagedMarker,
         Self::FoldTime,
         Self::MarkedIndexId,
         Self::ReadHorizon,
@@ -643,6 +646,7 @@ impl Rule {
             Self::LayerLease => "layer-lease",
             Self::LayerBlocks => "layer-blocks",
             Self::LayerRevoked => "layer-revoked",
+            Self::StagedMarker => "staged-marker",
             Self::FoldTime => "fold-time",
             Self::MarkedIndexId => "marked-index-id",
             Self::ReadHorizon => "read-horizon",

@@ -17,6 +17,14 @@ pub(super) fn validated(plan: &mut Plan) {
     large_with(plan, 4_000, 0);
 }
 
+/// Every permit is announced. With more sessions, few would keep their code until the validation.
+pub(super) fn sharing_many_keys(plan: &mut Plan) {
+    validated(plan);
+    if let Some(sql) = &mut plan.sql {
+        (sql.nodes, sql.works) = (3, vec![Work::Permits]);
+    }
+}
+
 pub(super) fn backfilling(plan: &mut Plan) {
     large(plan);
     if let Some(sql) = &mut plan.sql {

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The fences make every later writer of the tables see the announcement. One that writes a staged
-//! key *revokes* it. So the first to commit wins, and nobody waits for a publisher, dead or alive.
+//! key or checks a staged marker *revokes* it. So the first to commit wins, and only other
+//! publishers wait for the validation.
 
 use std::sync::Arc;
 
@@ -127,7 +128,9 @@ impl Commit {
         };
         let mut spans = self.written_or_marked(layer);
         spans.extend(self.possible_references(layer, &run));
-        spans.extend(self.checked_markers(layer));
+        if !is_broken(Rule::StagedMarker) {
+            spans.extend(self.checked_markers(layer));
+        }
         // The run caches only its last block.
         spans.sort_unstable();
         for span in &spans {

@@ -4,6 +4,7 @@
 //! write. The builder dies at random moments, and another one continues. At the end, the index must
 //! hold exactly the entries of an index that is created when nobody writes.
 
+mod conflicts;
 mod sorted;
 mod watched;
 

@@ -2,6 +2,7 @@
 
 mod unpublished;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -597,6 +598,18 @@ async fn the_replay_of_a_large_transaction_passes_an_open_writer_of_another_row(
     cluster.assert_clean().await;
 }
 
+/// Returns when so many sessions wait for locks.
+async fn await_waiters(observer: &ClientStore, count: usize) {
+    loop {
+        let entries = observer.locks().await.unwrap();
+        let waiting = entries.iter().filter(|entry| entry.waiting.is_some());
+        if BTreeSet::from_iter(waiting.map(|entry| entry.locker.session)).len() == count {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 #[tokio::test]
 async fn a_replay_waits_for_a_busy_row_without_its_other_rows_or_its_table() {
     let (cluster, a, b) = Cluster::open("").await;
@@ -624,6 +637,17 @@ async fn a_replay_waits_for_a_busy_row_without_its_other_rows_or_its_table() {
         join(rows(&c, "BEGIN; SELECT FROM t WHERE id = 25 FOR SHARE"), resume).await;
         eventually(&b, awaited, "tuple").await;
         rows(&b, "UPDATE t SET n = 2 WHERE id IN (1, 150)").await;
+        // The row is never free from now on. The replay passes it on once, and then keeps it.
+        let d = cluster.servers[1].connect_with(READ_COMMITTED).await;
+        for (holder, next, expected) in [(&c, &d, "1"), (&d, &c, "2")] {
+            await_waiters(&observer, 1).await;
+            let release = async {
+                await_waiters(&observer, 2).await;
+                rows(holder, "ROLLBACK").await
+            };
+            let lock = rows(next, "BEGIN; SELECT n FROM t WHERE id = 25 FOR NO KEY UPDATE");
+            assert_eq!(join(lock, release).await.0, [expected]);
+        }
         rows(&c, "ROLLBACK").await
     };
     join(rows(&a, "COMMIT"), holders).await;

@@ -204,7 +204,7 @@ impl Contender {
             let version = keys::table_version(storage);
             if open.workspace.has_written_version(storage) {
                 locks.insert(table_lock(storage, self.version_mode(open, storage)));
-            } else if self.needs_tables() && *key != version {
+            } else if self.needs_tables(open) && *key != version {
                 locks.insert(table_lock(storage, LockMode::ShareRowExclusive));
             }
         }
@@ -212,9 +212,9 @@ impl Contender {
     }
 
     /// Whether only locks on the tables of its conflicts can keep it from starving.
-    fn needs_tables(&self) -> bool {
+    fn needs_tables(&self, open: &TransactionState) -> bool {
         // On a busy table, a large transaction without its rows would lose on another each time.
-        self.written_rows == WrittenRows::Unavailable
+        self.written_rows == WrittenRows::Unavailable && open.workspace.is_large()
             || self.losses > self.excused + CONFLICTS_BEFORE_TABLE_LOCK
     }
 

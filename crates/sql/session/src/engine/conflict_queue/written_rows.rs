@@ -3,7 +3,7 @@
 //! keeps losing to the builder of an index does the same with its entries there.
 //!
 //! It joins no queue while it holds them: a holder that wants one would get a deadlock. If a row
-//! stays busy, it releases all, waits for that one, and begins again.
+//! stays busy, it releases all, waits for that one, and begins again with it.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,7 @@ impl Contender {
             self.release_rows(open).await;
         }
         let spans = self.contended_spans(open);
-        if spans.is_empty() || self.needs_tables() {
+        if spans.is_empty() || self.needs_tables(open) {
             return Ok(None);
         }
         // A schema change reads whole tables.
@@ -144,16 +144,18 @@ impl Contender {
             let written = keys::storage(start).filter(|storage| open.has_written(*storage));
             first.extend(written.map(|storage| table_lock(storage, LockMode::RowExclusive)));
         }
-        let first = Vec::from_iter(first);
         'round: for _ in 0..ROUNDS {
-            let Some(mut newest) = self.queue(open, first.clone(), context).await? else {
+            let awaited = Vec::from_iter(first.clone());
+            let Some(mut newest) = self.queue(open, awaited, context).await? else {
                 break;
             };
             for span in spans {
                 match lock_span(engine, open, span.clone(), context).await? {
                     Outcome::Granted(written_at) => newest = newest.max(written_at),
                     Outcome::Busy(row) => {
-                        self.queue(open, vec![row], context).await?;
+                        self.queue(open, vec![row.clone()], context).await?;
+                        // A try never gets a row for which others keep queueing.
+                        first.insert(row);
                         continue 'round;
                     }
                     Outcome::Unavailable => return Ok(None),

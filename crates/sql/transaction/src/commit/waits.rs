@@ -33,6 +33,8 @@ use crate::{Workspace, logged};
 const UNVALIDATED_ROUNDS: usize = 3;
 /// After so many, it locks all its rows, so that new holders cannot starve it.
 const ROW_LOCK_ROUNDS: usize = 16;
+/// So often it gives up its tables to wait for a fold. Each time, another layer can get ahead.
+const UNLOCKED_FOLDS: usize = 3;
 /// An owner cuts its listing off at 4 MiB without saying so. A listing below this size is whole.
 const WHOLE_LISTING_BYTES: usize = 3 << 20;
 
@@ -51,6 +53,8 @@ pub(super) struct Waits {
     /// The newest write of the keys that it has locked, or a later start that an owner demands.
     pub(super) newest: u64,
     row_lock_rounds: usize,
+    /// How often it has given up its tables to wait for a fold.
+    unlocked_folds: usize,
     /// It has locked all rows of its layer, or their tables.
     has_all_rows: bool,
     /// Holds these rows.
@@ -79,6 +83,16 @@ impl Waits {
         match self.has_tables() && self.row_lock_rounds < ROW_LOCK_ROUNDS {
             true => self.end().await,
             false => self.unlock_fences().await,
+        }
+    }
+
+    /// The same, unless other layers would starve it.
+    async fn admit_writers_during_fold(&mut self) {
+        if self.has_tables() && self.unlocked_folds < UNLOCKED_FOLDS {
+            self.unlocked_folds += 1;
+            self.end().await;
+        } else {
+            self.unlock_fences().await;
         }
     }
 
@@ -251,10 +265,7 @@ impl Commit {
         let shared = &self.workspace.shared;
         // In older cluster versions, a fold never pauses, and no writer passes it.
         let fold = if Feature::LargeData.is_enabled(&*self.snapshot.txn) {
-            match self.waits.has_tables() {
-                true => self.waits.end().await,
-                false => self.waits.unlock_fences().await,
-            }
+            self.waits.admit_writers_during_fold().await;
             Fold::awaited(shared, layer)
         } else {
             self.waits.unlock_fences().await;
@@ -443,4 +454,21 @@ fn locked_by_others(entries: &[LockEntry], database: u32, session: u64, layer: &
         };
     }
     others.difference(&own).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_commit_that_layers_keep_overtaking_keeps_its_tables() {
+        let mut waits = Waits::default();
+        for round in 0..=UNLOCKED_FOLDS {
+            // Waits without tables do not count.
+            waits.admit_writers_during_fold().await;
+            waits.has_all_rows = true;
+            waits.admit_writers_during_fold().await;
+            assert_eq!(waits.has_tables(), round == UNLOCKED_FOLDS);
+        }
+    }
 }

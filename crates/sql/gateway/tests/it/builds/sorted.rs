@@ -1,6 +1,7 @@
 //! Builds and rewrites whose keys are sorted in temporary files, and committed in many chunks.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures::channel::{mpsc, oneshot};
 use futures::future::BoxFuture;
@@ -211,4 +212,48 @@ async fn duplicates_are_found_within_a_chunk_and_across_chunks() {
     run(&mut user, "DELETE FROM t WHERE id = 307").await.unwrap();
     run(&mut user, "ALTER TABLE t ADD PRIMARY KEY (a)").await.unwrap();
     assert_eq!(run(&mut user, "TABLE t").await.unwrap().len(), 307);
+}
+
+/// Counts the pauses before chunks, which are too small for a whole millisecond.
+struct Pauses(HeldChunks, Arc<AtomicUsize>);
+
+impl Store for Pauses {
+    fn begin(&self, begin: Begin) -> BoxFuture<'_, SqlResult<Box<dyn Transaction>>> {
+        self.0.begin(begin)
+    }
+
+    fn locker(&self, id: LockerId) -> Option<Arc<dyn Locker>> {
+        self.0.locker(id)
+    }
+
+    fn sleep(&self, millis: u64) -> BoxFuture<'_, ()> {
+        self.1.fetch_add(usize::from(millis == 0), Relaxed);
+        self.0.sleep(millis)
+    }
+}
+
+#[tokio::test]
+async fn a_pass_gives_way_to_writers_of_other_nodes_that_leave_its_entries_alone() {
+    for (text, gives_way) in [("SELECT 1", false), ("UPDATE t SET b = b + 1 WHERE id = 1", true)] {
+        let cluster = FakeCluster::new();
+        let store = || ClientStore::new(cluster.sql_client());
+        let plain = engine(store(), 0);
+        let mut user = plain.session("me", &[]).unwrap();
+        // A round has 160 entries.
+        let table = "CREATE TABLE t (id int PRIMARY KEY, a int, b int);
+            INSERT INTO t SELECT n, -n, 0 FROM generate_series(1, 260) n";
+        run(&mut user, table).await.unwrap();
+        run(&mut user, "CREATE INDEX ASYNC built ON t (a)").await.unwrap();
+        let (sender, mut held) = mpsc::unbounded();
+        let pauses = Arc::<AtomicUsize>::default();
+        let chunks = HeldChunks(store(), Moment::Before, sender);
+        let builder = sorting_engine(Pauses(chunks, pauses.clone()), 1);
+        let on_held = async |_: Moment| {
+            run(&mut user, text).await.unwrap();
+            true
+        };
+        let built = watched::run(builder.continue_building(), &mut held, on_held).await;
+        built.unwrap().unwrap();
+        assert_eq!(pauses.load(Relaxed) > 0, gives_way, "{text}");
+    }
 }

@@ -11,13 +11,23 @@ use meridian_sql_types::error::Refusal;
 use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Context, Oid, SqlResult};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{Lock, LockMode, LockWait, LockerId};
+use meridian_types::{Key, KeyRange, Lock, LockMode, LockWait, LockerId};
 
 use super::entries::next_rows;
 use crate::engine::Engine;
 use crate::engine::conflict_queue::has_ended_wait;
 use crate::engine::locks::{UNTIMED, changed_tables};
 use crate::engine::transaction::TransactionState;
+
+/// Takes one lock if it is free.
+const TRY_ONE: Waiting = Waiting {
+    wait: LockWait::Never {
+        wanted: 1,
+        unchanged_since: None,
+    },
+    tenure: Tenure::Yielding,
+    timeout_ms: 0,
+};
 
 /// A state of an index that lasts until the transactions from before it have ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +90,19 @@ impl Waiter<'_> {
 }
 
 impl Engine {
+    /// Whether any node may have written these rows of a table after a snapshot. Their owners tell
+    /// that from memory, with any grant. Storage would have to read all of them.
+    pub(super) async fn has_writers(&self, storage: u32, (start, end): (Bytes, Bytes), since: u64) -> bool {
+        let session = identifier().max(1);
+        let held = HeldLocks::new(self.store.clone(), LockerId { session, scope: 0 }, None);
+        let weakest = vec![table_lock(storage, LockMode::AccessShare)];
+        let rows = vec![KeyRange::new(Key(start), Key(end))];
+        let grant = held.take(weakest, rows, TRY_ONE).await;
+        held.release_all().await;
+        let grant = logged(grant, "look for the writers of a table").flatten();
+        grant.is_some_and(|grant| grant.newest.0 > since)
+    }
+
     /// Waits for the transactions that have used a table before one of its indexes had this stage.
     pub(super) async fn await_older(
         &self,
@@ -215,16 +238,8 @@ async fn try_all(open: &TransactionState, locks: &[Lock]) -> SqlResult<bool> {
 
 /// Lets the commit pass the holders of SHARE on a table (R24), unless someone writes that.
 pub(super) async fn try_share(open: &TransactionState, storage: u32) -> SqlResult<()> {
-    let waiting = Waiting {
-        wait: LockWait::Never {
-            wanted: 1,
-            unchanged_since: None,
-        },
-        tenure: Tenure::Yielding,
-        timeout_ms: 0,
-    };
     let held = &open.scope.held;
-    held.take(vec![table_lock(storage, LockMode::Share)], Vec::new(), waiting)
+    held.take(vec![table_lock(storage, LockMode::Share)], Vec::new(), TRY_ONE)
         .await?;
     held.prepare_commit(&*open.txn);
     Ok(())

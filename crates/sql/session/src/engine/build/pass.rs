@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all, ready};
+use futures::future::{BoxFuture, join, join_all, ready};
 use meridian_sql_executor::Entry;
 use meridian_sql_ir::catalog::{Job, Table, keys};
 use meridian_sql_ir::pushdown::scan_columns;
@@ -20,6 +20,7 @@ use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Write;
 
 use super::super::Engine;
+use super::super::locks::rows_of;
 use super::chunk::Origin;
 use super::entries::{Scratch, rows_after};
 use super::step::Obstacle;
@@ -78,6 +79,8 @@ struct Pass {
     arena: BytesMut,
     sorter: Sorter,
     throttle: Throttle,
+    /// The snapshot of its last chunk, or else its own.
+    checked_at: u64,
     /// The chunks to commit next. None is empty.
     ready: VecDeque<Vec<KeyValue>>,
     left: Left,
@@ -338,6 +341,7 @@ impl Engine {
             arena: BytesMut::new(),
             sorter: Sorter::without_lookups(&open.workspace),
             throttle: Throttle::new(&self.transactions),
+            checked_at: snapshot,
             ready: VecDeque::new(),
             left: Left::default(),
             rows_before: job.rows_done,
@@ -359,8 +363,19 @@ impl Engine {
             self.store.sleep(Throttle::pause_ms(entries)).await;
         }
         let chunks: Vec<Vec<KeyValue>> = pass.ready.drain(..count).collect();
+        // The writers of other nodes need not touch its entries, yet their reads wait for a round.
+        let (table, is_midway) = (&pass.origin.table, count > 0 && !pass.is_written());
+        let writers = match is_midway {
+            true => self
+                .has_writers(table.storage, rows_of(table), pass.checked_at)
+                .boxed(),
+            false => ready(false).boxed(),
+        };
         let commits = self.begin_commits(pass, &chunks).await;
-        let mut result = pass.fill(batch_rows).await;
+        let (has_writers, mut result) = join(writers, pass.fill(batch_rows)).await;
+        if has_writers {
+            pass.throttle.note_writer();
+        }
         pass.is_lost |= result.is_err();
         for (chunk, commit) in chunks.into_iter().zip(commits) {
             if let Err(error) = commit.await {
@@ -389,6 +404,7 @@ impl Engine {
         for checked in all {
             commits.push(match checked {
                 Ok(checked) => {
+                    pass.checked_at = checked.open.workspace.snapshot().unwrap_or(pass.checked_at);
                     if checked.recomputed > 0 {
                         pass.throttle.note_writer();
                     }

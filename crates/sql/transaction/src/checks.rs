@@ -186,6 +186,27 @@ impl Checks {
                 .any(|(packed, _)| packed.hull.0 < *to && packed.hull.1 > *from)
     }
 
+    /// The parts of all checks that lie in a range, with their snapshots.
+    pub(crate) fn within(&self, (from, to): &Span) -> Vec<(Checked, u64)> {
+        let plain = self
+            .iter()
+            .map(|((start, end), since)| (start, end.as_ref(), since));
+        let hulls = self
+            .references
+            .iter()
+            .map(|(packed, check)| (&packed.hull.0, Some(&packed.hull.1), check.since));
+        let mut found = Vec::new();
+        for (start, end, since) in plain.chain(hulls) {
+            if start < to && end.map_or(start >= from, |end| end > from) {
+                found.push((
+                    (start.max(from).clone(), end.map(|end| end.min(to).clone())),
+                    since,
+                ));
+            }
+        }
+        found
+    }
+
     /// The earliest snapshot from which a key is checked.
     pub(crate) fn since(&self, key: &Bytes) -> Option<u64> {
         self.joined(key).map(|check| check.since)

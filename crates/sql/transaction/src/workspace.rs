@@ -3,6 +3,7 @@
 //! Each key is checked from the snapshot of its first write or check (R25). So READ COMMITTED can
 //! take a new snapshot for each statement, and any transaction of the store can make the commit.
 
+mod hidden;
 mod reads;
 mod sizes;
 mod traits;

@@ -382,12 +382,10 @@ pub(super) fn is_served_by(
 
 /// The objects of `latest` that `base` lacks, as far as they fit into it and into all of `derived`:
 /// their names are free, what they need is there or among them, and tables have their publications.
-/// `incomplete`: the storage ids under which the snapshot of `base` may have uncommitted rows.
 pub fn created_since(
     base: &Catalog,
     derived: &[&Catalog],
     latest: &Arc<Catalog>,
-    incomplete: &[u32],
     mentioned: Mentioned<'_>,
 ) -> Vec<Arc<Object>> {
     let is_new = |oid: Oid| base.object(oid).is_none();
@@ -396,11 +394,6 @@ pub fn created_since(
         .filter(|object| is_new(object.oid()))
         // An old snapshot could see some batches of a bulk load, which were committed early.
         .filter(|object| object.as_table().is_none_or(|table| table.storage < FIRST_AHEAD))
-        .filter(|object| {
-            object
-                .as_table()
-                .is_none_or(|table| !incomplete.contains(&table.storage))
-        })
         .map(|object| (object.oid(), (object, needs(latest, object, mentioned))))
         .collect();
     for catalog in std::iter::once(base).chain(derived.iter().copied()) {

@@ -169,25 +169,24 @@ impl TransactionState {
         catalog::log_changes(&*self.txn, versions, &self.catalog.differences(&self.before)).await
     }
 
-    /// The storage ids of the new tables of `latest` that were being filled in its snapshot (R29a).
-    pub(super) async fn incomplete_tables(&self, latest: &Catalog) -> SqlResult<Vec<u32>> {
+    /// Hides the rows of the new tables of `latest` that were being filled in its snapshot (R29a).
+    pub(super) async fn hide_incomplete_tables(&self, latest: &Catalog) -> SqlResult<()> {
         let mut new: Vec<u32> = latest
             .differing_tables(&self.before)
             .map(|table| table.storage)
             .collect();
         new.retain(|storage| self.shared_table(*storage).is_none());
-        let (committed, mut incomplete) = (self.workspace.committed(), Vec::new());
+        let committed = self.workspace.committed();
         for batch in new.chunks(CHUNK) {
             let marks: Vec<Bytes> = batch.iter().copied().map(keys::garbage).collect();
             let found = committed.get(marks, false).await?;
-            incomplete.extend(
-                batch
-                    .iter()
-                    .zip(found)
-                    .filter_map(|(storage, mark)| mark.map(|_| *storage)),
-            );
+            for (storage, mark) in batch.iter().zip(found) {
+                if mark.is_some() {
+                    self.workspace.hide_table(*storage);
+                }
+            }
         }
-        Ok(incomplete)
+        Ok(())
     }
 
     /// For a transaction that keeps its snapshot: adds the objects of `latest` that were created
@@ -196,7 +195,7 @@ impl TransactionState {
     ///
     /// The versions stay, so the process never takes the result for a newer catalog, and the commit
     /// of own changes still has a conflict that leads to [`Self::follow_catalog`].
-    pub(super) fn adopt_new_objects(&mut self, latest: &Catalog, incomplete: &[u32]) -> Vec<u32> {
+    pub(super) fn adopt_new_objects(&mut self, latest: &Catalog) -> Vec<u32> {
         if latest.version <= self.before.version {
             return Vec::new();
         }
@@ -204,7 +203,7 @@ impl TransactionState {
         let mut derived: Vec<&Catalog> = saved.chain([&*self.catalog]).collect();
         derived.dedup_by(|one, other| std::ptr::eq(*one, *other));
         let latest = Arc::new(latest.clone());
-        let created = catalog::created_since(&self.before, &derived, &latest, incomplete, &mentioned);
+        let created = catalog::created_since(&self.before, &derived, &latest, &mentioned);
         if !created.is_empty() {
             // Afterwards, their foreign keys would seem to have been known to its earlier writes.
             self.compare_definitions(&latest);

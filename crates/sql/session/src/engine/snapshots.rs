@@ -245,8 +245,8 @@ impl EngineSession {
         let Some(open) = &mut self.open else {
             return Ok(false);
         };
-        let incomplete = Box::pin(open.incomplete_tables(&latest)).await?;
-        let added = open.adopt_new_objects(&latest, &incomplete);
+        Box::pin(open.hide_incomplete_tables(&latest)).await?;
+        let added = open.adopt_new_objects(&latest);
         for storage in &added {
             open.workspace
                 .set_floor(keys::table_version(*storage), snapshot.unwrap_or_default());

@@ -68,10 +68,16 @@ fn large_tables(tables: &[(u32, Size)], room: Size) -> Vec<u32> {
 
 impl PartitionedWrites {
     pub(super) async fn of(workspace: &Workspace) -> SqlResult<Self> {
-        let may_have_leases = {
+        let (may_have_leases, has_hidden) = {
             let state = workspace.state();
-            !state.loads.is_empty() || state.parts.is_some() || state.marked_rows.is_some()
+            (
+                !state.loads.is_empty() || state.parts.is_some() || state.marked_rows.is_some(),
+                state.has_hidden(),
+            )
         };
+        if has_hidden {
+            boxed(|| workspace.check_hidden()).await?;
+        }
         let is_simple = !may_have_leases && !workspace.is_large();
         match is_simple.then(|| workspace.buffer.few(usize::MAX)).flatten() {
             Some(writes) => Ok(Self {

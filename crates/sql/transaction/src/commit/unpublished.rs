@@ -74,7 +74,7 @@ impl Target {
     }
 }
 
-/// What a large transaction has written under ids that no committed descriptor has.
+/// The keys under ids that no committed descriptor has: mostly those of a large transaction itself.
 #[derive(Default)]
 pub(crate) struct Unpublished {
     /// Those that the present attempt publishes, with their tables.
@@ -83,6 +83,8 @@ pub(crate) struct Unpublished {
     leased: BTreeMap<Target, Leased>,
     /// The keys that neither the commit nor its layer carries. Ascending and disjoint.
     pub(crate) omitted: Vec<Span>,
+    /// The storage ids that others had not published in a snapshot, with its timestamp.
+    pub(crate) hidden: BTreeMap<u32, Option<u64>>,
 }
 
 impl Unpublished {
@@ -149,7 +151,7 @@ impl Workspace {
         state.unpublished.get_or_insert_default().declared = declared;
     }
 
-    fn with_unpublished<T>(&self, change: impl FnOnce(&mut Unpublished) -> T) -> T {
+    pub(crate) fn with_unpublished<T>(&self, change: impl FnOnce(&mut Unpublished) -> T) -> T {
         change(self.state().unpublished.get_or_insert_default().as_mut())
     }
 
@@ -157,7 +159,7 @@ impl Workspace {
         self.with_unpublished(|unpublished| insert_sorted(&mut unpublished.omitted, target.span()));
     }
 
-    fn writes_within(&self, span: &Span) -> Writes {
+    pub(crate) fn writes_within(&self, span: &Span) -> Writes {
         Writes::new(self.buffer.reading(span, None), std::slice::from_ref(span), false)
     }
 

@@ -16,6 +16,7 @@ use meridian_sql_types::in_place::boxed;
 use meridian_types::RowLookup;
 
 use super::Workspace;
+use super::hidden::Empty;
 use super::writes::read_only;
 use crate::Span;
 use crate::block::Version;
@@ -205,19 +206,19 @@ impl Workspace {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (snapshot, has_load) = {
+        let (snapshot, has_chunks) = {
             let state = self.state();
-            let has_load = keys.iter().any(|key| state.load_of(key).is_some());
-            (state.snapshot.clone(), has_load)
+            let has_chunks = state.has_hidden() || keys.iter().any(|key| state.load_of(key).is_some());
+            (state.snapshot.clone(), has_chunks)
         };
-        match has_load {
-            true => boxed(|| self.read_with_loads(&keys)).await,
+        match has_chunks {
+            true => boxed(|| self.read_with_chunks(&keys)).await,
             false => snapshot.get(&self.shared, keys).await,
         }
     }
 
-    /// The same if some of the keys belong to bulk loads.
-    async fn read_with_loads(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
+    /// The same if some of the keys may belong to bulk loads or hidden tables.
+    async fn read_with_chunks(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
         let storage = keys::storage;
         let tables: Vec<&[Bytes]> = keys.chunk_by(|a, b| storage(a) == storage(b)).collect();
         let (snapshot, mut found) = (self.current(), Vec::with_capacity(keys.len()));
@@ -228,7 +229,10 @@ impl Workspace {
                 let chunks = chunks.get_or_insert_with(|| Box::new(Chunks::new(self)));
                 found.extend(chunks.get(keys, is_adopted).await?);
             } else {
-                found.extend(snapshot.get(&self.shared, keys.to_vec()).await?);
+                let stored = snapshot.get(&self.shared, keys.to_vec()).await?;
+                for (key, value) in keys.iter().zip(stored) {
+                    found.push(value.filter(|_| !self.state().is_hidden(key)));
+                }
             }
         }
         Ok(found)
@@ -247,12 +251,13 @@ impl Workspace {
             Sight::Committed => Reading::default(),
             _ => self.buffer.reading(span, sight.mark()),
         };
-        let (snapshot, is_load) = {
+        let (snapshot, is_load, is_hidden) = {
             let state = self.state();
             let storage = keys::storage(&span.0);
             (
                 state.snapshot.clone(),
                 storage.is_some_and(|storage| state.loads.contains_key(&storage)),
+                state.is_hidden(&span.0),
             )
         };
         let layer = snapshot.layer_of(&self.shared, &span.0).await?;
@@ -261,6 +266,7 @@ impl Workspace {
         Ok(Sources {
             txn: match is_load {
                 true => boxed(|| self.loaded()).await?,
+                false if is_hidden => Arc::new(Empty),
                 false => snapshot.txn.clone(),
             },
             reading: Some(reading).filter(|reading| !reading.sources.is_empty()),

@@ -241,7 +241,7 @@ impl Validation for Workspace {
     }
 }
 
-fn only_reads() -> BoxFuture<'static, SqlResult<()>> {
+pub(super) fn only_reads() -> BoxFuture<'static, SqlResult<()>> {
     ready(Err(SqlError::internal("a view of a transaction only reads"))).boxed()
 }
 

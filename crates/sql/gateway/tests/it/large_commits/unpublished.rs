@@ -162,8 +162,18 @@ async fn no_index_takes_the_id_under_which_a_dead_node_has_left_entries() {
 }
 
 #[tokio::test]
-async fn a_snapshot_between_the_chunks_and_the_commit_never_gets_the_table() {
-    let (cluster, a, b) = Cluster::open("").await;
+async fn a_snapshot_between_the_chunks_and_the_commit_has_an_empty_table() {
+    let (cluster, a, _b) = Cluster::open("").await;
+    let mut readers = Vec::new();
+    for (begin, text, commits) in [
+        (SERIALIZABLE, "TABLE e", true),
+        ("BEGIN", "INSERT INTO e VALUES (1, 1)", false),
+        ("BEGIN", "INSERT INTO e VALUES (31, -1)", false),
+        (SERIALIZABLE, "INSERT INTO e VALUES (32, 32)", false),
+        ("BEGIN", "INSERT INTO e VALUES (33, 33)", true),
+    ] {
+        readers.push((cluster.servers[1].connect_with("").await, begin, text, commits));
+    }
     // The layer of `t` makes the commit list the locks, after its chunks.
     rows(
         &a,
@@ -176,14 +186,33 @@ async fn a_snapshot_between_the_chunks_and_the_commit_never_gets_the_table() {
     );
     let reader = async {
         listed.await;
-        rows(&b, &format!("BEGIN; {NO_REPLAY}; SELECT sum(n) FROM t")).await;
+        for (client, begin, ..) in &readers {
+            rows(
+                client,
+                &format!("{begin}; {NO_REPLAY}; SELECT n FROM t WHERE id = 200"),
+            )
+            .await;
+        }
         drop(gate);
     };
     join(rows(&a, "COMMIT"), reader).await;
-    assert_eq!(
-        code(&b, "SELECT count(*) FROM e").await,
-        SqlState::UNDEFINED_TABLE
-    );
+    for (client, _, text, commits) in &readers {
+        for filter in ["true", "id = 1", "code < 0", "id + code = 0"] {
+            let count = format!("SELECT count(*) FROM e WHERE {filter}");
+            assert_eq!(rows(client, &count).await, ["0"], "{filter}");
+        }
+        rows(client, text).await;
+        if *commits {
+            rows(client, "COMMIT").await;
+        } else {
+            assert_eq!(
+                code(client, "COMMIT").await,
+                SqlState::T_R_SERIALIZATION_FAILURE,
+                "{text}"
+            );
+        }
+    }
+    assert_eq!(rows(&a, "SELECT count(*) FROM e").await, ["31"]);
 }
 
 #[tokio::test]

@@ -350,7 +350,7 @@ fn new_objects_fit_if_their_names_are_free_and_their_needs_are_met() {
             "b" => vec![Oid(30_000)],
             _ => Vec::new(),
         };
-        let found = created_since(&base, &[&changed(&base, ours)], &latest, &[], &mentioned);
+        let found = created_since(&base, &[&changed(&base, ours)], &latest, &mentioned);
         found
             .iter()
             .map(|object| object.name().to_owned())
@@ -407,7 +407,7 @@ fn a_new_table_merges_with_its_publication_and_is_not_adopted_without_it() {
         assert!(merged(change, create_a).is_some());
         let base = base();
         let latest = changed(&changed(&base, create_a), change);
-        let adopted = created_since(&base, &[], &latest, &[], &|_, _| Vec::new());
+        let adopted = created_since(&base, &[], &latest, &|_, _| Vec::new());
         assert_eq!(adopted.len(), usize::from(is_adopted));
     }
 }

@@ -235,5 +235,12 @@ mod tests {
             context.memory.reserve(10 << 20).is_ok(),
             "large statements still run"
         );
+        let mut from_sql =
+            NamedStatement::new(&prepared, reparse(&prepared.statement), &context.memory, 0).unwrap();
+        from_sql.is_from_sql = true;
+        context
+            .objects
+            .add_statement("from PREPARE".to_owned(), from_sql)
+            .unwrap();
     }
 }

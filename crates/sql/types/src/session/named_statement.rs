@@ -13,11 +13,8 @@ use crate::{Oid, SqlResult};
 /// The memory of the tree and plan of a short statement, which does not count it by itself, for
 /// each byte of its text.
 pub const TREE_BYTES_PER_BYTE: usize = 80;
-/// More than drivers cache. Further statements of a session are surplus.
+/// More than drivers cache. Further ones are surplus, unless the program has asked with `PREPARE`.
 const USUAL_STATEMENTS: usize = 10_000;
-/// From this number on, so are the large ones.
-const FEW_STATEMENTS: usize = 1_000;
-const LARGE_STATEMENT_BYTES: usize = 8 << 10;
 
 /// Parses a statement again, with the settings of the first time.
 pub type Reparse = Box<dyn Fn() -> SqlResult<Arc<Statement>> + Send + Sync>;
@@ -86,8 +83,8 @@ impl NamedStatement {
 
     /// Fails if a session that has so many others cannot keep it.
     pub(super) fn admit(&mut self, name: &str, others: usize) -> SqlResult<()> {
-        let bytes = self.memory.bytes() + name.len();
-        if others >= USUAL_STATEMENTS || others >= FEW_STATEMENTS && bytes > LARGE_STATEMENT_BYTES {
+        if others >= USUAL_STATEMENTS && !self.is_from_sql {
+            let bytes = self.memory.bytes() + name.len();
             self.memory.clear();
             let surplus = Surplus::take(&self.budget, bytes, "prepared statements")?;
             self._surplus = Some(Box::new(surplus));

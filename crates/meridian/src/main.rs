@@ -1,6 +1,7 @@
 //! The `meridian` binary.
 #![forbid(unsafe_code)]
 
+mod allocator;
 mod cli;
 mod manual;
 
@@ -51,6 +52,9 @@ fn main() -> ExitCode {
 
 fn serve(args: ServeArgs) -> Result<(), Error> {
     logging::init(&args.log, args.log_format).map_err(Error::Usage)?;
+    if let Err(error) = allocator::fit() {
+        tracing::warn!(%error, "cannot fit the allocator to `ulimit`; set memory_bytes well below that limit");
+    }
     let mut runtime = meridian_sql_gateway::runtime();
     if let Some(threads) = args.threads {
         runtime.worker_threads(threads.get());

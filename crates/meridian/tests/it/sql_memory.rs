@@ -221,6 +221,14 @@ async fn rows_beyond_the_memory_are_spilled_within_the_quota() {
 }
 
 #[tokio::test]
+async fn the_allocator_leaves_room_for_threads() {
+    // Its default arena has 1,024 MiB.
+    let server = Capped::start(1_036).await;
+    let long = expanded("SELECT count(v) FROM WIDE").replace("4000", "50");
+    assert_eq!(answer(&server.connect().await, &long).await, "50");
+}
+
+#[tokio::test]
 async fn sessions_together_stay_within_the_memory_of_the_process() {
     let server = Capped::start(768).await;
     let other = server.connect().await;

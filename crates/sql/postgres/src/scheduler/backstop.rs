@@ -54,6 +54,12 @@ impl<V> Backstop<V> {
         }
     }
 
+    /// The size by which to judge a process that may map only `unmapped` more bytes. Pages that it
+    /// has never touched use those up too.
+    pub(super) fn pressure(&self, resident: u64, unmapped: u64) -> u64 {
+        resident.max(self.limit.saturating_sub(unmapped.saturating_mul(2)))
+    }
+
     /// After growth, the statement that must fail, and its size.
     pub(super) fn victim(&mut self, resident: u64, now: Instant) -> Option<(V, u64)> {
         let respite = self.respite.filter(|(_, until)| now < *until);
@@ -95,6 +101,16 @@ mod tests {
             Some(backstop.victim(resident << 20, now)?.0)
         };
         steps.iter().filter_map(step).collect()
+    }
+
+    #[test]
+    fn a_small_process_is_full_if_it_can_map_little_more() {
+        let (mut backstop, resident) = (Backstop::new(1_000 << 20), 300 << 20);
+        backstop.grow(1, (), 200 << 20, resident);
+        for (unmapped, fails) in [(u64::MAX, false), (110 << 20, false), (90 << 20, true)] {
+            let size = backstop.pressure(resident, unmapped);
+            assert_eq!(backstop.victim(size, Instant::now()).is_some(), fails);
+        }
     }
 
     #[test]

@@ -26,8 +26,11 @@ thread_local! {
 
 /// The lower of `ulimit -d` and `ulimit -v`. They also count memory that was never touched.
 pub(super) fn address_limit() -> Option<u64> {
-    let limits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    limits.into_iter().flatten().min()
+    address_limits().into_iter().flatten().min()
+}
+
+fn address_limits() -> [Option<u64>; 2] {
+    [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current)
 }
 
 /// The minor page faults of this thread since the last call.
@@ -41,6 +44,7 @@ fn new_faults() -> Option<u64> {
 pub(super) struct Watch {
     statm: File,
     limit: u64,
+    address_limits: [Option<u64>; 2],
     backstop: Mutex<Backstop<Weak<Job>>>,
 }
 
@@ -56,18 +60,38 @@ impl Watch {
         Some(Self {
             statm,
             limit,
+            address_limits: address_limits(),
             backstop: Mutex::new(Backstop::new(usable)),
         })
     }
 
     /// The resident bytes of the process, without those of files, which the system can evict.
     pub(super) fn resident(&self) -> Option<u64> {
-        let mut buffer = [0; 160];
+        let [_, resident, of_files] = self.sizes::<3>()?;
+        Some(resident.saturating_sub(of_files))
+    }
+
+    /// How much more it may map. `None`: there is no limit.
+    fn unmapped(&self) -> Option<u64> {
+        if self.address_limits == [None; 2] {
+            return None;
+        }
+        let [all, _, _, _, _, data] = self.sizes::<6>()?;
+        let limits = self.address_limits.into_iter().zip([data, all]);
+        limits
+            .filter_map(|(limit, mapped)| Some(limit?.saturating_sub(mapped)))
+            .min()
+    }
+
+    /// The first fields of `statm`, in bytes.
+    fn sizes<const N: usize>(&self) -> Option<[u64; N]> {
+        let (mut buffer, mut sizes) = ([0_u8; 160], [0_u64; N]);
         let length = self.statm.read_at(&mut buffer, 0).ok()?;
         let mut fields = str::from_utf8(&buffer[..length]).ok()?.split(' ');
-        let resident: u64 = fields.nth(1)?.parse().ok()?;
-        let of_files: u64 = fields.next()?.parse().ok()?;
-        Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
+        for size in &mut sizes {
+            *size = fields.next()?.parse::<u64>().ok()? * rustix::param::page_size() as u64;
+        }
+        Some(sizes)
     }
 
     /// Notes that the process has grown by `bytes` while a job has computed on this thread, and
@@ -77,14 +101,16 @@ impl Watch {
         if bytes == 0 {
             return;
         }
+        let unmapped = self.unmapped();
         // While it is locked, the victim cannot go on to its next statement.
         let mut backstop = self.backstop.lock();
         backstop.grow(job.id, Arc::downgrade(job), bytes, resident);
-        if let Some((victim, bytes)) = backstop.victim(resident, Instant::now())
+        let size = unmapped.map_or(resident, |unmapped| backstop.pressure(resident, unmapped));
+        if let Some((victim, bytes)) = backstop.victim(size, Instant::now())
             && let Some(victim) = victim.upgrade()
         {
-            tracing::warn!(user = %victim.user, bytes, resident, "memory runs out, so the largest statement fails");
-            victim.fail(self.out_of_memory(bytes, resident));
+            tracing::warn!(user = %victim.user, bytes, resident, unmapped, "memory runs out, so the largest statement fails");
+            victim.fail(self.out_of_memory(bytes, size));
         }
     }
 

@@ -19,6 +19,9 @@ const STACK_BYTES: u64 = 2 << 20;
 const STATEMENT_THREADS: usize = 8_192;
 /// One in so many bytes of a limited address space is for the stacks of statements.
 pub(super) const STACK_PART: u64 = 8;
+/// How long a thread may be idle in a limited address space. Until it ends, the allocator keeps
+/// several times its stack mapped for it.
+const LIMITED_IDLE_TIME: Duration = Duration::from_millis(100);
 /// The first wait for the new worker. It doubles with each attempt.
 const HANDOVER: Duration = Duration::from_micros(20);
 const ATTEMPTS: u32 = 12;
@@ -33,6 +36,9 @@ pub fn runtime() -> Builder {
     let stacks = address_limit().and_then(|bytes| usize::try_from(bytes / STACK_PART / STACK_BYTES).ok());
     let limit = stacks.unwrap_or(usize::MAX).min(STATEMENT_THREADS);
     let mut builder = Builder::new_multi_thread();
+    if stacks.is_some() {
+        builder.thread_keep_alive(LIMITED_IDLE_TIME);
+    }
     builder
         .max_blocking_threads(BLOCKING_THREADS + limit)
         .on_thread_start(move || LIMIT.set(limit));

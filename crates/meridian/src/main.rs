@@ -21,6 +21,7 @@ use meridian::new_identity::{self, CopyOptions};
 use meridian::serve::{self, ServeOptions};
 use meridian::statefulset::{self, PrepareOptions};
 use meridian::{logging, probe, shutdown};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 #[global_allocator]
@@ -52,9 +53,7 @@ fn main() -> ExitCode {
 
 fn serve(args: ServeArgs) -> Result<(), Error> {
     logging::init(&args.log, args.log_format).map_err(Error::Usage)?;
-    if let Err(error) = allocator::fit() {
-        tracing::warn!(%error, "cannot fit the allocator to `ulimit`; set memory_bytes well below that limit");
-    }
+    let fitted = allocator::fit();
     let mut runtime = meridian_sql_gateway::runtime();
     if let Some(threads) = args.threads {
         runtime.worker_threads(threads.get());
@@ -63,6 +62,14 @@ fn serve(args: ServeArgs) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(|error| Error::Usage(format!("cannot start the runtime: {error}")))?;
+    if let Err(error) = fitted {
+        // After a failed `exec`, SIGPIPE would end the process. A handler outlasts its stream.
+        let _entered = runtime.enter();
+        signal(SignalKind::pipe())
+            .map(drop)
+            .map_err(|error| Error::Usage(format!("cannot handle signals: {error}")))?;
+        tracing::warn!(%error, "cannot fit the allocator to `ulimit`; set memory_bytes well below that limit");
+    }
     let options = ServeOptions {
         node: chosen_node(args.node, &args.config)?,
         config: args.config,

@@ -33,6 +33,12 @@ fn address_limits() -> [Option<u64>; 2] {
     [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current)
 }
 
+/// Whether the allocator unmaps what is freed beyond its first arena, as `meridian serve` arranges.
+/// Otherwise a process can stay mapped up to its limit while most of that memory is free.
+fn unmaps_freed_memory() -> bool {
+    std::env::var_os("MIMALLOC_ARENA_RESERVE").is_some_and(|size| size == "0")
+}
+
 /// The minor page faults of this thread since the last call.
 fn new_faults() -> Option<u64> {
     let stat = std::fs::read_to_string("/proc/thread-self/stat").ok()?;
@@ -60,7 +66,7 @@ impl Watch {
         Some(Self {
             statm,
             limit,
-            address_limits: address_limits(),
+            address_limits: address_limits().map(|limit| limit.filter(|_| unmaps_freed_memory())),
             backstop: Mutex::new(Backstop::new(usable)),
         })
     }
@@ -71,7 +77,7 @@ impl Watch {
         Some(resident.saturating_sub(of_files))
     }
 
-    /// How much more it may map. `None`: there is no limit.
+    /// How much more it may map. `None`: there is no limit that shows how full it is.
     fn unmapped(&self) -> Option<u64> {
         if self.address_limits == [None; 2] {
             return None;

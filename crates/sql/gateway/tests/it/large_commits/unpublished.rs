@@ -216,6 +216,62 @@ async fn a_snapshot_between_the_chunks_and_the_commit_has_an_empty_table() {
 }
 
 #[tokio::test]
+async fn foreign_keys_hold_for_the_rows_that_a_snapshot_hides() {
+    const CONFLICT: SqlState = SqlState::T_R_SERIALIZATION_FAILURE;
+    let (cluster, a, _b) = Cluster::open("").await;
+    rows(&a, "CREATE TABLE p (id int PRIMARY KEY)").await;
+    rows(&a, "INSERT INTO p SELECT generate_series(-30, -1)").await;
+    let mut writers = Vec::new();
+    for (text, expected) in [
+        ("DELETE FROM p WHERE id = -1", CONFLICT),
+        ("DELETE FROM p WHERE id IN (-2, -3)", CONFLICT),
+        ("UPDATE p SET id = 4 WHERE id = -4", CONFLICT),
+        (
+            "INSERT INTO e VALUES (31, NULL, 1)",
+            SqlState::FOREIGN_KEY_VIOLATION,
+        ),
+    ] {
+        writers.push((cluster.servers[1].connect_with("").await, text, expected));
+    }
+    let create = "CREATE TABLE e (id int PRIMARY KEY, code int UNIQUE REFERENCES p ON DELETE CASCADE, \
+        parent int REFERENCES e)";
+    // The layer of `t` makes the commit list the locks, after its chunks.
+    rows(
+        &a,
+        &format!("BEGIN; {create}; {FILL}; UPDATE t SET n = 2 WHERE id <= 30"),
+    )
+    .await;
+    let stored = keys::entries(storage_of(&a, "e").await, 1);
+    let (gate, listed) = (
+        cluster.listings.gate.lock().await,
+        cluster.listings.made.notified(),
+    );
+    let begin = async {
+        listed.await;
+        assert_eq!(cluster.count_keys(stored).await, 30);
+        for (client, ..) in &writers {
+            rows(
+                client,
+                &format!("BEGIN; {NO_REPLAY}; SELECT n FROM t WHERE id = 200"),
+            )
+            .await;
+        }
+        drop(gate);
+    };
+    join(rows(&a, "COMMIT"), begin).await;
+    for (client, text, expected) in writers {
+        assert_eq!(rows(&client, "SELECT count(*) FROM e").await, ["0"]);
+        assert_eq!(
+            code(&client, &format!("{text}; COMMIT")).await,
+            expected,
+            "{text}"
+        );
+    }
+    let children = "SELECT count(*) FROM e JOIN p ON p.id = code";
+    assert_eq!(rows(&a, children).await, ["30"]);
+}
+
+#[tokio::test]
 async fn each_row_has_one_event_also_if_its_publication_is_newer() {
     let (cluster, a, b) = Cluster::open(READ_COMMITTED).await;
     let inserts = "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('s', NULL, NULL, \

@@ -132,3 +132,26 @@ async fn copy_reports_its_first_faulty_row_and_skips_the_other_messages() {
         );
     }
 }
+
+#[tokio::test]
+async fn copy_reports_the_row_before_unconvertible_bytes_however_it_ends() {
+    let server = Server::open().await;
+    let mut wire = Wire::connect(server.address).await;
+    wire.responses(&query(b"CREATE TEMP TABLE t (a int NOT NULL)"))
+        .await;
+    for (kind, row, code) in [
+        ("text", "\\N\n", "C23502"),
+        ("text", "x\r\n", "C22P02"),
+        ("text", "x\r", "C22P02"),
+        ("csv", "\"x\"\n", "C22P02"),
+        ("text", "1\r\n", "C22021"),
+    ] {
+        let copy = format!("COPY t FROM STDIN (FORMAT {kind}, ENCODING 'SJIS')");
+        let mut data = row.as_bytes().to_vec();
+        data.extend_from_slice(b"1\x95 \n");
+        let sent = [query(copy.as_bytes()), message(b'd', &data), message(b'c', b"")];
+        let responses = wire.responses(&sent.concat()).await;
+        let report = String::from_utf8_lossy(&responses[1].1);
+        assert!(report.contains(code), "{row:?}: {report}");
+    }
+}

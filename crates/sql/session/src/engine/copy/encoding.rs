@@ -25,7 +25,7 @@ pub(super) struct Decoder {
 
 impl Decoder {
     /// Appends the next data in UTF-8. Data in UTF-8 is [validated](validate) later, by lines.
-    /// After an error, the lines before the faulty one have been appended.
+    /// After an error, the lines before the faulty one have been appended, and a stand-in for it.
     pub(super) fn decode(
         &mut self,
         charset: Charset,
@@ -57,10 +57,14 @@ impl Decoder {
         };
         let whole = self.undecoded.drain(..whole);
         let text = charset.decode(whole.as_slice()).map_err(|error| {
-            let lines = whole.as_slice().split_inclusive(|byte| *byte == b'\n');
+            let lines = whole
+                .as_slice()
+                .split_inclusive(|byte| matches!(byte, b'\r' | b'\n'));
             for line in lines.map_while(|line| charset.decode(line).ok()) {
                 out.extend_from_slice(line.as_bytes());
             }
+            // The search for the end of a line looks up to three bytes ahead.
+            out.extend_from_slice("\u{fffd}".as_bytes());
             with_advice(error, whole.as_slice())
         })?;
         out.extend_from_slice(text.as_bytes());

@@ -14,7 +14,9 @@ use super::conditions::{equalities, not};
 use super::indexes::continues_with;
 use super::nulls::{is_never_null, not_null_columns};
 use crate::estimate::IndexInfo;
+use crate::leakproof::may_bound;
 use crate::properties::{conjuncts_of, has_effects, has_subquery};
+use crate::pushdown;
 
 pub(super) fn use_indexes(plan: &mut Plan, rewriter: &Rewriter<'_>) {
     plan.transform(&mut |plan| {
@@ -51,21 +53,19 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         .iter()
         .map(|(_, call)| extreme(call))
         .collect::<Option<_>>()?;
-    let (scan, conditions) = match &aggregate.input {
-        Plan::Filter(input, condition) => (&**input, condition.tests()),
-        input => (input, &[][..]),
-    };
+    let (scan, outer, conditions) = below_filters(&aggregate.input);
     let Plan::Scan(_, ids) = scan else { return None };
     if calls.is_empty()
         || !aggregate.keys.is_empty()
         || aggregate.sets.len() != 1
         || has_effects(&aggregate.input)
         // Copies of nested subqueries would multiply.
-        || calls.len() > 1 && conditions.iter().any(has_subquery)
+        || calls.len() > 1 && outer.iter().copied().chain(conditions).any(has_subquery)
     {
         return None;
     }
-    let pairs = conditions.iter().flat_map(equalities);
+    let bounds = outer.into_iter().filter(|condition| may_bound(condition, ids));
+    let pairs = bounds.chain(conditions).flat_map(equalities);
     let fixed = pairs.filter(|(_, value)| !free_columns(value).iter().any(|id| ids.contains(id)));
     let fixed: Vec<&Expr> = fixed.map(|(operand, _)| operand).collect();
     let estimator = rewriter.estimator(scan);
@@ -81,6 +81,23 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         .then_some(calls)
 }
 
+/// What stands below filters and security barriers, the conditions above the innermost barrier, and
+/// the other conditions.
+fn below_filters(mut plan: &Plan) -> (&Plan, Vec<&Expr>, &[Expr]) {
+    let mut outer = Vec::new();
+    loop {
+        let (rows, conditions) = match plan {
+            Plan::Filter(input, condition) => (&**input, condition.tests()),
+            input => (input, &[][..]),
+        };
+        let Plan::Barrier(secured) = rows else {
+            return (rows, outer, conditions);
+        };
+        outer.extend(conditions);
+        plan = secured;
+    }
+}
+
 fn is_not_null(value: &Expr) -> Expr {
     not(Expr::new(Kind::IsNull(Box::new(value.clone())), Oid::BOOL))
 }
@@ -94,7 +111,12 @@ fn first_row(input: &Plan, arg: &Expr, is_descending: bool) -> Plan {
     if !is_never_null(arg, &not_null_columns(input)) {
         conditions.push(is_not_null(arg));
     }
-    let rows = scan.filter(Expr::all(conditions));
+    let is_secured = matches!(scan, Plan::Barrier(_));
+    let mut rows = scan.filter(Expr::all(conditions));
+    if is_secured {
+        // IS NOT NULL may reach the scan only if it is leakproof.
+        pushdown::predicates(&mut rows, true);
+    }
     let key = SortKey {
         expr: arg.clone(),
         is_descending,

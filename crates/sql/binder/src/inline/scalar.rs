@@ -1,5 +1,6 @@
 //! Inlines functions whose body is one expression without a subquery.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use meridian_sql_ir::expr::{Callee, Expr, Kind};
@@ -24,13 +25,16 @@ impl Inliner<'_, '_> {
             && !self.indexed.contains(&callee.routine.oid)
             && let Some(mut body) = self.expression(callee)
             && body.ty.oid == node.ty.oid
-            && let Some(nodes) = inlined_size(&body, args, callee.routine.is_strict)
-            && self.admit(nodes)
         {
+            let args = select_fields(&mut body, args);
+            if !inlined_size(&body, &args, callee.routine.is_strict).is_some_and(|nodes| self.admit(nodes)) {
+                return;
+            }
             if !self.binder.uses.contains(&callee.routine.oid) {
                 self.binder.uses.push(callee.routine.oid);
             }
-            body.transform(&mut |part| substitute(part, args));
+            body.transform(&mut |part| substitute(part, &args));
+            drop(args);
             *node = body;
         }
     }
@@ -69,6 +73,36 @@ fn only_value(mut body: Body) -> Option<Expr> {
     (*plan == Plan::one_row() && !has_subquery(&value) && count_nodes(&value) <= MAX_NODES).then_some(value)
 }
 
+/// Makes further arguments of the fields that a body selects from row constructors and whole-row
+/// references, and returns all arguments. So `$1.a` becomes a column, however wide its table is.
+fn select_fields<'e>(body: &mut Expr, args: &'e [Expr]) -> Cow<'e, [Expr]> {
+    let mut args = Cow::Borrowed(args);
+    body.transform(&mut |node| {
+        if let Some(field) = selected_field(node, &args).cloned() {
+            node.kind = Kind::Param(args.len());
+            args.to_mut().push(field);
+        }
+    });
+    args
+}
+
+/// The part of an argument that a node selects, if it may be copied.
+fn selected_field<'e>(node: &Expr, args: &'e [Expr]) -> Option<&'e Expr> {
+    let Kind::Field(record, index) = &node.kind else {
+        return None;
+    };
+    let row = argument(record, args).filter(|row| row.ty.oid == record.ty.oid)?;
+    let Kind::NamedRow(fields, _) = &row.kind else {
+        return None;
+    };
+    let field = fields.get(*index)?;
+    (field.ty.oid == node.ty.oid && is_cheap(field)).then_some(field)
+}
+
+fn is_cheap(arg: &Expr) -> bool {
+    count_nodes(arg) <= MAX_COPIED_NODES && !arg.can_wait()
+}
+
 /// The size of a body with these arguments. `None`: it would mean something else than the call, or
 /// cost more.
 fn inlined_size(body: &Expr, args: &[Expr], is_strict: bool) -> Option<usize> {
@@ -83,9 +117,10 @@ fn inlined_size(body: &Expr, args: &[Expr], is_strict: bool) -> Option<usize> {
         let (mut uses, size) = (0_usize, count_nodes(arg));
         body.walk(&mut |node| uses += usize::from(matches!(node.kind, Kind::Param(used) if used == slot)));
         let is_allowed = match uses {
-            0 => !is_strict,
+            // A constructed row is never NULL.
+            0 => !is_strict || matches!(arg.kind, Kind::NamedRow(..)),
             1 if !has_loop => true,
-            _ => size <= MAX_COPIED_NODES && !arg.can_wait(),
+            _ => is_cheap(arg),
         };
         let is_captured = has_own_operand && has_free_operand(arg);
         if !is_allowed || is_captured || is_volatile(arg) {

@@ -55,11 +55,18 @@ async fn conditions_reach_indexes_through_functions() {
         CREATE FUNCTION loud(text) RETURNS text IMMUTABLE RETURN upper($1);
         CREATE FUNCTION odd(int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT $1 % 2 = 1';
         CREATE INDEX ON doc (loud(mail)) WHERE odd(id);
+        CREATE FUNCTION owned(doc) RETURNS bool STRICT LANGUAGE sql AS 'SELECT $1.owner = 7';
+        CREATE FUNCTION sent(d doc) RETURNS bool LANGUAGE sql AS 'SELECT d.mail = ''m7'' AND d.is_open';
+        CREATE FUNCTION kept(d doc) RETURNS bool LANGUAGE sql AS 'SELECT owned(d)';
         CREATE VIEW own AS SELECT id FROM doc WHERE mine(owner);
         ALTER TABLE doc ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON doc USING (mine(owner))";
     let client = client_with(&server, setup).await;
     for from in [
         "own",
+        "doc WHERE owned(doc)",
+        "doc WHERE sent(doc)",
+        "doc WHERE kept(doc)",
+        "doc WHERE owned(ROW(NULL, id, NULL, NULL, NULL))",
         "doc WHERE same(mail, 'm7')",
         "doc WHERE owner =~ 7",
         "docs(3) WHERE owner = 7",
@@ -106,6 +113,19 @@ async fn policies_and_barriers_keep_indexes_and_hide_their_rows() {
     let join = "SELECT b.id FROM doc a JOIN doc b ON b.owner = a.id + 2 WHERE a.id = me() - 2";
     finds_seven(&client, join).await;
     assert!(rows(&client, &join.replace("+ 2", "+ 3")).await.is_empty());
+    for statement in [
+        "SELECT max(id) FROM doc WHERE id < 9",
+        "SELECT max(owner) - 1992 FROM doc",
+        "SELECT min(owner) FROM shown WHERE owner >= me() - 1",
+        "SELECT max(owner) - min(id) - 1991 FROM shown",
+    ] {
+        let plan = rows(&client, &format!("EXPLAIN {statement}")).await.join("\n");
+        assert!(
+            plan.contains("Limit") && !plan.contains("Sort"),
+            "{statement}\n{plan}"
+        );
+        assert_eq!(rows(&client, statement).await, ["7"], "{statement}");
+    }
     // A hidden row gives the same outcome as a missing one.
     for relation in ["doc", "shown", "joined"] {
         for test in [

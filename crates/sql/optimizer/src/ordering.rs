@@ -1,11 +1,12 @@
 //! Lets an index provide the order of ORDER BY, and tells scans about LIMIT.
 
-use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::plan::{Plan, SortKey, TableScan};
 
 use crate::estimate::IndexInfo;
 use crate::properties::is_volatile;
 use crate::restriction::{Restriction, Test, is_same_key};
+use crate::rewrite::conditions;
 
 /// What the operators above a plan would like to get from it.
 #[derive(Clone, Default)]
@@ -49,6 +50,11 @@ pub(crate) struct Provided {
     pub(crate) moves_nulls: bool,
 }
 
+/// Whether a sort key has one value for all rows, and so orders nothing.
+pub(crate) fn is_constant(key: &SortKey) -> bool {
+    !matches!(key.expr.kind, Kind::Var(_)) && conditions::is_fixed(&key.expr)
+}
+
 /// `prefix`: how many keys of the index the scan matches with values.
 pub(crate) fn provided(
     index: &IndexInfo,
@@ -74,6 +80,13 @@ pub(crate) fn provided(
         .take(if is_total { index.width } else { usize::MAX });
     let (mut provided, mut direction) = (Provided::default(), None);
     for (done, wanted) in order.iter().enumerate() {
+        if is_constant(wanted) {
+            // As the end of a mere prefix it would save no work.
+            if done + 1 == order.len() {
+                provided.keys = order.len();
+            }
+            continue;
+        }
         let is_settled =
             |expr: &Expr| is_fixed(expr) || order.iter().take(done).any(|key| is_same_key(&key.expr, expr));
         if !is_settled(&wanted.expr) {

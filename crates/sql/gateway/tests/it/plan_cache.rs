@@ -88,6 +88,35 @@ async fn a_limit_and_a_partial_index_have_a_plan_for_each_kind_of_value() {
 }
 
 #[tokio::test]
+async fn constant_sort_keys_keep_the_order_of_an_index() {
+    let (_server, client) = open().await;
+    let setup = "PREPARE s (bool) AS SELECT id FROM t ORDER BY CASE WHEN $1 THEN name END, id LIMIT 2";
+    rows(&client, setup).await;
+    for (statement, sorts, ids) in [
+        ("EXECUTE s (false)", false, ["1", "2"]),
+        ("EXECUTE s (true)", true, ["1", "10"]),
+        (
+            "SELECT id FROM t ORDER BY NULL::text, id DESC LIMIT 2",
+            false,
+            ["1000", "999"],
+        ),
+        (
+            "SELECT id FROM t ORDER BY now() DESC, id LIMIT 2",
+            false,
+            ["1", "2"],
+        ),
+        (
+            "SELECT id FROM t ORDER BY NULL::text, -n LIMIT 2",
+            true,
+            ["1000", "999"],
+        ),
+    ] {
+        assert_eq!(uses(&client, statement, "Sort").await, sorts, "{statement}");
+        assert_eq!(rows(&client, statement).await, ids, "{statement}");
+    }
+}
+
+#[tokio::test]
 async fn plan_cache_mode_decides_what_a_plan_knows() {
     let (_server, client) = open().await;
     let setup = "PREPARE p (int) AS SELECT n FROM t WHERE $1 IS NULL OR id = $1;

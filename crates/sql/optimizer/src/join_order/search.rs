@@ -12,7 +12,7 @@ use crate::access_path::{self, Path, Request};
 use crate::cost;
 use crate::estimate::Estimator;
 use crate::leakproof::lookup_target;
-use crate::ordering::Wanted;
+use crate::ordering::{Wanted, is_constant};
 use crate::properties::contains;
 
 /// Up to so many inputs, all trees without cross products are compared.
@@ -167,7 +167,8 @@ impl<'a> Search<'a> {
             None => (input.estimate.cost, 0),
         };
         let streams = self.graph.inputs.iter().all(|input| input.kind.streams_left());
-        let provides = ordered == wanted.order.len() || ordered > 0 && wanted.accepts_prefix;
+        let has_prefix = !wanted.order.iter().take(ordered).all(is_constant);
+        let provides = ordered == wanted.order.len() || has_prefix && wanted.accepts_prefix;
         let rows = first.rows.filter(|_| provides && streams)?;
         Some((self.greedy(leaf(start, Estimate { rows, cost }), false), first))
     }

@@ -7,7 +7,7 @@ use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Lowered, Lowering};
-use crate::ordering::{Wanted, limit_scan, skipping_scan};
+use crate::ordering::{Wanted, is_constant, limit_scan, skipping_scan};
 use crate::prune::substitute;
 use crate::rewrite::conditions::is_repeatable;
 
@@ -94,7 +94,8 @@ impl Lowering<'_> {
                 ..key.clone()
             })
         };
-        let mut order: Vec<SortKey> = wanted.order.iter().map_while(over_input).collect();
+        let varying = wanted.order.iter().filter(|key| !is_constant(key));
+        let mut order: Vec<SortKey> = varying.map_while(over_input).collect();
         let Some(groups) = wanted
             .rows
             .filter(|_| is_simple && !order.is_empty() && !wanted.limit.is_empty())

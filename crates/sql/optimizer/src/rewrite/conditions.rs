@@ -47,7 +47,7 @@ pub(crate) fn is_repeatable(expr: &Expr) -> bool {
 }
 
 /// Whether an expression has one value throughout a statement.
-pub(super) fn is_fixed(expr: &Expr) -> bool {
+pub(crate) fn is_fixed(expr: &Expr) -> bool {
     is_repeatable(expr) && !expr.any(&mut |node| matches!(node.kind, Kind::Var(_) | Kind::Operand))
 }
 

@@ -26,6 +26,22 @@ async fn modes_conflict_as_in_postgresql() {
 }
 
 #[tokio::test]
+async fn a_lock_advances_all_of_a_snapshot_or_nothing() {
+    let script = "
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM child WHERE id = 77 => 0
+        b: UPDATE t SET n = 5 WHERE id < 3
+        a: SELECT n FROM t WHERE id = 1 FOR KEY SHARE => 5
+        a: SELECT n FROM t WHERE id = 2 => 5
+        a: COMMIT
+        a: BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM child WHERE id = 77 => 0
+        b: UPDATE t SET n = 6 WHERE id < 3; INSERT INTO child VALUES (77, 3)
+        a: SELECT n FROM t WHERE id = 1 FOR KEY SHARE => 5
+        a: SELECT n FROM t WHERE id = 2 => 5
+        a: COMMIT";
+    read_committed(script).await;
+}
+
+#[tokio::test]
 async fn writes_lock_their_rows() {
     let mut sessions = Sessions::read_committed().await;
     for (statement, conflicts) in [

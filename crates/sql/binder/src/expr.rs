@@ -90,17 +90,19 @@ impl Binder<'_> {
     /// The weight of a node that is exempt from the limit on nesting. Every pass over such nodes
     /// must use [`with_stack`].
     fn exempt_weight(&self, expr: &ast::Expr) -> Option<usize> {
-        let weight = match &expr.kind {
-            ExprKind::Binary { operator, .. } if CHAINING.contains(&operator.name.as_str()) => 1,
+        let is_chained = matches!(&expr.kind, ExprKind::Binary { operator, .. }
+            if CHAINING.contains(&operator.name.as_str()));
+        let is_call = matches!(
+            expr.kind,
             ExprKind::Call(_)
-            | ExprKind::Case { .. }
-            | ExprKind::Cast { .. }
-            | ExprKind::Coalesce(_)
-            | ExprKind::Greatest(_)
-            | ExprKind::Least(_)
-            | ExprKind::NullIf(..) => CALL_WEIGHT,
-            _ => return None,
-        };
+                | ExprKind::Case { .. }
+                | ExprKind::Cast { .. }
+                | ExprKind::Coalesce(_)
+                | ExprKind::Greatest(_)
+                | ExprKind::Least(_)
+                | ExprKind::NullIf(..)
+        );
+        let weight = is_chained.then_some(1).or(is_call.then_some(CALL_WEIGHT))?;
         (self.exprs.weight + weight <= MAX_WEIGHT && !self.defines_for_older_nodes()).then_some(weight)
     }
 

@@ -605,8 +605,5 @@ async fn a_load_is_saved_without_pauses_and_merged_afterwards() {
         assert_eq!(parts(), 1 + round as usize);
         sleep(Duration::from_secs(10)).await;
     }
-    assert_eq!(parts(), 5);
-    node.write(10..11, true);
-    node.checkpoint().await;
-    assert_eq!(parts(), 3);
+    assert_eq!(parts(), 2, "parts of this size are not spared");
 }

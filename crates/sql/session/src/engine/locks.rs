@@ -152,6 +152,13 @@ impl TransactionState {
         Ok(())
     }
 
+    /// Its packed row locks, of which one part at a time is in memory.
+    fn packed_rows(&self) -> impl Iterator<Item = LockedRow> {
+        (0..)
+            .map_while(|part| self.scope.locks.packed_rows(part))
+            .flatten()
+    }
+
     fn needs_enforcing(&self, row: &LockedRow, covered: &BTreeMap<u32, u64>) -> bool {
         let is_covered = |storage| covered.get(&storage).is_some_and(|since| *since <= row.since);
         keys::storage(&row.key)
@@ -179,7 +186,7 @@ impl TransactionState {
                     .check_span_since(keys::share_markers(&key, removes_keys), since);
             }
         }
-        for row in self.scope.locks.rows() {
+        for row in self.scope.locks.rows().into_iter().chain(self.packed_rows()) {
             if row.key.starts_with(&prefix) && row.mode >= LockMode::ForNoKeyUpdate {
                 let markers = keys::share_markers(&row.key, row.mode == LockMode::ForUpdate);
                 self.workspace.check_span_since(markers, since.max(row.since));
@@ -199,7 +206,10 @@ impl TransactionState {
             && !self.workspace.has_written_version(storage)
         {
             let with_key_share = self.scope.locks.removes_keys(storage)
-                || locked.iter().any(|row| row.mode == LockMode::ForUpdate);
+                || locked
+                    .into_iter()
+                    .chain(self.packed_rows())
+                    .any(|row| row.mode == LockMode::ForUpdate && keys::storage(&row.key) == Some(storage));
             self.workspace.narrow_markers(storage, primary.id, with_key_share);
         }
     }

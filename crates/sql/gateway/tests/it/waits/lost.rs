@@ -132,6 +132,24 @@ async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excl
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+#[tokio::test]
+async fn a_packed_lock_for_update_conflicts_with_a_key_share() {
+    // Only the second commit needs a layer.
+    for count in [9_100, 10_100] {
+        let first = format!(
+            "CREATE TABLE many (id int PRIMARY KEY); INSERT INTO many SELECT generate_series(1, {count});
+             COMMIT; BEGIN; SELECT count(*) FROM (SELECT FROM many FOR NO KEY UPDATE) s;
+             SELECT FROM t WHERE id = 1 FOR UPDATE; SELECT count(*) FROM child"
+        );
+        let meanwhile = "SELECT FROM t WHERE id = 1 FOR KEY SHARE; INSERT INTO child VALUES (1)";
+        assert_eq!(
+            lose_locks(&first, meanwhile, OTHER).await,
+            "error 40001",
+            "{count}"
+        );
+    }
+}
+
 /// The second REINDEX gives up the id of the first, which the other's new index has too.
 #[tokio::test]
 async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id() {

@@ -6,7 +6,6 @@
 
 mod log;
 
-use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -14,6 +13,7 @@ use std::sync::{Arc, Weak};
 use futures::TryStreamExt;
 use meridian_sql_executor::{Checks, ConstraintModes, Effects, SequenceState};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_types::encoding::row::undecoded::hash_exactly;
 use meridian_sql_types::random::Draws;
 use meridian_sql_types::session::Prepared;
 use meridian_sql_types::types::numeric::Small;
@@ -279,8 +279,8 @@ impl Checksum {
                 }
                 match value {
                     Datum::Null => self.hasher.write_u8(0),
-                    Datum::Opaque(ty, bytes) => (2_u8, ty, bytes).hash(&mut self.hasher),
-                    // Equal values of these types can look different, like 1.0 and 1.00.
+                    // Equal values of these types can look different, like 1.0 and 1.00. Whether a
+                    // long one is decoded depends on the plan, which a replay may change.
                     Datum::Numeric(_)
                     | Datum::Interval(_)
                     | Datum::Float4(_)
@@ -289,10 +289,8 @@ impl Checksum {
                     | Datum::Jsonb(_)
                     | Datum::Array(_)
                     | Datum::Range(_)
-                    | Datum::Record(_) => {
-                        // It cannot fail.
-                        let _ = write!(self, "{value:?};");
-                    }
+                    | Datum::Record(_)
+                    | Datum::Opaque(..) => hash_exactly(value, &mut self.hasher),
                     value => order::hash(value, &mut self.hasher),
                 }
             }
@@ -303,13 +301,5 @@ impl Checksum {
         let mut hasher = self.hasher.clone();
         tag.hash(&mut hasher);
         hasher.finish()
-    }
-}
-
-/// The text of a large value is hashed incrementally, because it is many times larger still.
-impl Write for Checksum {
-    fn write_str(&mut self, piece: &str) -> fmt::Result {
-        self.hasher.write(piece.as_bytes());
-        Ok(())
     }
 }

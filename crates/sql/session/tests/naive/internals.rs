@@ -15,9 +15,11 @@ use meridian_sql::engine::tracking::options::LogLevel;
 use meridian_sql::syntax;
 use meridian_sql_ir::statistics::Changes;
 use meridian_sql_monitor::database::RowEstimate;
+use meridian_sql_types::encoding::row;
+use meridian_sql_types::memory::size::UNCOPIED_BYTES;
 use meridian_sql_types::session::Statement;
 use meridian_sql_types::types::text;
-use meridian_sql_types::{Context, Oid};
+use meridian_sql_types::{Context, Datum, Oid};
 
 #[test]
 fn no_relation_or_function_is_declared_twice() {
@@ -108,10 +110,43 @@ fn values_that_look_different_have_different_checksums() {
         (Oid::FLOAT8, "0", "-0"),
         (Oid::TEXT, "a", "b"),
         (Oid::JSONB, "[1.0]", "[1.00]"),
+        (Oid::JSONB, "[[1], 2]", "[[1, 2]]"),
+        (Oid::JSONB, r#"{"a": "bc"}"#, r#"{"ab": "c"}"#),
+        (Oid::TEXT.array().unwrap(), "{a}", "[0:0]={a}"),
+        (Oid::NUMERIC.array().unwrap(), "{1.0}", "{1.00}"),
     ];
     for (ty, a, b) in pairs {
         assert_ne!(checksum(ty, a), checksum(ty, b), "{a} {b}");
         assert_eq!(checksum(ty, a), checksum(ty, a));
+    }
+}
+
+#[test]
+fn a_long_value_has_one_checksum_whether_or_not_it_is_decoded() {
+    let checksum = |value: Datum| {
+        let mut checksum = Checksum::default();
+        checksum.add(&[vec![value]]);
+        checksum.end("SELECT 1")
+    };
+    let (long, ones) = ("a".repeat(2 * UNCOPIED_BYTES), "1,".repeat(UNCOPIED_BYTES / 2));
+    let array = |element: Oid| element.array().unwrap();
+    for (ty, shown) in [
+        (
+            Oid::JSONB,
+            format!(r#"{{"k": [null, true, false, -1.50, "{long}"]}}"#),
+        ),
+        (array(Oid::JSONB), format!(r#"{{1,"\"{long}\""}}"#)),
+        (array(Oid::JSON), format!(r#"{{1,"\"{long}\""}}"#)),
+        (array(Oid::TEXT), format!("[0:1]={{NULL,{long}}}")),
+        (array(Oid::BYTEA), format!("{{{long}}}")),
+        (array(Oid::INT4), format!("{{{ones}NULL}}")),
+    ] {
+        let value = text::parse(&shown, ty.into(), &Context::default()).unwrap();
+        let mut stored = Vec::new();
+        row::encode(&[(1, &value)], &mut stored);
+        let undecoded = row::Reader::new(&stored).unwrap().take_undecoded().unwrap();
+        assert!(matches!(undecoded, Datum::Opaque(..)));
+        assert_eq!(checksum(undecoded), checksum(value), "{ty:?}");
     }
 }
 

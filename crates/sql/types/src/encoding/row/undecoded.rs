@@ -4,6 +4,9 @@
 //! Such a value is a [`Datum::Opaque`] of `jsonb` or `anyarray`, with what follows its length in a
 //! row. No function takes one, so scans make them only for columns that just go to the client.
 
+mod hash;
+
+pub use self::hash::hash_exactly;
 use super::{
     Reader, after_value, as_text, damaged, json, take_dimensions, take_fixed, take_oid, take_part, take_value,
 };

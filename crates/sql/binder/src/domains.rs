@@ -268,6 +268,7 @@ impl Binder<'_> {
             Kind::Routine { callee, args: _ } => Some(callee.result),
             Kind::Call { .. } => marked_domain(expr),
             Kind::Let { body: input, .. } | Kind::Collate(input, _) => of(input),
+            Kind::Segment(input) => of(input),
             Kind::Field(record, index) => self.catalog.attributes(record.ty.oid)?.nth(*index)?.domain,
             Kind::Subscript { array, .. } => {
                 let mut ty = of(array)?;

@@ -10,6 +10,7 @@ mod equality;
 mod eval;
 mod implication;
 mod quick;
+mod segment;
 mod walk;
 
 use std::cmp::Ordering;
@@ -23,6 +24,7 @@ pub use callee::{Callee, DetachedCall, Fields, Fold};
 pub use eval::{Env, eval_all};
 pub use implication::implies;
 pub use meridian_sql_types::types::array::check_dimensions;
+pub use segment::Segment;
 
 use crate::function::Descriptor;
 use crate::logical::Subquery;
@@ -161,6 +163,9 @@ pub enum Kind {
     },
     /// A field of a row.
     Field(Box<Expr>, usize),
+    /// The value of its input, whose height does not count for the tree above. No pass may replace
+    /// it by that input.
+    Segment(Segment),
 }
 
 /// A subscript of an array.

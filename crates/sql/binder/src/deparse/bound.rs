@@ -100,6 +100,7 @@ impl Printer<'_> {
             }
             Kind::Each { array, .. } => STYLE.cast(self.expr(array)?, &names.type_name(expr.ty)),
             Kind::Operand => self.operand.clone()?,
+            Kind::Segment(input) => self.expr(input)?,
             Kind::Collate(input, collation) => STYLE.postfix(
                 self.expr(input)?,
                 &format!("COLLATE {}", names.quoted(collation.name())),

@@ -125,6 +125,7 @@ impl Binder<'_> {
                 ..Properties::default()
             },
             Kind::Operand => operand.clone(),
+            Kind::Segment(input) => self.derive(input, operand),
             Kind::Let { value, body } | Kind::Each { array: value, body } => {
                 self.derive(body, &self.derive(value, operand))
             }

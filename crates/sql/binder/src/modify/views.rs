@@ -16,8 +16,11 @@ type Updatable<T> = Result<T, &'static str>;
 
 /// Columns are substituted for their names, so views over views can grow exponentially.
 const MAX_COLUMN_NODES: usize = 10_000;
-/// The expression that names a column adds its own height, and trees are dropped by recursion.
+/// A higher column becomes a segment: the expression that names it adds its own height, and trees
+/// are dropped by recursion.
 const MAX_COLUMN_HEIGHT: usize = 1_200;
+/// How many levels of rows and COLLATE stay above a segment, because casts look into them.
+const VISIBLE_LEVELS: usize = 200;
 
 const NOT_SINGLE: &str =
     "Views that do not select from a single table or view are not automatically updatable.";
@@ -118,11 +121,12 @@ impl<'q> Simple<'q> {
     }
 }
 
-/// The levels of an expression, with those of the expressions in its subqueries.
+/// The levels of an expression above its segments, with those of the expressions in its subqueries.
 fn height(expr: &Expr) -> usize {
     with_stack(|| {
         let mut below = match &expr.kind {
             Kind::Subquery(subquery) => highest_expr(&subquery.query.plan),
+            Kind::Segment(_) => return 1,
             _ => 0,
         };
         expr.for_each_child(&mut |child| below = below.max(height(child)));
@@ -137,10 +141,24 @@ fn highest_expr(plan: &Plan) -> usize {
     highest
 }
 
-fn check_size(view: &View, column: &Expr) -> SqlResult<()> {
+/// Keeps the part of a column that lies below so many levels within [`MAX_COLUMN_HEIGHT`].
+fn limit_height(part: &mut Expr, levels: usize) {
+    if levels + height(part) <= MAX_COLUMN_HEIGHT {
+        return;
+    }
+    if levels < VISIBLE_LEVELS && matches!(part.kind, Kind::Row(_) | Kind::NamedRow(..) | Kind::Collate(..)) {
+        part.for_each_child_mut(&mut |child| with_stack(|| limit_height(child, levels + 1)));
+    } else {
+        *part = part.take().into_segment();
+    }
+}
+
+fn limit_size(view: &View, column: &mut Expr) -> SqlResult<()> {
     let mut nodes = 0;
-    visit_deep(column, &mut |_| nodes += 1);
-    if nodes > MAX_COLUMN_NODES || nodes > MAX_COLUMN_HEIGHT && height(column) > MAX_COLUMN_HEIGHT {
+    visit_deep(column, &mut |node| {
+        nodes += usize::from(!matches!(node.kind, Kind::Segment(_)));
+    });
+    if nodes > MAX_COLUMN_NODES {
         let what = format!(
             "the columns of view \"{}\" are too complex to write through it",
             view.name
@@ -148,6 +166,9 @@ fn check_size(view: &View, column: &Expr) -> SqlResult<()> {
         return Err(
             SqlError::new(state::STATEMENT_TOO_COMPLEX, what).hint("Change the table of the view instead.")
         );
+    }
+    if nodes > MAX_COLUMN_HEIGHT {
+        limit_height(column, 0);
     }
     Ok(())
 }
@@ -296,8 +317,8 @@ impl Binder<'_> {
         self.in_view(view, |binder, query| {
             let simple = Simple::of(query).map_err(SqlError::internal)?;
             binder.in_level(|binder| {
-                let values = binder.view_values(view, &simple, base)?;
-                values.iter().try_for_each(|value| check_size(view, value))?;
+                let mut values = binder.view_values(view, &simple, base)?;
+                values.iter_mut().try_for_each(|value| limit_size(view, value))?;
                 Ok((Range::of_view(view, values), binder.where_clause(simple.filter)?))
             })
         })

@@ -35,16 +35,44 @@ async fn the_expressions_of_nested_queries_do_not_become_one_tree() {
 }
 
 #[tokio::test]
-async fn the_columns_of_written_views_have_a_limited_height() {
+async fn the_columns_of_written_views_are_limited_by_their_nodes_alone() {
+    let server = Server::open_fake().await;
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE v0 (a int, n int DEFAULT -7)").await;
+    let calls = |count: usize| format!("{}n{}", "abs(".repeat(count), ")".repeat(count));
+    // The column of v10 has 10,000 nodes, and as many levels.
+    for (below, count) in [1_000; 9].into_iter().chain([999, 1]).enumerate() {
+        let (view, column) = (below + 1, calls(count));
+        let create = format!("CREATE VIEW v{view} AS SELECT a, {column} AS n FROM v{below}");
+        rows(&client, &create).await;
+    }
+    let insert = format!("INSERT INTO v10 (a) VALUES (1) RETURNING {}", calls(1_000));
+    assert_eq!(rows(&client, &insert).await, ["7"]);
+    assert_eq!(rows(&client, "UPDATE v10 SET a = n RETURNING a").await, ["7"]);
+    assert_eq!(code(&client, "DELETE FROM v11").await.code(), "54001");
+    assert_eq!(
+        rows(&client, "DELETE FROM v3 WHERE n = 7 RETURNING a").await,
+        ["7"]
+    );
+}
+
+#[tokio::test]
+async fn high_columns_of_written_views_have_subqueries_and_rows() {
     let server = Server::open_fake().await;
     let client = server.connect().await;
     let chain = " + 1".repeat(610);
     let create = format!(
         "{TABLE}; CREATE VIEW v AS SELECT a, a{chain} AS n FROM t;
-        CREATE VIEW w AS SELECT a, (SELECT n{chain}) AS n FROM v"
+        CREATE VIEW w AS SELECT a, (SELECT n{chain}) AS n FROM v;
+        CREATE TYPE pair AS (x int, y int);
+        CREATE VIEW r AS SELECT a, ROW(n{chain}, a)::pair AS p FROM v"
     );
     rows(&client, &create).await;
-    assert_eq!(code(&client, "DELETE FROM w").await.code(), "54001");
+    assert_eq!(rows(&client, "UPDATE w SET a = 2 RETURNING n").await, ["1222"]);
+    assert_eq!(
+        rows(&client, "UPDATE r SET a = 1 RETURNING (p).x").await,
+        ["1221"]
+    );
     assert_eq!(rows(&client, "DELETE FROM v RETURNING n").await, ["611"]);
 }
 

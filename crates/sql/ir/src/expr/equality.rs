@@ -76,6 +76,7 @@ fn same_kind(this: &Expr, other: &Expr) -> bool {
             a == b && x == y
         }
         (Kind::Field(a, i), Kind::Field(b, j)) => i == j && a == b,
+        (Kind::Segment(a), Kind::Segment(b)) => a == b,
         _ => false,
     }
 }

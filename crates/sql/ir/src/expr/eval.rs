@@ -191,7 +191,10 @@ impl Expr {
             (Kind::Field(_, index), Datum::Record(fields)) => {
                 fields.get(*index).cloned().ok_or_else(missing)?
             }
-            (Kind::Collate(..) | Kind::Not(_) | Kind::ToEnum(_) | Kind::Field(..), value) => value,
+            (
+                Kind::Collate(..) | Kind::Not(_) | Kind::ToEnum(_) | Kind::Field(..) | Kind::Segment(_),
+                value,
+            ) => value,
             _ => {
                 return Err(SqlError::internal(
                     "an expression cannot be computed from its children",
@@ -346,6 +349,7 @@ impl Evaluator<'_> {
             | Kind::IsNull(input)
             | Kind::Is(input, _)
             | Kind::Field(input, _) => expr.apply_unary(self.value(input)?, env),
+            Kind::Segment(input) => self.value(input),
             Kind::VariadicCall { args, .. }
             | Kind::Routine { args, .. }
             | Kind::Extreme(args, _)

@@ -41,6 +41,7 @@ macro_rules! each_child {
             | Kind::IsNull(input)
             | Kind::Is(input, _)
             | Kind::Field(input, _) => $visit(input),
+            Kind::Segment(input) => $visit(input),
             Kind::IsDistinct(a, b)
             | Kind::Let { value: a, body: b }
             | Kind::Each { array: a, body: b }

@@ -169,16 +169,20 @@ impl<'r> Writer<'r> {
         self.run.txn.delete(entry.key).await
     }
 
-    /// Counts rows that are about to change.
-    fn count_rows(&self, rows: usize, event: Event) {
+    /// Counts rows that are about to change. `assigned`: the positions of updated columns.
+    fn count_rows(&self, rows: usize, event: Event, assigned: &[usize]) {
         // Their triggers may insert rows.
         self.run.expect_rows(rows);
         if rows > 0 {
             let by = WrittenBy::user(&self.env.context.user, &self.table, &self.env.context.roles);
+            // UPDATE OF also fires for a column that is generated from an assigned one.
+            let generated = self.rules.generated.iter().map(|(position, _)| position);
+            let positions = assigned.iter().chain(generated);
+            let ids = positions.filter_map(|at| self.table.columns.get(*at).map(|column| column.id));
             self.run
                 .transaction
                 .locks
-                .note_rows(self.table.storage, event, by);
+                .note_rows(self.table.storage, event, by, ids);
         }
         let changes = &self.run.transaction.changes;
         changes.add(&self.table, event, rows, &self.env.context);

@@ -390,14 +390,21 @@ impl Locks {
         }
     }
 
-    /// Records what a writer does to the rows of its table.
-    pub(crate) fn note_rows(&self, storage: u32, event: Event, by: WrittenBy) {
+    /// Records what a writer does to the rows of its table. `assigned`: the ids of updated columns.
+    pub(crate) fn note_rows(
+        &self,
+        storage: u32,
+        event: Event,
+        by: WrittenBy,
+        assigned: impl Iterator<Item = u32>,
+    ) {
         let mut state = self.0.lock();
         if event != Event::Insert {
             state.rely_on_indexes(storage);
         }
         if let Some(used) = state.table_use(storage, LockMode::RowExclusive) {
             used.writes.note(event, by);
+            assigned.for_each(|column| used.writes.note_assigned(column));
         }
     }
 

@@ -82,7 +82,7 @@ impl Writer<'_> {
             let old = changes.iter().map(|(old, _)| old.as_slice()).collect();
             boxed(|| self.require_unchanged(old, Some(assigned), "updated")).await?;
         }
-        self.count_rows(changes.len(), Event::Update);
+        self.count_rows(changes.len(), Event::Update, assigned);
         let indexes = self.changed_indexes(assigned);
         let moves = self.rules.changes_entry(&self.table, assigned, 0);
         let is_followed = moves && self.is_followed();
@@ -422,7 +422,7 @@ impl Writer<'_> {
             let old = rows.iter().map(Vec::as_slice).collect();
             boxed(|| self.require_unchanged(old, None, "deleted")).await?;
         }
-        self.count_rows(rows.len(), Event::Delete);
+        self.count_rows(rows.len(), Event::Delete, &[]);
         if self.run.may_have_large(rows.iter()) {
             let keys = rows.iter().map(|row| self.key(row)).collect::<SqlResult<_>>()?;
             boxed(|| self.run.release_large(&self.table, keys)).await?;

@@ -174,7 +174,7 @@ impl Writer<'_> {
             }
             // PostgreSQL stores a row before it finds that it is a duplicate.
             let found = (self.conflicting_row(&row, entries, conflict, &holders))
-                .inspect_err(|_| self.count_rows(inserted + 1, Event::Insert))?;
+                .inspect_err(|_| self.count_rows(inserted + 1, Event::Insert, &[]))?;
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
@@ -209,7 +209,7 @@ impl Writer<'_> {
                 results.add(|| row, self)?;
             }
         }
-        self.count_rows(inserted, Event::Insert);
+        self.count_rows(inserted, Event::Insert, &[]);
         self.end_chunk().await?;
         invalid
     }

@@ -17,6 +17,8 @@ use crate::acl::Acl;
 pub struct TableWrites {
     /// A bit for each command that has changed rows.
     commands: u8,
+    /// The [`column_bit`] of each column that an update may have set.
+    assigned: u64,
     by: WrittenBy,
     /// It has deleted rows, or changed their unique keys.
     pub removes_keys: bool,
@@ -29,6 +31,11 @@ impl TableWrites {
         self.commands |= 1 << (command as u8);
     }
 
+    /// Notes that an update may have set the column with this id.
+    pub fn note_assigned(&mut self, column: u32) {
+        self.assigned |= column_bit(column);
+    }
+
     /// Whether a command has changed rows.
     pub fn has(self, command: Event) -> bool {
         self.commands & (1 << (command as u8)) != 0
@@ -37,6 +44,18 @@ impl TableWrites {
     fn stores_rows(self) -> bool {
         self.has(Event::Insert) || self.has(Event::Update)
     }
+
+    fn may_fire(self, trigger: &Trigger) -> bool {
+        let is_assigned = |column: &u32| self.assigned & column_bit(*column) != 0;
+        let is_watched = trigger.columns.is_empty() || trigger.columns.iter().any(is_assigned);
+        let mut events = trigger.events.iter();
+        events.any(|event| self.has(*event) && (*event != Event::Update || is_watched))
+    }
+}
+
+/// The columns of a wide table share bits, which can only cause a needless conflict.
+fn column_bit(id: u32) -> u64 {
+    1 << (id % u64::BITS)
 }
 
 /// How the schema changes of others concern a transaction's use of a table.
@@ -319,7 +338,7 @@ fn triggers_fit(old: &Table, new: &Table, writes: TableWrites) -> bool {
                 && known.is_enabled(is_replica)
         })
     };
-    let is_concerned = |trigger: &&Trigger| trigger.events.iter().any(|event| writes.has(*event));
+    let is_concerned = |trigger: &&Trigger| writes.may_fire(trigger);
     new.triggers.iter().filter(is_concerned).all(|trigger| {
         [false, true]
             .into_iter()

@@ -146,6 +146,37 @@ async fn the_commit_finds_what_a_row_lock_should_have_excluded() {
 }
 
 #[tokio::test]
+async fn a_new_trigger_for_columns_fails_only_their_writers() {
+    let upsert = "INSERT INTO x (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET a = 2";
+    let merge = "MERGE INTO x USING t ON x.id = t.id WHEN MATCHED THEN UPDATE SET a = 2";
+    let conflict = "error 40001";
+    let mut sessions = Sessions::by_default().await;
+    sessions.run(&format!("a: {TRIGGER}")).await;
+    for (write, events, expected) in [
+        ("UPDATE x SET a = 2", "INSERT OR UPDATE OF id, b", ""),
+        ("UPDATE x SET a = a", "UPDATE OF b, a", conflict),
+        ("UPDATE x SET a = 2", "UPDATE OF g", conflict),
+        ("UPDATE x SET b = 2; UPDATE x SET a = 2", "UPDATE OF b", conflict),
+        ("DELETE FROM x", "DELETE OR UPDATE OF b", conflict),
+        (upsert, "UPDATE OF b", ""),
+        (upsert, "UPDATE OF a", conflict),
+        (merge, "UPDATE OF b", ""),
+        (merge, "UPDATE OF a", conflict),
+    ] {
+        let script = format!(
+            "
+            a: CREATE TABLE x (id int PRIMARY KEY, gone int, a int, b int, g int GENERATED ALWAYS AS (a) STORED)
+            a: ALTER TABLE x DROP gone; INSERT INTO x (id, a, b) VALUES (1, 1, 1)
+            a: {BEGIN}; {write}
+            b: CREATE TRIGGER r AFTER {events} ON x FOR EACH ROW EXECUTE FUNCTION f()
+            a: COMMIT => {expected}
+            b: DROP TABLE x"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn a_writer_without_a_replay_fails_only_if_its_rows_do_not_fit_the_change() {
     let writes = [
         "INSERT INTO x VALUES (3, 3, NULL)",

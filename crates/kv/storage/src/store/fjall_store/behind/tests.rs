@@ -1,3 +1,5 @@
+mod crashes;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

@@ -321,16 +321,20 @@ fn append_value(value: &Datum, out: &mut Vec<u8>) {
             append_signed(value.ordinal, out);
         }
         Datum::Array(array) => append_part(out, |out| {
-            append_unsigned(array.element.0.into(), out);
-            append_unsigned(array.dimensions.len() as u64, out);
-            for (lower, length) in &array.dimensions {
-                append_signed((*lower).into(), out);
-                append_unsigned(*length as u64, out);
-            }
+            append_array_header(array, out);
             append_elements(&array.values, out);
         }),
         Datum::Record(values) => append_part(out, |out| append_elements(values, out)),
         Datum::Range(range) => append_part(out, |out| append_range(range, out)),
+    }
+}
+
+fn append_array_header(array: &Array, out: &mut Vec<u8>) {
+    append_unsigned(array.element.0.into(), out);
+    append_unsigned(array.dimensions.len() as u64, out);
+    for (lower, length) in &array.dimensions {
+        append_signed((*lower).into(), out);
+        append_unsigned(*length as u64, out);
     }
 }
 

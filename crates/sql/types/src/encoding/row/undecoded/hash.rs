@@ -1,41 +1,40 @@
-//! Gives a value the same hash whether or not it is decoded, without building its other form.
+//! Gives a value the same hash whether or not it is decoded: that of its stored form, which a
+//! decoded one yields in pieces.
 
+use std::cell::RefCell;
 use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};
 
-use super::{ARRAY, BYTEA, JSON, JSONB, TEXT};
-use crate::encoding::row::integer::take_unsigned;
-use crate::encoding::row::{
-    damaged, take_decimal, take_dimensions, take_fixed, take_oid, take_part, take_value,
-};
-use crate::value::Json;
-use crate::{Datum, Oid, SqlResult};
+use super::{ARRAY, JSONB};
+use crate::encoding::row::integer::append_unsigned;
+use crate::encoding::row::{append_array_header, append_value, json, kind};
+use crate::value::{Array, Json};
+use crate::{Datum, Oid};
 
-/// Hashes all that a client can see of a value, so that 1.0 differs from 1.00.
+const KEPT_BYTES: usize = 1_024;
+
+thread_local! {
+    /// Spares short values an allocation.
+    static PIECE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Hashes all that a client can see of a value, so that 1.0 differs from 1.00. The result of
+/// `hasher` must not depend on how its input is split.
 pub fn hash_exactly(value: &Datum, hasher: &mut impl Hasher) {
     match value {
         Datum::Opaque(ty @ (Oid::JSONB | Oid::ANYARRAY), stored) => {
-            let kind = if *ty == Oid::JSONB { JSONB } else { ARRAY };
-            // Sending a damaged value reports it.
-            if hash_content(kind, stored, hasher).is_err() {
-                stored.hash(hasher);
-            }
+            hasher.write_u8(if *ty == Oid::JSONB { JSONB } else { ARRAY });
+            hasher.write(stored);
         }
-        Datum::Opaque(ty, bytes) => (26_u8, ty, bytes).hash(hasher),
-        Datum::Int4(number) => (4_u8, number).hash(hasher),
-        Datum::Int8(number) => (5_u8, number).hash(hasher),
-        Datum::Text(text) => (TEXT, text.as_bytes()).hash(hasher),
-        Datum::Json(text) => (JSON, text.as_bytes()).hash(hasher),
-        Datum::Bytea(bytes) => (BYTEA, &bytes[..]).hash(hasher),
-        Datum::Jsonb(json) => {
-            JSONB.hash(hasher);
-            hash_json(json, hasher);
+        Datum::Opaque(ty, bytes) => (kind(value), ty, bytes).hash(hasher),
+        Datum::Jsonb(document) => {
+            hasher.write_u8(JSONB);
+            put_json(document, &mut |piece: &[u8]| hasher.write(piece));
         }
-        Datum::Array(array) => {
-            (ARRAY, array.element, &array.dimensions).hash(hasher);
-            for element in &array.values {
-                hash_exactly(element, hasher);
-            }
+        // Other elements may hold enums, whose stored form lacks the label.
+        Datum::Array(array) if array.element != Oid::RECORD && array.element.built_in().is_some() => {
+            hasher.write_u8(ARRAY);
+            put_array(array, &mut |piece: &[u8]| hasher.write(piece));
         }
         _ => {
             // It cannot fail.
@@ -44,71 +43,65 @@ pub fn hash_exactly(value: &Datum, hasher: &mut impl Hasher) {
     }
 }
 
-/// `stored`: what follows the length of a value of this kind.
-fn hash_content(kind: u8, mut stored: &[u8], hasher: &mut impl Hasher) -> SqlResult<()> {
-    kind.hash(hasher);
-    match kind {
-        JSONB => hash_stored_json(&mut stored, hasher)?,
-        ARRAY => {
-            (take_oid(&mut stored)?, take_dimensions(&mut stored)?).hash(hasher);
-            while !stored.is_empty() {
-                let [kind] = take_fixed(&mut stored)?;
-                match kind {
-                    TEXT | BYTEA | JSON | JSONB => hash_content(kind, take_part(&mut stored)?, hasher)?,
-                    _ => hash_exactly(&take_value(kind, &mut stored)?, hasher),
-                }
+fn put_array(array: &Array, put: &mut impl FnMut(&[u8])) {
+    put_appended(|out| append_array_header(array, out), put);
+    for element in &array.values {
+        put(&[kind(element)]);
+        match element {
+            Datum::Text(text) | Datum::Json(text) => put_bytes(text.as_bytes(), put),
+            Datum::Bytea(bytes) => put_bytes(bytes, put),
+            Datum::Jsonb(document) => {
+                let mut length = 0;
+                put_json(document, &mut |piece: &[u8]| length += piece.len());
+                put_length(length, put);
+                put_json(document, put);
             }
+            _ => put_appended(|out| append_value(element, out), put),
         }
-        _ => stored.hash(hasher),
     }
-    Ok(())
 }
 
-/// Each node begins with its stored kind.
-fn hash_json(json: &Json, hasher: &mut impl Hasher) {
-    match json {
-        Json::Null => hasher.write_u8(0),
-        Json::Bool(value) => hasher.write_u8(1 + u8::from(*value)),
-        Json::Number(number) => (3_u8, number.as_bigint_and_scale()).hash(hasher),
-        Json::String(text) => (4_u8, text.as_bytes()).hash(hasher),
+fn put_json(value: &Json, put: &mut impl FnMut(&[u8])) {
+    match value {
+        Json::Null | Json::Bool(_) | Json::Number(_) => put_appended(|out| json::append(value, out), put),
+        Json::String(text) => {
+            put(&[4]);
+            put_bytes(text.as_bytes(), put);
+        }
         Json::Array(elements) => {
-            (5_u8, elements.len() as u64).hash(hasher);
+            put(&[5]);
+            put_length(elements.len(), put);
             for element in elements {
-                hash_json(element, hasher);
+                put_json(element, put);
             }
         }
         Json::Object(pairs) => {
-            (6_u8, pairs.len() as u64).hash(hasher);
+            put(&[6]);
+            put_length(pairs.len(), put);
             for (key, value) in pairs {
-                key.as_bytes().hash(hasher);
-                hash_json(value, hasher);
+                put_bytes(key.as_bytes(), put);
+                put_json(value, put);
             }
         }
     }
 }
 
-fn hash_stored_json(stored: &mut &[u8], hasher: &mut impl Hasher) -> SqlResult<()> {
-    let [kind] = take_fixed(stored)?;
-    hasher.write_u8(kind);
-    match kind {
-        0..=2 => {}
-        3 => take_decimal(take_part(stored)?)?
-            .as_bigint_and_scale()
-            .hash(hasher),
-        4 => take_part(stored)?.hash(hasher),
-        5 | 6 => {
-            let count = take_unsigned(stored)?;
-            hasher.write_u64(count);
-            for _ in 0..count {
-                if kind == 6 {
-                    take_part(stored)?.hash(hasher);
-                }
-                hash_stored_json(stored, hasher)?;
-            }
-        }
-        _ => return Err(damaged()),
-    }
-    Ok(())
+fn put_bytes(bytes: &[u8], put: &mut impl FnMut(&[u8])) {
+    put_length(bytes.len(), put);
+    put(bytes);
+}
+
+fn put_length(length: usize, put: &mut impl FnMut(&[u8])) {
+    put_appended(|out| append_unsigned(length as u64, out), put);
+}
+
+fn put_appended(append: impl FnOnce(&mut Vec<u8>), put: &mut impl FnMut(&[u8])) {
+    PIECE.with_borrow_mut(|piece| {
+        append(piece);
+        put(piece.as_slice());
+        piece.clear();
+        piece.shrink_to(KEPT_BYTES);
+    });
 }
 
 /// The text of a large value is hashed incrementally, because it is many times larger still.

@@ -191,6 +191,12 @@ impl ExecutionContext {
                 wanted
                     .locks
                     .push(table_lock(lock.table.storage, LockMode::RowExclusive));
+                // Its snapshot must follow the marker of a FOR KEY SHARE that it has waited for.
+                if lock.mode == LockMode::ForUpdate {
+                    wanted
+                        .watched
+                        .push(span(keys::all_share_markers(lock.table.storage)));
+                }
             }
         }
         Ok(())

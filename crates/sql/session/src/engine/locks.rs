@@ -28,7 +28,7 @@ use meridian_sql_types::random::identifier;
 use meridian_sql_types::{Context, SqlResult};
 use meridian_types::limits::{MAX_TXN_BYTES, MAX_TXN_KEYS};
 use meridian_types::mutation::{Rule, is_broken};
-use meridian_types::{LockMode, LockWait};
+use meridian_types::{LockList, LockMode, LockWait};
 
 use super::commit_locks::take_for_change;
 use super::transaction::TransactionState;
@@ -205,12 +205,17 @@ impl TransactionState {
             && (writes_back || !self.scope.locks.has_packed_rows() && locked.iter().all(|row| row.is_written))
             && !self.workspace.has_written_version(storage)
         {
-            let with_key_share = self.scope.locks.removes_keys(storage)
-                || locked
-                    .into_iter()
-                    .chain(self.packed_rows())
-                    .any(|row| row.mode == LockMode::ForUpdate && keys::storage(&row.key) == Some(storage));
-            self.workspace.narrow_markers(storage, primary.id, with_key_share);
+            let removes_keys = self.scope.locks.removes_keys(storage);
+            let mut for_update = BTreeMap::<u64, LockList>::new();
+            if !removes_keys {
+                for LockedRow { key, mode, since, .. } in locked.into_iter().chain(self.packed_rows()) {
+                    if mode == LockMode::ForUpdate && keys::storage(&key) == Some(storage) {
+                        for_update.entry(since).or_default().push(&lock_on(key, mode));
+                    }
+                }
+            }
+            self.workspace
+                .narrow_markers(storage, primary.id, removes_keys, for_update);
         }
     }
 

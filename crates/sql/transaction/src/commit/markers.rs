@@ -4,9 +4,11 @@
 //! Afterwards the check of the whole table covers them, or the announcement does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_types::LockList;
 
 use super::Commit;
 use super::partition::Staged;
@@ -17,16 +19,18 @@ use crate::workspace::State;
 use crate::{Span, Workspace};
 
 /// Which markers of a table concern a transaction.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct RowMarkers {
     /// The index that holds the rows.
     primary: u32,
     with_key_share: bool,
+    /// The rows that exclude FOR KEY SHARE in any case, by the snapshot in which they were locked.
+    pub(super) for_update: Arc<BTreeMap<u64, LockList>>,
 }
 
 impl RowMarkers {
     /// The markers of a written key, if it is a row.
-    pub(super) fn of(self, key: &[u8]) -> Option<Span> {
+    pub(super) fn of(&self, key: &[u8]) -> Option<Span> {
         (keys::index_of(key) == Some(self.primary)).then(|| keys::share_markers(key, self.with_key_share))
     }
 }
@@ -36,11 +40,19 @@ pub(super) type NarrowedMarkers = BTreeMap<u32, (RowMarkers, u64)>;
 
 impl Workspace {
     /// Declares that this attempt's check of [`keys::all_share_markers`] is only meant for the rows
-    /// that it has written. `primary`: the index that holds them.
-    pub fn narrow_markers(&self, storage: u32, primary: u32, with_key_share: bool) {
+    /// that it has written. `primary`: the index that holds them. `for_update`: those of them that
+    /// exclude FOR KEY SHARE even if the others do not, by the snapshot of their lock.
+    pub fn narrow_markers(
+        &self,
+        storage: u32,
+        primary: u32,
+        with_key_share: bool,
+        for_update: BTreeMap<u64, LockList>,
+    ) {
         let markers = RowMarkers {
             primary,
             with_key_share,
+            for_update: Arc::new(for_update),
         };
         self.state().row_markers.insert(storage, markers);
     }
@@ -57,7 +69,7 @@ impl Staged {
             {
                 let (_, since) = checks.remove(position);
                 *earliest = since.min(*earliest);
-                self.markers.insert(*storage, (*markers, since));
+                self.markers.insert(*storage, (markers.clone(), since));
             }
         }
     }
@@ -81,10 +93,20 @@ impl Commit {
                 continue;
             };
             let since = self.checks[position].1;
-            let by_row: Vec<(Checked, u64)> = (self.partitioned.writes.iter())
+            let mut ends: BTreeMap<(Bytes, u64), Bytes> = (self.partitioned.writes.iter())
                 .filter(|(key, _)| keys::storage(key) == Some(storage))
                 .filter_map(|(key, _)| markers.of(key))
-                .map(|(start, end)| ((start, Some(end)), since))
+                .map(|(start, end)| ((start, since), end))
+                .collect();
+            for (locked_at, rows) in markers.for_update.iter() {
+                for row in rows.locks() {
+                    let (start, end) = keys::share_markers(&row.key.0, true);
+                    ends.insert((start, since.max(*locked_at)), end);
+                }
+            }
+            let by_row: Vec<(Checked, u64)> = ends
+                .into_iter()
+                .map(|((start, since), end)| ((start, Some(end)), since))
                 .collect();
             if fit(self.checks.iter().chain(&by_row).map(|(checked, _)| checked)) {
                 self.checks.splice(position..=position, by_row);

@@ -415,7 +415,17 @@ impl Commit {
                     .await?
                     .is_some()
             {
-                marked.insert(*table, (*markers, since));
+                marked.insert(*table, (markers, since));
+                for (locked_at, rows) in markers.for_update.iter() {
+                    let since = since.max(self.horizon.of_range(*locked_at));
+                    if since >= now {
+                        break;
+                    }
+                    for row in rows.locks() {
+                        let (start, end) = keys::share_markers(&row.key.0, true);
+                        batch.add(storage, (start, Some(end)), since).await?;
+                    }
+                }
             }
         }
         let (done, mut writes) = (Arc::<AtomicU64>::default(), self.workspace.write_set());

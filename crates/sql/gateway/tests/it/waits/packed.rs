@@ -19,6 +19,25 @@ async fn many_shared_locks_commit_after_a_writer_of_the_rows_between_them() {
     read_committed(&format!("{MANY}{script}")).await;
 }
 
+/// The sum keeps a replay from hiding a conflict.
+#[tokio::test]
+async fn a_lock_for_update_excludes_no_key_share_of_other_rows_or_earlier_times() {
+    let script = "
+        a: CREATE TABLE many (id int PRIMARY KEY, n int)
+        a: INSERT INTO many SELECT generate_series(1, 10100), 0
+        a: BEGIN; SELECT count(*) FROM (SELECT FROM many WHERE id > 2 FOR NO KEY UPDATE) s => 10098
+        a: UPDATE many SET n = 1 WHERE id = 5000
+        a: SELECT sum(n) FROM many => 1
+        b: BEGIN; SELECT FROM many WHERE id IN (1, 5000) FOR KEY SHARE
+        b: UPDATE many SET n = 1 WHERE id = 2
+        a: SELECT id FROM many WHERE id = 1 FOR UPDATE => waits
+        b: COMMIT
+        a resumes => 1
+        a: COMMIT
+        b: SELECT sum(n) FROM many => 2";
+    read_committed(script).await;
+}
+
 #[tokio::test]
 async fn many_row_locks_escalate_below_version_14() {
     let mut sessions = Sessions::over_fake().await;

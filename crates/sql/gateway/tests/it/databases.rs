@@ -195,3 +195,28 @@ async fn the_template_makes_databases_but_takes_no_objects() {
     let refused = code(&template, "CREATE TABLE t (id int)").await;
     assert_eq!(refused, SqlState::FEATURE_NOT_SUPPORTED);
 }
+
+#[tokio::test]
+async fn many_rows_and_entries_stay_in_their_database() {
+    let server = Server::open().await;
+    let first = server.connect().await;
+    rows(&first, "CREATE DATABASE shop").await;
+    let shop = server.try_connect("shop").await.unwrap();
+    for (client, count) in [(&first, 100), (&shop, 300)] {
+        rows(
+            client,
+            "CREATE TABLE t (id int PRIMARY KEY, v int UNIQUE); CREATE INDEX ON t ((-v))",
+        )
+        .await;
+        let fill = format!("INSERT INTO t SELECT g, nullif(g % 2, 0) * g FROM generate_series(1, {count}) g");
+        rows(client, &fill).await;
+        rows(client, "SET enable_seqscan = off").await;
+    }
+    for (client, count) in [(&first, 100), (&shop, 300)] {
+        for (filter, start) in [("id % 2 = 1", 1), ("v > 0", 1), ("-v < 0", 1), ("v IS NULL", 2)] {
+            let expected: Vec<String> = (start..=count).step_by(2).map(|id: i32| id.to_string()).collect();
+            let query = format!("SELECT id FROM t WHERE {filter} ORDER BY id + 0");
+            assert_eq!(rows(client, &query).await, expected, "{filter}");
+        }
+    }
+}

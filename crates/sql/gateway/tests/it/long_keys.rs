@@ -140,3 +140,15 @@ async fn a_lookup_join_finds_more_expanded_values_than_it_holds_at_once() {
         SELECT sum(a[g]) FROM generate_series(1, 5) g LEFT JOIN t ON n = g => 28";
     run(&client, script).await;
 }
+
+#[tokio::test]
+async fn many_long_keys_are_read_in_several_batches() {
+    let server = Server::open().await;
+    let script = "
+        CREATE TABLE t (v text PRIMARY KEY, n int)
+        CREATE VIEW s AS SELECT g || left(NOISE, 5000) AS v, g FROM generate_series(1, 300) g
+        INSERT INTO t SELECT * FROM s WHERE g % 7 = 0
+        INSERT INTO t TABLE s ON CONFLICT (v) DO UPDATE SET n = t.n - excluded.n
+        SELECT count(*), count(*) FILTER (WHERE n = 0), sum(n) FROM t => 300|42|38829";
+    run(&server.connect().await, script).await;
+}

@@ -170,6 +170,8 @@ async fn a_snapshot_between_the_chunks_and_the_commit_has_an_empty_table() {
         ("BEGIN", "INSERT INTO e VALUES (1, 1)", false),
         ("BEGIN", "INSERT INTO e VALUES (31, -1)", false),
         (SERIALIZABLE, "INSERT INTO e VALUES (32, 32)", false),
+        ("BEGIN", "ALTER TABLE e ADD CHECK (code > 0)", false),
+        ("BEGIN", "ALTER TABLE e ALTER code TYPE text", false),
         ("BEGIN", "INSERT INTO e VALUES (33, 33)", true),
     ] {
         readers.push((cluster.servers[1].connect_with("").await, begin, text, commits));
@@ -220,7 +222,7 @@ async fn foreign_keys_hold_for_the_rows_that_a_snapshot_hides() {
     const CONFLICT: SqlState = SqlState::T_R_SERIALIZATION_FAILURE;
     let (cluster, a, _b) = Cluster::open("").await;
     rows(&a, "CREATE TABLE p (id int PRIMARY KEY)").await;
-    rows(&a, "INSERT INTO p SELECT generate_series(-30, -1)").await;
+    rows(&a, "INSERT INTO p SELECT generate_series(-33, -1)").await;
     let mut writers = Vec::new();
     for (text, expected) in [
         ("DELETE FROM p WHERE id = -1", CONFLICT),
@@ -232,6 +234,14 @@ async fn foreign_keys_hold_for_the_rows_that_a_snapshot_hides() {
         ),
     ] {
         writers.push((cluster.servers[1].connect_with("").await, text, expected));
+    }
+    let mut unrelated = Vec::new();
+    for text in [
+        "DELETE FROM p WHERE id = -31",
+        "INSERT INTO e VALUES (32, -32, 32)",
+        "SAVEPOINT t; INSERT INTO e VALUES (1); ROLLBACK TO t; INSERT INTO e VALUES (33, -33)",
+    ] {
+        unrelated.push((cluster.servers[1].connect_with("").await, text));
     }
     let create = "CREATE TABLE e (id int PRIMARY KEY, code int UNIQUE REFERENCES p ON DELETE CASCADE, \
         parent int REFERENCES e)";
@@ -249,7 +259,11 @@ async fn foreign_keys_hold_for_the_rows_that_a_snapshot_hides() {
     let begin = async {
         listed.await;
         assert_eq!(cluster.count_keys(stored).await, 30);
-        for (client, ..) in &writers {
+        for client in writers
+            .iter()
+            .map(|it| &it.0)
+            .chain(unrelated.iter().map(|it| &it.0))
+        {
             rows(
                 client,
                 &format!("BEGIN; {NO_REPLAY}; SELECT n FROM t WHERE id = 200"),
@@ -267,8 +281,13 @@ async fn foreign_keys_hold_for_the_rows_that_a_snapshot_hides() {
             "{text}"
         );
     }
+    for (client, text) in unrelated {
+        assert_eq!(rows(&client, "SELECT count(*) FROM e").await, ["0"]);
+        rows(&client, &format!("{text}; COMMIT")).await;
+    }
+    assert_eq!(rows(&a, "SELECT count(*) FROM p").await, ["32"]);
     let children = "SELECT count(*) FROM e JOIN p ON p.id = code";
-    assert_eq!(rows(&a, children).await, ["30"]);
+    assert_eq!(rows(&a, children).await, ["32"]);
 }
 
 #[tokio::test]
@@ -306,4 +325,32 @@ async fn an_index_takes_another_id_if_its_own_is_leased_while_it_waits() {
     join(rows(&a, INDEX), failing_holder).await;
     rows(&a, "COMMIT").await;
     assert_eq!(cluster.count_keys(keys::entries(storage, NEXT_ID + 1)).await, 200);
+}
+
+#[tokio::test]
+async fn a_refused_commit_ends_only_the_leases_that_it_still_has() {
+    let (cluster, a, _b) = Cluster::open("").await;
+    let storage = storage_of(&a, "t").await;
+    let mark = |offset: u32| keys::dropped_index(storage, NEXT_ID + offset);
+    let update = "UPDATE t SET n = 2 WHERE id <= 30";
+    rows(
+        &a,
+        &format!("BEGIN; {NO_REPLAY}; {update}; {INDEX}; {INDEX}; {INDEX}"),
+    )
+    .await;
+    let (gate, listed) = (
+        cluster.listings.gate.lock().await,
+        cluster.listings.made.notified(),
+    );
+    let successor = async {
+        listed.await;
+        cluster.put_key(mark(1), STAMP).await;
+        drop(gate);
+    };
+    join(code(&a, "COMMIT"), successor).await;
+    cluster.engine.collect_garbage().await.unwrap();
+    for (offset, expected) in [(0, 0), (1, 200), (2, 0)] {
+        let entries = keys::entries(storage, NEXT_ID + offset);
+        assert_eq!(cluster.count_keys(entries).await, expected, "{offset}");
+    }
 }

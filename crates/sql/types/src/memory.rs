@@ -27,7 +27,7 @@ pub use self::eviction::Evictable;
 pub(crate) use self::eviction::EvictionQueue;
 pub use self::surplus::Surplus;
 use crate::tenant::add_within;
-use crate::{Datum, SqlResult};
+use crate::{Datum, SqlError, SqlResult};
 
 /// Statements up to this size may use the last part of the budget, so that they go on when large
 /// ones have taken the rest.
@@ -50,6 +50,22 @@ struct Account {
     used: AtomicUsize,
     limit: usize,
     budget: Arc<Budget>,
+    /// Whether the cursors of a session share it, or its prepared statements.
+    is_of_session: bool,
+}
+
+impl Account {
+    #[cold]
+    fn exceeded(&self) -> SqlError {
+        let error = self.budget.too_large(self.limit);
+        match self.is_of_session {
+            true => error.detail(
+                "All cursors of a session count as one statement, and so do its prepared statements. \
+                 CLOSE and DEALLOCATE free their memory.",
+            ),
+            false => error,
+        }
+    }
 }
 
 impl Memory {
@@ -60,9 +76,25 @@ impl Memory {
 
     /// With a limit of this many bytes, as far as a budget has them.
     pub fn within(budget: Arc<Budget>, limit: usize) -> Self {
+        Self::open(budget, limit, false)
+    }
+
+    /// The same for many things that a session keeps. However small each is, together they leave
+    /// as much to others as one statement does.
+    pub fn of_session(budget: Arc<Budget>, limit: usize) -> Self {
+        Self::open(budget, limit, true)
+    }
+
+    #[inline]
+    fn open(budget: Arc<Budget>, limit: usize, is_of_session: bool) -> Self {
         let (used, limit) = (AtomicUsize::new(0), budget.within_shares(limit));
         Self {
-            account: Arc::new(Account { used, limit, budget }),
+            account: Arc::new(Account {
+                used,
+                limit,
+                budget,
+                is_of_session,
+            }),
         }
     }
 
@@ -121,6 +153,13 @@ impl Held {
         self.set(self.bytes.saturating_add(bytes))
     }
 
+    /// Counts what another one has counted so far. If that fails, neither does.
+    pub fn take_over(&mut self, other: &mut Self) -> SqlResult<()> {
+        let bytes = other.bytes;
+        other.clear();
+        self.add(bytes)
+    }
+
     /// Counts less.
     pub fn release(&mut self, bytes: usize) {
         self.shrink(self.bytes.saturating_sub(bytes));
@@ -140,8 +179,10 @@ impl Held {
         } else if bytes > self.taken {
             // Reserve some slack, so that the shared counters are not touched for every row.
             let more = (bytes - self.taken).saturating_add((bytes / 32).clamp(self.allowance, SMALL));
-            let Account { used, limit, budget } = &*self.account;
-            let total = add_within(used, more, *limit).ok_or_else(|| budget.too_large(*limit))?;
+            let Account {
+                used, limit, budget, ..
+            } = &*self.account;
+            let total = add_within(used, more, *limit).ok_or_else(|| self.account.exceeded())?;
             if let Err(error) = budget.take(more, total) {
                 used.fetch_sub(more, Relaxed);
                 return Err(error);
@@ -186,7 +227,9 @@ impl Held {
     /// Whether so much of the statement's memory or of the budget is in use that operators should
     /// spill.
     pub fn is_scarce(&self) -> bool {
-        let Account { used, limit, budget } = &*self.account;
+        let Account {
+            used, limit, budget, ..
+        } = &*self.account;
         used.load(Relaxed) > limit / 2 || budget.is_scarce()
     }
 

@@ -119,17 +119,58 @@ async fn long_texts_of_do_and_execute() {
     assert_eq!(rows(&client, "EXECUTE p").await, ["7"]);
 }
 
-#[tokio::test]
-async fn memory_limits_the_number_of_portals() {
+async fn with_budget(bytes: usize) -> Server {
     let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
     let engine = Engine::with_budget(
         Arc::new(ClientStore::new(cluster.store())),
         Arc::new(|| 0),
         Options::default(),
         Default::default(),
-        Arc::new(Budget::new(32 << 20)),
+        Arc::new(Budget::new(bytes)),
     );
-    let server = Server::of_engine(cluster, engine).await;
+    Server::of_engine(cluster, engine).await
+}
+
+#[tokio::test]
+async fn the_statements_and_cursors_of_a_session_leave_memory_to_others() {
+    const ROWS: &str = "SELECT repeat('x', 100000 + g) FROM generate_series(1, 2) g";
+    const LARGE: &str = "SELECT length(repeat('x', 1200000 + g)) FROM generate_series(0, 0) g";
+    let server = with_budget(32 << 20).await;
+    let (greedy, other) = (server.connect().await, server.connect().await);
+    let declare = "DECLARE NAME CURSOR WITH HOLD FOR";
+    for (text, expected) in [
+        (
+            format!("PREPARE NAME AS SELECT 1 -- {}", "x".repeat(200_000)),
+            100..130,
+        ),
+        (format!("{declare} {ROWS}"), 100..130),
+        (
+            format!("DO $$ BEGIN EXECUTE $q$ {declare} {ROWS} $q$; END $$"),
+            100..130,
+        ),
+        (format!("{declare} SELECT 1"), 1_500..1_520),
+    ] {
+        let mut count = 0;
+        let refusal = loop {
+            assert!(count < expected.end, "{text:.100}");
+            match greedy
+                .batch_execute(&text.replace("NAME", &format!("n{count}")))
+                .await
+            {
+                Ok(()) => count += 1,
+                Err(refusal) => break refusal,
+            }
+        };
+        assert_eq!(refusal.code(), Some(&SqlState::OUT_OF_MEMORY));
+        assert!(expected.contains(&count), "{count}: {text:.100}");
+        assert_eq!(rows(&other, LARGE).await, ["1200000"]);
+        rows(&greedy, "CLOSE ALL; DEALLOCATE ALL").await;
+    }
+}
+
+#[tokio::test]
+async fn memory_limits_the_number_of_portals() {
+    let server = with_budget(32 << 20).await;
     let mut client = server.connect().await;
     let txn = client.transaction().await.unwrap();
     let statement = txn.prepare("SELECT 1").await.unwrap();

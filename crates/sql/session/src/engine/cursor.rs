@@ -9,6 +9,7 @@
 mod client;
 mod current;
 mod locked_rows;
+mod memory;
 mod moves;
 mod plan;
 mod position;
@@ -17,11 +18,12 @@ mod rows;
 mod undo;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_types::error::state;
+use meridian_sql_types::memory::{Memory, Surplus};
 use meridian_sql_types::session::{CursorDeclaration, CursorName, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::{Mutex, MutexGuard};
@@ -36,7 +38,11 @@ use super::replay::NoReplay;
 
 /// Invariant: no portal is dropped under this lock, since the routines of its query take the lock.
 #[derive(Default)]
-pub(super) struct Cursors(Mutex<State>);
+pub(super) struct Cursors {
+    state: Mutex<State>,
+    /// Counts the rows that they keep.
+    memory: OnceLock<Memory>,
+}
 
 #[derive(Default)]
 pub(super) struct State {
@@ -101,6 +107,7 @@ pub(super) struct CursorQuery {
     planned_for: Caller,
     /// A reader takes the rows out. After its error or cancellation they stay lost.
     rows: Mutex<Option<CursorRows>>,
+    _surplus: Option<Surplus>,
 }
 
 /// How many cursors routines had opened, and how many rows had moved, at a savepoint.
@@ -127,7 +134,7 @@ impl CursorQuery {
 
 impl Cursors {
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.state.lock()
     }
 
     pub(super) fn all(&self) -> BTreeMap<String, Cursor> {
@@ -265,6 +272,10 @@ impl Cursors {
     ) -> SqlResult<usize> {
         let Cursor { query, position, .. } = self.used(name, caller)?;
         let is_scrollable = query.declaration.is_scrollable;
+        if position == 0 && query.has_source(|source| matches!(source, Source::Portal(..))) {
+            // Its operators are about to take their memory.
+            self.check_room(&context.memory)?;
+        }
         let mut rows = query.take_rows(name)?;
         rows.start(context).await?;
         let moved = if let Some((first, last)) = position::forward(position, direction) {

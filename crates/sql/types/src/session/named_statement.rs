@@ -4,17 +4,21 @@
 //! large as its text. So these can be evicted, and the next use parses the text again.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::{Prepared, ResultColumn, Statement};
-use crate::memory::{Budget, Evictable, Held, Surplus};
+use crate::memory::{Budget, Evictable, Held, Memory, Surplus};
 use crate::{Oid, SqlResult};
 
 /// The memory of the tree and plan of a short statement, which does not count it by itself, for
 /// each byte of its text.
 pub const TREE_BYTES_PER_BYTE: usize = 80;
-/// More than drivers cache. Further ones are surplus, unless the program has asked with `PREPARE`.
+/// More than drivers cache. Further ones are surplus.
 const USUAL_STATEMENTS: usize = 10_000;
+/// So many short ones count each by itself, so that a driver can prepare them while large
+/// statements have all the memory that they can get.
+const FEW_STATEMENTS: usize = 1_000;
+const SHORT_STATEMENT_BYTES: usize = 8 << 10;
 
 /// Parses a statement again, with the settings of the first time.
 pub type Reparse = Box<dyn Fn() -> SqlResult<Arc<Statement>> + Send + Sync>;
@@ -81,13 +85,21 @@ impl NamedStatement {
         self.custom_plans.load(Ordering::Relaxed)
     }
 
-    /// Fails if a session that has so many others cannot keep it.
-    pub(super) fn admit(&mut self, name: &str, others: usize) -> SqlResult<()> {
-        if others >= USUAL_STATEMENTS && !self.is_from_sql {
+    /// Fails if a session that has so many others cannot keep it. `shared`: their memory.
+    pub(super) fn admit(&mut self, name: &str, others: usize, shared: &OnceLock<Memory>) -> SqlResult<()> {
+        if others >= USUAL_STATEMENTS {
             let bytes = self.memory.bytes() + name.len();
             self.memory.clear();
-            let surplus = Surplus::take(&self.budget, bytes, "prepared statements")?;
+            let surplus = match self.is_from_sql {
+                true => Surplus::take_for_sql(&self.budget, bytes, "prepared statements")?,
+                false => Surplus::take(&self.budget, bytes, "prepared statements")?,
+            };
             self._surplus = Some(Box::new(surplus));
+        } else if others >= FEW_STATEMENTS || self.memory.bytes() > SHORT_STATEMENT_BYTES {
+            let open = || Memory::of_session(self.budget.clone(), self.budget.statement_limit());
+            let mut held = shared.get_or_init(open).hold();
+            held.take_over(&mut self.memory)?;
+            self.memory = held;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{Hop, Inbox, NamedStatement, Notice, Prepared, Statement};
 use crate::error::state;
+use crate::memory::Memory;
 use crate::{Seldom, SqlError, SqlResult};
 
 /// The notices of a statement wait for its end. Those beyond so many bytes are left out.
@@ -33,6 +34,7 @@ pub struct CursorDeclaration {
 #[derive(Debug, Default)]
 pub struct SessionObjects {
     statements: Mutex<BTreeMap<String, NamedStatement>>,
+    statement_memory: OnceLock<Memory>,
     cursors: Mutex<BTreeMap<String, CursorDeclaration>>,
     /// For LISTEN.
     pub inbox: Inbox,
@@ -104,7 +106,7 @@ impl SessionObjects {
             let what = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(state::DUPLICATE_PREPARED_STATEMENT, what));
         }
-        named.admit(&name, statements.len())?;
+        named.admit(&name, statements.len(), &self.statement_memory)?;
         statements.insert(name, named);
         Ok(())
     }

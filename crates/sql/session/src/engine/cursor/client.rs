@@ -42,6 +42,7 @@ impl EngineSession {
             self.needs_block("DECLARE CURSOR")?;
         }
         self.context.memory.check_room()?;
+        let surplus = self.cursors.admit(Caller::Client, &self.context.memory)?;
         self.block.set_autocommit(false);
         let (planned, execution) = self
             .run_planned(prepared, Plannable::Cursor(declare), params)
@@ -59,7 +60,7 @@ impl EngineSession {
         let source = self.portals.remove(&portal.0);
         let mut source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
         source.looks_ahead = !plan.has_effects;
-        let held = || self.engine.memory_in(&self.context.memory).hold();
+        let held = || self.cursors.hold(&self.engine.memory_in(&self.context.memory));
         let rows = CursorRows {
             source: Source::Portal(Box::new(source), LockedRows::new(plan.locked.clone(), held())),
             count: 0,
@@ -79,6 +80,7 @@ impl EngineSession {
             plan: plan.clone(),
             planned_for: Caller::Client,
             rows: Some(rows).into(),
+            _surplus: surplus,
         };
         self.cursors
             .add(name, Some(taken), Origin::Client(portal.0), query);

@@ -139,10 +139,13 @@ impl Spi {
             let what = format!("cursor \"{name}\" already in use");
             return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
         }
+        let surplus = cursors.admit(Caller::Routine, &context.memory)?;
+        let mut kept = CountedRows::new(cursors.hold(&level.run.memory));
+        kept.fill(rows)?;
         let rows = CursorRows {
             source: unread.map_or(Source::Exhausted(None), Source::Unread),
-            count: rows.rows.len(),
-            kept: rows,
+            count: kept.rows.len(),
+            kept,
             keeping: Keeping::All,
             width: plan.fields.len(),
         };
@@ -153,6 +156,7 @@ impl Spi {
             plan,
             planned_for: Caller::Routine,
             rows: Some(rows).into(),
+            _surplus: surplus,
         };
         cursors.lock().remember();
         cursors.lock().count += 1;

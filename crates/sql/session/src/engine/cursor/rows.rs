@@ -46,6 +46,13 @@ impl CountedRows {
         }
     }
 
+    /// Takes over the rows of a statement, and counts them instead of it. It must have none yet.
+    pub(super) fn fill(&mut self, mut result: Self) -> SqlResult<()> {
+        self.held.take_over(&mut result.held)?;
+        self.rows = result.rows;
+        Ok(())
+    }
+
     fn push(&mut self, row: Row) -> SqlResult<()> {
         self.held.add_row(&row, size::slot::<Row>())?;
         self.rows.push(row);
@@ -108,7 +115,8 @@ impl CursorRows {
     /// Runs a query that has waited for its first FETCH, as the user of a context.
     pub(super) async fn start(&mut self, context: &Arc<Context>) -> SqlResult<()> {
         if let Source::Unread(unread) = &self.source {
-            self.kept = Box::pin(unread.clone().read(context.clone())).await?;
+            let result = Box::pin(unread.clone().read(context.clone())).await?;
+            self.kept.fill(result)?;
             self.count = self.kept.rows.len();
             self.source = Source::Exhausted(None);
         }

@@ -115,7 +115,9 @@ fn assert_agrees(tree: &FjallTree, model: &Changes) {
 /// Returns whether the ingestion has met the stop. Otherwise its last batch is torn.
 fn crash_and_replay(place: Place, stop: Stop, rng: &mut StdRng) -> bool {
     println!("{place:?}, {stop:?}");
-    let dir = tempfile::tempdir().unwrap();
+    // In memory where possible, because all cases together sync thousands of times.
+    let in_memory = tempfile::tempdir_in("/dev/shm");
+    let dir = in_memory.or_else(|_| tempfile::tempdir()).unwrap();
     let (log, mut model) = (dir.path().join("0.jnl"), Changes::new());
     apply(&open(dir.path()), &mut model, changes_of(0, rng));
     // The second opening cuts off the space that fjall has reserved for its log.

@@ -193,4 +193,13 @@ mod tests {
         assert_eq!(rewritten(48, 32 << 20), 0);
         assert!(rewritten(1_000, 32 << 20) <= 1_000);
     }
+
+    #[test]
+    fn parts_are_spared_by_their_plain_size_and_grouped_by_their_stored_size() {
+        let are_merged = |parts: [(u64, u64); 4]| of_one_size(&parts, 4, |sizes| *sizes).is_some();
+        assert!(!are_merged([(1 << 20, LARGE_BYTES); 4]));
+        assert!(are_merged([(1 << 20, LARGE_BYTES - 1); 4]));
+        assert!(are_merged([(100, 100), (100, 100), (100, 100), (100, 900)]));
+        assert!(!are_merged([(900, 900), (900, 900), (900, 900), (100, 900)]));
+    }
 }

@@ -120,13 +120,17 @@ async fn long_texts_of_do_and_execute() {
 }
 
 async fn with_budget(bytes: usize) -> Server {
+    let budget = Arc::new(Budget::new(bytes));
     let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
     let engine = Engine::with_budget(
         Arc::new(ClientStore::new(cluster.store())),
         Arc::new(|| 0),
-        Options::default(),
+        Options {
+            memory: budget.statement_limit(),
+            ..Options::default()
+        },
         Default::default(),
-        Arc::new(Budget::new(bytes)),
+        budget,
     );
     Server::of_engine(cluster, engine).await
 }

@@ -15,6 +15,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, Prepared};
 use meridian_sql_types::{Context, SqlError, SqlResult};
 
+use super::memory::stays_with_statement;
 use super::plan::check_declaration;
 use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
 use crate::engine::describe::computed_column;
@@ -121,7 +122,10 @@ impl Spi {
         let level = self.level();
         let cursors = &level.host.cursors;
         let context = self.env()?.context.clone();
-        let number = cursors.lock().count;
+        let (number, others) = {
+            let state = cursors.lock();
+            (state.count, state.open.len())
+        };
         let name = name.unwrap_or_else(|| format!("<unnamed portal {}>", number + 1));
         let declaration = CursorDeclaration {
             statement: prepared.statement.clone(),
@@ -139,9 +143,14 @@ impl Spi {
             let what = format!("cursor \"{name}\" already in use");
             return Err(SqlError::new(state::DUPLICATE_CURSOR, what));
         }
-        let surplus = cursors.admit(Caller::Routine, &context.memory)?;
-        let mut kept = CountedRows::new(cursors.hold(&level.run.memory));
-        kept.fill(rows)?;
+        let (kept, surplus) = if unread.is_none() && stays_with_statement(&rows, others) {
+            (rows, None)
+        } else {
+            let surplus = cursors.admit(Caller::Routine, &context.memory)?;
+            let mut kept = CountedRows::new(cursors.hold(&level.run.memory));
+            kept.fill(rows)?;
+            (kept, surplus)
+        };
         let rows = CursorRows {
             source: unread.map_or(Source::Exhausted(None), Source::Unread),
             count: kept.rows.len(),

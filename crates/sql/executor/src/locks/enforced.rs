@@ -46,6 +46,9 @@ struct State {
     /// The markers of shared locks on the rows that it has changed or locked exclusively, each with
     /// the snapshot from which there may be none.
     markers: Vec<((Bytes, Bytes), u64)>,
+    /// The same for the rows that have lost a key since it checks whole tables. Once it has
+    /// [`MAX_TXN_KEYS`], it may lack some.
+    removed: Vec<((Bytes, Bytes), u64)>,
     /// The guard keys to write.
     guards: Vec<Bytes>,
     /// The tables with more of them than a transaction can write below cluster version 5.
@@ -270,6 +273,33 @@ impl Locks {
             markers.push((span.clone(), since));
             span
         })
+    }
+
+    /// Whether [`Self::exclude_sharers`] has turned from rows to whole tables.
+    pub(crate) fn has_coarse_markers(&self) -> bool {
+        self.0.lock().markers.len() > MAX_MARKED_ROWS
+    }
+
+    /// Follows [`Self::exclude_sharers`] for a change that excludes FOR KEY SHARE.
+    pub(crate) fn note_removed_row(&self, row: &[u8], since: u64) {
+        let mut state = self.0.lock();
+        if state.markers.len() > MAX_MARKED_ROWS && state.removed.len() < MAX_TXN_KEYS {
+            state.removed.push((keys::share_markers(row, true), since));
+        }
+    }
+
+    /// The markers of the single rows of a table that it has noted, each with its snapshot.
+    pub fn row_markers(&self, storage: u32) -> Vec<((Bytes, Bytes), u64)> {
+        let state = self.0.lock();
+        let all = state.markers.iter().take(MAX_MARKED_ROWS).chain(&state.removed);
+        all.filter(|((start, _), _)| keys::storage(start) == Some(storage))
+            .cloned()
+            .collect()
+    }
+
+    /// Whether a row may have lost a key without being among [`Self::row_markers`].
+    pub fn has_unlisted_removals(&self, storage: u32) -> bool {
+        self.removes_keys(storage) && self.0.lock().removed.len() >= MAX_TXN_KEYS
     }
 
     /// The lock that its write of this key needs.
@@ -532,7 +562,7 @@ impl Locks {
     }
 
     /// What a savepoint keeps for [`Self::release_since`].
-    pub fn mark(&self) -> [usize; 7] {
+    pub fn mark(&self) -> [usize; 8] {
         let state = self.0.lock();
         [
             state.rows.len(),
@@ -542,16 +572,18 @@ impl Locks {
             state.schema.len(),
             state.uses.len(),
             state.packed_bytes,
+            state.removed.len(),
         ]
     }
 
     /// ROLLBACK TO SAVEPOINT: releases the later locks. Writes of the other rows may be undone.
-    pub fn release_since(&self, [rows, tables, guards, markers, schema, uses, packed]: [usize; 7]) {
+    pub fn release_since(&self, [rows, tables, guards, markers, schema, uses, packed, removed]: [usize; 8]) {
         let state = &mut *self.0.lock();
         state.rows.truncate(rows);
         state.tables.truncate(tables);
         state.guards.truncate(guards);
         state.markers.truncate(markers);
+        state.removed.truncate(removed);
         state.schema.truncate(schema);
         state.uses.truncate(uses);
         state.truncate_packed(packed);

@@ -24,6 +24,8 @@ const SPARE_CANDIDATES: usize = 32;
 struct Wanted {
     locks: Vec<Lock>,
     watched: Vec<KeyRange>,
+    /// The tables of which all markers are watched.
+    watched_tables: Vec<u32>,
     /// The tables that are locked instead of further rows.
     escalated: BTreeSet<u32>,
 }
@@ -167,7 +169,11 @@ impl ExecutionContext {
                     let markers = enforced.exclude_sharers(&key, *mode, self.since());
                     if !clause.is_private {
                         wanted.locks.extend(clause.locks(&key));
-                        wanted.watched.extend(markers.map(span));
+                        if let Some(markers) = markers {
+                            wanted.watched.push(span(markers));
+                        } else if enforced.has_coarse_markers() {
+                            self.watch_sharers(&key, *mode, &mut wanted.watched, &mut wanted.watched_tables);
+                        }
                         if *mode == LockMode::ForShare && wanted.watched.len() < MAX_MARKED_ROWS {
                             wanted
                                 .watched
@@ -191,12 +197,6 @@ impl ExecutionContext {
                 wanted
                     .locks
                     .push(table_lock(lock.table.storage, LockMode::RowExclusive));
-                // Its snapshot must follow the marker of a FOR KEY SHARE that it has waited for.
-                if lock.mode == LockMode::ForUpdate {
-                    wanted
-                        .watched
-                        .push(span(keys::all_share_markers(lock.table.storage)));
-                }
             }
         }
         Ok(())

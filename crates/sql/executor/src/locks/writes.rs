@@ -28,7 +28,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::{MAX_BATCH_KEYS, MAX_TXN_KEYS};
 use meridian_types::{KeyRange, Lock, LockList, LockMode};
 
-use super::{NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
+use super::{MAX_MARKED_ROWS, NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
 use crate::ExecutionContext;
 use crate::run::StatementScope;
 
@@ -60,6 +60,8 @@ pub(crate) struct WriteLocks {
     /// The next locking clause to start may ask for its locks after its last row.
     pub(super) defers_rows: bool,
     watched: Vec<KeyRange>,
+    /// The tables of which it watches all markers.
+    watched_tables: Vec<u32>,
     /// The tables whose rows it changes.
     tables: Vec<Changed>,
     /// How many [`Handling`] values it has.
@@ -230,10 +232,38 @@ impl ExecutionContext {
             self.enforce_row(key.clone(), mode);
         }
         // Without the cluster version with locks, holders of shared locks write the row instead.
-        if self.locking.since > 0
-            && let Some(markers) = self.transaction.locks.exclude_sharers(key, mode, self.since())
-        {
+        if self.locking.since == 0 {
+            return;
+        }
+        let enforced = &self.transaction.locks;
+        if let Some(markers) = enforced.exclude_sharers(key, mode, self.since()) {
             self.watch(markers);
+        } else if self.locking.locks_writes && enforced.has_coarse_markers() {
+            let noted = &mut *self.statement.write_locks.lock();
+            self.watch_sharers(key, mode, &mut noted.watched, &mut noted.watched_tables);
+        }
+        if mode == LockMode::ForUpdate {
+            enforced.note_removed_row(key, self.since());
+        }
+    }
+
+    /// Has a request watch the markers of a row, so that the statement's snapshot follows a sharer
+    /// that it waits for. `tables`: those of which the request watches all markers.
+    pub(super) fn watch_sharers(
+        &self,
+        row: &[u8],
+        mode: LockMode,
+        watched: &mut Vec<KeyRange>,
+        tables: &mut Vec<u32>,
+    ) {
+        if mode < LockMode::ForNoKeyUpdate || self.attempt >= WATCHED_ATTEMPTS {
+            return;
+        }
+        if watched.len() < MAX_MARKED_ROWS {
+            watched.push(span(keys::share_markers(row, mode == LockMode::ForUpdate)));
+        } else if let Some(storage) = keys::storage(row).filter(|storage| !tables.contains(storage)) {
+            tables.push(storage);
+            watched.push(span(keys::all_share_markers(storage)));
         }
     }
 

@@ -144,7 +144,7 @@ pub(super) struct Mark {
     pub(super) id: String,
     /// How many changes the transaction had for the audit log.
     changes: usize,
-    locks: [usize; 7],
+    locks: [usize; 8],
     /// How many deferred checks were pending. While a savepoint is open, none is removed.
     deferred: usize,
     rechecks: usize,

@@ -179,12 +179,20 @@ impl TransactionState {
         let Some((prefix, _)) = self.shared_table(storage).map(rows_of) else {
             return Ok(());
         };
-        let removes_keys = self.scope.locks.removes_keys(storage);
-        for key in self.workspace.written_keys(usize::MAX).await? {
-            if key.starts_with(&prefix) {
+        let with_key_share = self.scope.locks.has_unlisted_removals(storage);
+        let noted: BTreeSet<_> = self.scope.locks.row_markers(storage).into_iter().collect();
+        let mut written = self.workspace.written_keys(usize::MAX).await?;
+        written.retain(|key| key.starts_with(&prefix));
+        for (key, written_at) in written.iter().zip(self.workspace.written_since(&written).await?) {
+            let since = since.max(written_at.unwrap_or_default());
+            // A second range for each deleted row could fill the read set.
+            if !noted.contains(&(keys::share_markers(key, true), since)) {
                 self.workspace
-                    .check_span_since(keys::share_markers(&key, removes_keys), since);
+                    .check_span_since(keys::share_markers(key, with_key_share), since);
             }
+        }
+        for (markers, since) in noted {
+            self.workspace.check_span_since(markers, since);
         }
         for row in self.scope.locks.rows().into_iter().chain(self.packed_rows()) {
             if row.key.starts_with(&prefix) && row.mode >= LockMode::ForNoKeyUpdate {
@@ -205,9 +213,18 @@ impl TransactionState {
             && (writes_back || !self.scope.locks.has_packed_rows() && locked.iter().all(|row| row.is_written))
             && !self.workspace.has_written_version(storage)
         {
-            let removes_keys = self.scope.locks.removes_keys(storage);
+            let with_key_share = self.scope.locks.has_unlisted_removals(storage);
+            let mut noted = self.scope.locks.row_markers(storage);
+            // These are not written back, and their writes count only from their own snapshots.
+            for row in locked.iter().filter(|row| row.is_written) {
+                noted.push((
+                    keys::share_markers(&row.key, row.mode == LockMode::ForUpdate),
+                    row.since,
+                ));
+            }
+            locked.retain(|row| !row.is_written);
             let mut for_update = BTreeMap::<u64, LockList>::new();
-            if !removes_keys {
+            if !with_key_share {
                 for LockedRow { key, mode, since, .. } in locked.into_iter().chain(self.packed_rows()) {
                     if mode == LockMode::ForUpdate && keys::storage(&key) == Some(storage) {
                         for_update.entry(since).or_default().push(&lock_on(key, mode));
@@ -215,7 +232,7 @@ impl TransactionState {
                 }
             }
             self.workspace
-                .narrow_markers(storage, primary.id, removes_keys, for_update);
+                .narrow_markers(storage, primary.id, with_key_share, for_update, noted);
         }
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct RowMarkers {
     with_key_share: bool,
     /// The rows that exclude FOR KEY SHARE in any case, by the snapshot in which they were locked.
     pub(super) for_update: Arc<BTreeMap<u64, LockList>>,
+    /// Markers that are checked in any case, each from a snapshot.
+    pub(super) noted: Arc<[(Span, u64)]>,
 }
 
 impl RowMarkers {
@@ -41,18 +43,21 @@ pub(super) type NarrowedMarkers = BTreeMap<u32, (RowMarkers, u64)>;
 impl Workspace {
     /// Declares that this attempt's check of [`keys::all_share_markers`] is only meant for the rows
     /// that it has written. `primary`: the index that holds them. `for_update`: those of them that
-    /// exclude FOR KEY SHARE even if the others do not, by the snapshot of their lock.
+    /// exclude FOR KEY SHARE even if the others do not, by the snapshot of their lock. `noted`:
+    /// markers to check in any case, each from a snapshot.
     pub fn narrow_markers(
         &self,
         storage: u32,
         primary: u32,
         with_key_share: bool,
         for_update: BTreeMap<u64, LockList>,
+        noted: Vec<(Span, u64)>,
     ) {
         let markers = RowMarkers {
             primary,
             with_key_share,
             for_update: Arc::new(for_update),
+            noted: noted.into(),
         };
         self.state().row_markers.insert(storage, markers);
     }
@@ -93,20 +98,34 @@ impl Commit {
                 continue;
             };
             let since = self.checks[position].1;
-            let mut ends: BTreeMap<(Bytes, u64), Bytes> = (self.partitioned.writes.iter())
-                .filter(|(key, _)| keys::storage(key) == Some(storage))
-                .filter_map(|(key, _)| markers.of(key))
-                .map(|(start, end)| ((start, since), end))
-                .collect();
+            // One range for each row and extent, from its earliest snapshot.
+            let mut spans = BTreeMap::<Span, u64>::new();
+            let mut add = |span: Span, from: u64| {
+                let known = spans.entry(span).or_insert(from);
+                *known = from.min(*known);
+            };
+            for (span, from) in markers.noted.iter() {
+                add(span.clone(), *from);
+            }
             for (locked_at, rows) in markers.for_update.iter() {
                 for row in rows.locks() {
-                    let (start, end) = keys::share_markers(&row.key.0, true);
-                    ends.insert((start, since.max(*locked_at)), end);
+                    add(keys::share_markers(&row.key.0, true), *locked_at);
                 }
             }
-            let by_row: Vec<(Checked, u64)> = ends
+            for (key, version) in &self.partitioned.writes {
+                if keys::storage(key) == Some(storage)
+                    && let Some(span) = markers.of(key)
+                    && spans
+                        .get(&keys::share_markers(key, true))
+                        .is_none_or(|from| *from > version.since)
+                {
+                    let known = spans.entry(span).or_insert(version.since);
+                    *known = version.since.min(*known);
+                }
+            }
+            let by_row: Vec<(Checked, u64)> = spans
                 .into_iter()
-                .map(|((start, since), end)| ((start, Some(end)), since))
+                .map(|((start, end), from)| ((start, Some(end)), since.max(from)))
                 .collect();
             if fit(self.checks.iter().chain(&by_row).map(|(checked, _)| checked)) {
                 self.checks.splice(position..=position, by_row);

@@ -416,6 +416,14 @@ impl Commit {
                     .is_some()
             {
                 marked.insert(*table, (markers, since));
+                for ((start, end), from) in markers.noted.iter() {
+                    let since = since.max(self.horizon.of_range(*from));
+                    if since < now {
+                        batch
+                            .add(storage, (start.clone(), Some(end.clone())), since)
+                            .await?;
+                    }
+                }
                 for (locked_at, rows) in markers.for_update.iter() {
                     let since = since.max(self.horizon.of_range(*locked_at));
                     if since >= now {
@@ -438,7 +446,10 @@ impl Commit {
                 if let Some(&(markers, since)) = keys::storage(&key).and_then(|table| marked.get(&table))
                     && let Some((start, end)) = markers.of(&key)
                 {
-                    batch.add(storage, (start, Some(end)), since).await?;
+                    let since = since.max(self.horizon.of_range(version.since));
+                    if since < now {
+                        batch.add(storage, (start, Some(end)), since).await?;
+                    }
                 }
                 done.fetch_add(1, Relaxed);
                 if let Some((storage, index)) = keys::storage(&key).zip(keys::index_of(&key))

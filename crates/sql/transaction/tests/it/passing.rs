@@ -197,7 +197,7 @@ async fn a_layer_conflicts_only_with_the_markers_of_its_own_rows() {
         let (store, transactions) = current_cluster();
         let txn = even_rows(&store, 20).await;
         txn.check_ranges(vec![keys::all_share_markers(7)]).await.unwrap();
-        txn.narrow_markers(7, 1, false, Default::default());
+        txn.narrow_markers(7, 1, false, Default::default(), Vec::new());
         small(&transactions, 1).await.commit().await.unwrap();
         let mut commit = txn.commit();
         while is_announced && !is_validating(&txn) {
@@ -318,7 +318,7 @@ async fn only_a_change_that_a_staged_marker_excludes_revokes_its_announcement() 
             .check_ranges(vec![keys::all_share_markers(7)])
             .await
             .unwrap();
-        writer.narrow_markers(7, 1, removes_key, Default::default());
+        writer.narrow_markers(7, 1, removes_key, Default::default(), Vec::new());
         small(&transactions, 1).await.commit().await.unwrap();
         let mut commit = txn.commit();
         while !is_validating(&txn) {

@@ -150,6 +150,25 @@ async fn a_packed_lock_for_update_conflicts_with_a_key_share() {
     }
 }
 
+#[tokio::test]
+async fn a_key_change_among_many_updates_conflicts_with_a_key_share() {
+    // Only the second commit needs a layer.
+    for count in [200, 10_100] {
+        let first = format!(
+            "CREATE TABLE many (id int PRIMARY KEY, u int UNIQUE, n int);
+             INSERT INTO many SELECT g, g FROM generate_series(1, {count}) g;
+             COMMIT; BEGIN; UPDATE many SET n = 1;
+             UPDATE many SET u = 0 WHERE id = 150; SELECT count(*) FROM child"
+        );
+        let meanwhile = "SELECT FROM many WHERE id = 150 FOR KEY SHARE; INSERT INTO child VALUES (1)";
+        assert_eq!(
+            lose_locks(&first, meanwhile, OTHER).await,
+            "error 40001",
+            "{count}"
+        );
+    }
+}
+
 /// The second REINDEX gives up the id of the first, which the other's new index has too.
 #[tokio::test]
 async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id() {

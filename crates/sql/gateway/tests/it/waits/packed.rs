@@ -38,6 +38,36 @@ async fn a_lock_for_update_excludes_no_key_share_of_other_rows_or_earlier_times(
     read_committed(script).await;
 }
 
+/// Only the second commit needs a layer. The sum keeps a replay from hiding a conflict.
+#[tokio::test]
+async fn a_writer_of_many_rows_commits_after_the_sharers_that_it_has_passed_or_awaited() {
+    for count in [200, 10_100] {
+        let mut script = format!(
+            "a: CREATE TABLE many (id int PRIMARY KEY, n int)
+            a: INSERT INTO many SELECT generate_series(1, {count}), 0
+            a: BEGIN; UPDATE many SET n = 1 WHERE id > 4
+            a: SELECT sum(n) FROM many WHERE id < 6 => 1"
+        );
+        for (id, mode, statement) in [
+            (1, "KEY SHARE", "SELECT id FROM many WHERE id = 1 FOR UPDATE"),
+            (2, "KEY SHARE", "DELETE FROM many WHERE id = 2 RETURNING id"),
+            (3, "SHARE", "UPDATE many SET n = 1 WHERE id = 3 RETURNING id"),
+        ] {
+            script = format!(
+                "{script}
+                b: BEGIN; SELECT FROM many WHERE id = 150 FOR KEY SHARE
+                b: SELECT id FROM many WHERE id = {id} FOR {mode} => {id}
+                b: UPDATE many SET n = n + 1 WHERE id = 4
+                a: {statement} => waits
+                b: COMMIT
+                a resumes => {id}"
+            );
+        }
+        script.push_str("\na: COMMIT\nb: SELECT sum(n) FROM many WHERE id < 6 => 5");
+        read_committed(&script).await;
+    }
+}
+
 #[tokio::test]
 async fn many_row_locks_escalate_below_version_14() {
     let mut sessions = Sessions::over_fake().await;

@@ -235,16 +235,12 @@ mod tests {
             context.memory.reserve(10 << 20).is_ok(),
             "large statements still run"
         );
-        // PREPARE gets more than a driver, but not everything.
-        context.objects.statements().clear();
-        let budget = context.memory.of_session("ann", "shop", &context.settings);
-        let refused = (0..200_000).find_map(|number: u32| {
-            let mut from_sql =
-                NamedStatement::new(&prepared, reparse(&prepared.statement), &budget, 0).unwrap();
-            from_sql.is_from_sql = true;
-            context.objects.add_statement(number.to_string(), from_sql).err()
-        });
-        assert!(refused.unwrap().message.contains("too many"));
-        assert!((8..16).contains(&(budget.used() >> 20)));
+        let mut from_sql =
+            NamedStatement::new(&prepared, reparse(&prepared.statement), &context.memory, 0).unwrap();
+        from_sql.is_from_sql = true;
+        context
+            .objects
+            .add_statement("from PREPARE".to_owned(), from_sql)
+            .unwrap();
     }
 }

@@ -13,7 +13,7 @@ use crate::{Oid, SqlResult};
 /// The memory of the tree and plan of a short statement, which does not count it by itself, for
 /// each byte of its text.
 pub const TREE_BYTES_PER_BYTE: usize = 80;
-/// More than drivers cache. Further ones are surplus.
+/// More than drivers cache. Further ones are surplus, unless the program has asked with `PREPARE`.
 const USUAL_STATEMENTS: usize = 10_000;
 /// So many short ones count each by itself, so that a driver can prepare them while large
 /// statements have all the memory that they can get.
@@ -87,13 +87,10 @@ impl NamedStatement {
 
     /// Fails if a session that has so many others cannot keep it. `shared`: their memory.
     pub(super) fn admit(&mut self, name: &str, others: usize, shared: &OnceLock<Memory>) -> SqlResult<()> {
-        if others >= USUAL_STATEMENTS {
+        if others >= USUAL_STATEMENTS && !self.is_from_sql {
             let bytes = self.memory.bytes() + name.len();
             self.memory.clear();
-            let surplus = match self.is_from_sql {
-                true => Surplus::take_for_sql(&self.budget, bytes, "prepared statements")?,
-                false => Surplus::take(&self.budget, bytes, "prepared statements")?,
-            };
+            let surplus = Surplus::take(&self.budget, bytes, "prepared statements")?;
             self._surplus = Some(Box::new(surplus));
         } else if others >= FEW_STATEMENTS || self.memory.bytes() > SHORT_STATEMENT_BYTES {
             let open = || Memory::of_session(self.budget.clone(), self.budget.statement_limit());

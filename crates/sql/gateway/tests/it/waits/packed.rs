@@ -28,7 +28,7 @@ async fn a_lock_for_update_excludes_no_key_share_of_other_rows_or_earlier_times(
         a: BEGIN; SELECT count(*) FROM (SELECT FROM many WHERE id > 2 FOR NO KEY UPDATE) s => 10098
         a: UPDATE many SET n = 1 WHERE id = 5000
         a: SELECT sum(n) FROM many => 1
-        b: BEGIN; SELECT FROM many WHERE id IN (1, 5000) FOR KEY SHARE
+        b: BEGIN; SELECT id FROM many WHERE id IN (1, 5000) ORDER BY id FOR KEY SHARE => 1 5000
         b: UPDATE many SET n = 1 WHERE id = 2
         a: SELECT id FROM many WHERE id = 1 FOR UPDATE => waits
         b: COMMIT

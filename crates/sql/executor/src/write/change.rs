@@ -126,6 +126,7 @@ impl Writer<'_> {
                 // conflict.
                 self.put(row, false).await?;
             }
+            let mut frees_entry = false;
             for index in &indexes {
                 if self.is_inverted(*index) {
                     let versions = [(&old_key, old), (new_key, new)];
@@ -134,14 +135,20 @@ impl Writer<'_> {
                 }
                 let before = self.entry(*index, &old_key, old)?;
                 let after = self.entry(*index, new_key, new)?;
-                loses_key |= self.compare(before, after, position, &mut difference).await?;
-            }
-            match loses_key {
-                true => {
-                    let is_referenced = *is_referenced.get_or_insert_with(|| self.is_referenced());
-                    self.lose_key(&old_key, is_referenced).await?;
+                if self.compare(before, after, position, &mut difference).await? {
+                    frees_entry = true;
+                    loses_key |= self.can_be_referenced(*index);
                 }
-                false => self.run.change_row(&old_key, LockMode::ForNoKeyUpdate),
+            }
+            if loses_key {
+                let is_referenced = *is_referenced.get_or_insert_with(|| self.is_referenced());
+                self.lose_key(&old_key, is_referenced).await?;
+            } else {
+                self.run.change_row(&old_key, LockMode::ForNoKeyUpdate);
+                if frees_entry {
+                    // ON CONFLICT DO NOTHING waits for this lock before it skips a duplicate.
+                    self.run.want_removal(&old_key);
+                }
             }
         }
         let waiting = match difference.is_empty() {
@@ -160,6 +167,12 @@ impl Writer<'_> {
             self.children_of_updated(changes)?;
         }
         self.end_chunk().await
+    }
+
+    /// Whether a unique index is a key for FOR KEY SHARE: it has no expression and no predicate.
+    fn can_be_referenced(&self, index: usize) -> bool {
+        let index = self.table.indexes.get(index);
+        index.is_some_and(|index| index.expressions().next().is_none())
     }
 
     /// Whether a cursor must learn which rows leave their keys.

@@ -24,6 +24,28 @@ async fn do_nothing_waits_for_a_deletion_but_for_no_mere_lock() {
 }
 
 #[tokio::test]
+async fn a_change_in_a_partial_or_expression_index_delays_duplicates_but_no_children() {
+    for index in ["(u) WHERE u > 0", "(abs(u))"] {
+        let script = format!(
+            "
+            a: CREATE TABLE p (id int PRIMARY KEY, u int); CREATE UNIQUE INDEX ON p {index}
+            a: CREATE TABLE kid (p int REFERENCES p); INSERT INTO p VALUES (1, 1)
+            b: BEGIN; INSERT INTO kid VALUES (1); SELECT id FROM p FOR KEY SHARE => 1
+            a: BEGIN; INSERT INTO kid VALUES (1); UPDATE p SET u = 2
+            a: INSERT INTO p VALUES (3, 2) ON CONFLICT DO NOTHING RETURNING id
+            c: INSERT INTO p VALUES (2, 1) ON CONFLICT DO NOTHING RETURNING id => waits
+            b: UPDATE p SET u = u + 1 WHERE id = 1 RETURNING u => waits
+            a: COMMIT
+            b resumes => 3
+            b: COMMIT
+            c resumes => 2
+            a: SELECT count(*) FROM kid => 2"
+        );
+        read_committed(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn deferrable_keys_wait_for_a_deletion() {
     let mut sessions = Sessions::read_committed().await;
     let table = "a: CREATE TABLE d (u int UNIQUE INITIALLY DEFERRED); INSERT INTO d VALUES (1)";

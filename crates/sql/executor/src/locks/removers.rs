@@ -150,10 +150,9 @@ impl ExecutionContext {
         obstacles.retain(|Obstacle { key, .. }| {
             self.attempt < OBSTACLE_ATTEMPTS
                 && keys::storage(key).is_some_and(&is_shared)
-                && !self
-                    .transaction
-                    .held
-                    .has(&lock_on(key.clone(), LockMode::ForUpdate))
+                && ![LockMode::ForNoKeyUpdate, LockMode::ForUpdate]
+                    .into_iter()
+                    .any(|mode| self.transaction.held.has(&lock_on(key.clone(), mode)))
         });
         obstacles
     }

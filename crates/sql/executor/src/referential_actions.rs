@@ -335,8 +335,16 @@ fn is_referable(values: &[Datum]) -> bool {
 /// Stricter than equality: a change from 1.0 to 1.00 cascades.
 pub(crate) fn is_identical(old: &[Datum], new: &[Datum]) -> bool {
     old.iter().zip(new).all(|pair| match pair {
-        (Datum::Int4(old), Datum::Int4(new)) => old == new,
-        (Datum::Int8(old), Datum::Int8(new)) => old == new,
+        (Datum::Null, Datum::Null) => true,
+        (Datum::Bool(old), Datum::Bool(new)) => old == new,
+        (Datum::Int2(old), Datum::Int2(new)) => old == new,
+        (Datum::Int4(old), Datum::Int4(new)) | (Datum::Date(old), Datum::Date(new)) => old == new,
+        (Datum::Int8(old), Datum::Int8(new))
+        | (Datum::Timestamp(old), Datum::Timestamp(new))
+        | (Datum::TimestampTz(old), Datum::TimestampTz(new)) => old == new,
+        (Datum::Text(old), Datum::Text(new)) => old == new,
+        (Datum::Bytea(old), Datum::Bytea(new)) => old == new,
+        (Datum::Uuid(old), Datum::Uuid(new)) => old == new,
         (old, new) => encode_value(old) == encode_value(new),
     })
 }

@@ -19,7 +19,7 @@ use meridian_sql_types::{Datum, SqlError, SqlResult};
 use meridian_types::LockMode;
 
 use super::Writer;
-use super::triggered::changed_meanwhile;
+use super::triggered::{changed_meanwhile, differs};
 use crate::claims::Claims;
 use crate::rows::{Entry, encode, entry, has_hidden_key, primary_values, rest_of_key};
 use crate::spill::Spool;
@@ -125,6 +125,7 @@ impl Writer<'_> {
                 // The row itself is always written, so that two transactions that change it
                 // conflict.
                 self.put(row, false).await?;
+                loses_key = moves && self.changes_key_column(0, old, new);
             }
             let mut frees_entry = false;
             for index in &indexes {
@@ -135,10 +136,10 @@ impl Writer<'_> {
                 }
                 let before = self.entry(*index, &old_key, old)?;
                 let after = self.entry(*index, new_key, new)?;
-                if self.compare(before, after, position, &mut difference).await? {
-                    frees_entry = true;
-                    loses_key |= self.can_be_referenced(*index);
-                }
+                let frees = self.compare(before, after, position, &mut difference).await?;
+                frees_entry |= frees;
+                loses_key = loses_key
+                    || self.can_be_referenced(*index) && (frees || self.changes_key_column(*index, old, new));
             }
             if loses_key {
                 let is_referenced = *is_referenced.get_or_insert_with(|| self.is_referenced());
@@ -169,10 +170,23 @@ impl Writer<'_> {
         self.end_chunk().await
     }
 
-    /// Whether a unique index is a key for FOR KEY SHARE: it has no expression and no predicate.
+    /// Whether an index is a key for FOR KEY SHARE: it is unique, without expression or predicate.
     fn can_be_referenced(&self, index: usize) -> bool {
         let index = self.table.indexes.get(index);
-        index.is_some_and(|index| index.expressions().next().is_none())
+        index.is_some_and(|index| index.is_unique && index.expressions().next().is_none())
+    }
+
+    /// Compares as the commit of FOR KEY SHARE does. Entries do not tell: one with a NULL is not
+    /// unique, and 1.0 and 1.00 have the same.
+    fn changes_key_column(&self, index: usize, old: &Row, new: &Row) -> bool {
+        self.table.indexes.get(index).is_some_and(|index| {
+            let positions = index
+                .columns
+                .iter()
+                .filter_map(|key| self.table.position(key.column));
+            let mut values = positions.filter_map(|at| old.get(at).zip(new.get(at)));
+            values.any(|(old, new)| differs(old, new))
+        })
     }
 
     /// Whether a cursor must learn which rows leave their keys.

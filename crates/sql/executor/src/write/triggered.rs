@@ -27,7 +27,7 @@ pub(super) fn changed_meanwhile(verb: &str) -> SqlError {
         .hint("Change other rows of the table in an AFTER trigger, and not in a BEFORE trigger.")
 }
 
-fn differs(old: &Datum, new: &Datum) -> bool {
+pub(super) fn differs(old: &Datum, new: &Datum) -> bool {
     !is_identical(std::slice::from_ref(old), std::slice::from_ref(new))
 }
 

@@ -46,6 +46,27 @@ async fn a_change_in_a_partial_or_expression_index_delays_duplicates_but_no_chil
 }
 
 #[tokio::test]
+async fn key_share_delays_changes_of_keys_that_keep_a_null_or_stay_equal() {
+    let mut sessions = Sessions::read_committed().await;
+    let table = "
+        a: CREATE TABLE p (id numeric PRIMARY KEY, u numeric UNIQUE, x int, y text, UNIQUE (x, y))
+        a: INSERT INTO p VALUES (1.0, 2.0, NULL, 'a')";
+    sessions.run(table).await;
+    for (column, old, new) in [("id", "1.0", "1.00"), ("u", "2.0", "2.00"), ("y", "a", "b")] {
+        let script = format!(
+            "
+            a: BEGIN; SELECT {column} FROM p FOR KEY SHARE => {old}
+            b: UPDATE p SET {column} = '{old}'
+            b: BEGIN; UPDATE p SET {column} = '{new}' => waits
+            a: COMMIT
+            b resumes
+            b: COMMIT; SELECT {column} FROM p => {new}"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
 async fn deferrable_keys_wait_for_a_deletion() {
     let mut sessions = Sessions::read_committed().await;
     let table = "a: CREATE TABLE d (u int UNIQUE INITIALLY DEFERRED); INSERT INTO d VALUES (1)";

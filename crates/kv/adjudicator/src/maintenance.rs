@@ -17,7 +17,7 @@ use meridian_protocol::quorum::majority;
 use meridian_rpc::Backoff;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StateRequest, StateResponse};
-use meridian_types::StreamId;
+use meridian_types::{NodeName, StreamId};
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
@@ -96,21 +96,30 @@ async fn maintain(ctx: &Context) {
 
 /// Makes sure that the stream has an owner, and that the owner contacts all journal nodes.
 async fn locate(ctx: &Context, stream: StreamId) {
-    let Ok(owner) = ctx.owners.owner(stream).await else {
-        return;
-    };
-    let mut client = AdjudicatorClient::new(ctx.env.network.transport(&owner.node));
+    if stream == StreamId::META {
+        // The map lists no candidates for it, so this node takes it over or names its owner.
+        let owner = locate_at(ctx, &ctx.env.node, stream).await;
+        if let Some(owner) = owner.filter(|owner| *owner != ctx.env.node) {
+            locate_at(ctx, &owner, stream).await;
+        }
+    } else if let Ok(owner) = ctx.owners.owner(stream).await
+        && locate_at(ctx, &owner.node, stream).await.is_none()
+    {
+        ctx.owners.forget(stream, owner.epoch);
+    }
+}
+
+/// The owner that a node names.
+async fn locate_at(ctx: &Context, node: &NodeName, stream: StreamId) -> Option<NodeName> {
+    let mut client = AdjudicatorClient::new(ctx.env.network.transport(node));
     // Not passive: an owner renews its lease before it answers, and so finds out which journal node
     // lacks entries.
     let call = client.locate(LocateRequest {
         stream: stream.0,
         passive: false,
     });
-    let is_owned =
-        matches!(timeout(LOCATE_TIMEOUT, call).await, Ok(Ok(answer)) if !answer.get_ref().owner.is_empty());
-    if !is_owned {
-        ctx.owners.forget(stream, owner.epoch);
-    }
+    let owner = timeout(LOCATE_TIMEOUT, call).await.ok()?.ok()?.into_inner().owner;
+    (!owner.is_empty()).then_some(NodeName(owner))
 }
 
 /// The answers of journal nodes, by their numbers.

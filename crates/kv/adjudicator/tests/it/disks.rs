@@ -75,6 +75,24 @@ async fn all_disks_can_be_replaced_one_after_the_other_between_splits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replaced_disk_gets_the_meta_stream_whose_owner_is_gone() {
+    let (mut cluster, mut journal) = cluster().await;
+    write_everywhere(&mut cluster).await;
+    split(&cluster, "m").await;
+    // All journal nodes learn what is committed, so that only the new disk needs an owner.
+    sleep(Duration::from_secs(30)).await;
+    let (owner, _) = cluster.locate_stream("a1", 0).await;
+    sleep(Duration::from_secs(30)).await;
+    cluster.kill(&owner).await;
+    journal.kill(&cluster, "j1").await;
+    journal.replace_disk("j1");
+    journal.run(&cluster, "j1").await;
+    cluster
+        .until("the disk was rebuilt", |_| !journal.is_lacking())
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_with_an_older_copy_of_its_disk_stops_and_the_others_continue() {
     let (mut cluster, mut journal) = cluster().await;
     write_everywhere(&mut cluster).await;

@@ -25,7 +25,6 @@
 
 mod admission;
 mod holes;
-mod reverse;
 mod shard;
 mod skipping;
 mod spans;
@@ -49,7 +48,6 @@ use super::{
 use crate::error::StoreError;
 use admission::{Admission, Chunk};
 use holes::Holes;
-use reverse::ReverseWalk;
 use shard::{Miss, Shard};
 use spans::Spans;
 use walk::Walk;
@@ -239,24 +237,16 @@ impl CachedStore {
         max_steps: usize,
         visit: &mut VisitRef<'_>,
     ) -> Result<Option<Key>> {
-        let (store, rest, steps_left) = (self, range.clone(), max_steps.max(1));
+        let walk = Walk {
+            store: self,
+            rest: range.clone(),
+            at,
+            steps_left: max_steps.max(1),
+            visit,
+        };
         match direction {
-            Direction::Forward => Walk {
-                store,
-                rest,
-                at,
-                steps_left,
-                visit,
-            }
-            .run(),
-            Direction::Reverse => ReverseWalk {
-                store,
-                rest,
-                at,
-                steps_left,
-                visit,
-            }
-            .run(),
+            Direction::Forward => walk.run::<true>(),
+            Direction::Reverse => walk.run::<false>(),
         }
     }
 

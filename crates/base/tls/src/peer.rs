@@ -4,6 +4,7 @@
 //! a node in the configuration. Certificates of users are valid for no address. So one authority
 //! can sign both, and the certificates of an existing authority need no special names.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use rustls::client::verify_server_name;
@@ -22,6 +23,16 @@ pub enum Peer {
     User(Arc<str>),
     /// It has shown no certificate, or one that names nobody.
     Anonymous,
+}
+
+/// Whom the limits on connections count before a certificate or a password names anyone: the
+/// address, or for IPv6 the network, because a single client often has all of its addresses.
+pub fn source(address: IpAddr) -> IpAddr {
+    // A dual-stack socket shows all IPv4 clients in one network of IPv6.
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+        address @ IpAddr::V4(_) => address,
+    }
 }
 
 /// What makes a certificate that of a node.

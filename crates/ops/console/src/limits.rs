@@ -2,9 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
+use meridian_tls::peer::source;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -48,13 +49,8 @@ impl Connections {
         {
             place.lost.cancel();
         }
-        // A single client often has all addresses of an IPv6 network.
-        let source = match address {
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-            IpAddr::V4(_) => address,
-        };
         let place = Arc::new(Place {
-            source,
+            source: source(address),
             lost: CancellationToken::new(),
         });
         self.open.push(Arc::downgrade(&place));

@@ -4,9 +4,10 @@
 //! elsewhere do not notice.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use meridian_tls::peer::source;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -22,15 +23,6 @@ pub(crate) struct Login {
     source: IpAddr,
     /// It is evicted, to make room for another one.
     pub(crate) ended: CancellationToken,
-}
-
-/// The address, or for IPv6 the network, because a single client often has all of its addresses.
-fn source(address: IpAddr) -> IpAddr {
-    // A dual-stack socket shows all IPv4 clients in one network of IPv6.
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        address @ IpAddr::V4(_) => address,
-    }
 }
 
 impl Logins {

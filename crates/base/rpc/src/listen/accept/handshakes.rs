@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_tls::peer::source;
 use meridian_tls::{NodeTls, Peer, TLS_FIRST_BYTE};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
@@ -30,14 +31,6 @@ pub(super) struct Handshakes {
     open: JoinSet<Option<Accepted<Socket>>>,
     /// The open ones by their source, the oldest first. Some may have ended since.
     by_source: BTreeMap<IpAddr, VecDeque<AbortHandle>>,
-}
-
-/// The address, or for IPv6 the network, because a single client often has all of its addresses.
-fn source(address: SocketAddr) -> IpAddr {
-    match address.ip() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        address => address,
-    }
 }
 
 impl Handshakes {
@@ -73,7 +66,7 @@ impl Handshakes {
             }
         });
         self.by_source
-            .entry(source(address))
+            .entry(source(address.ip()))
             .or_default()
             .push_back(handshake);
     }

@@ -6,6 +6,7 @@ use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::privileges::inquiry::{bootstrap_user, role_oid};
 use meridian_sql_ir::system::{Needs, Relation};
 use meridian_sql_types::context::backend_pid;
+use meridian_sql_types::types::opaque::lsn::lsn;
 use meridian_sql_types::{Datum, Oid};
 
 use crate::declare::{NULL, relation};
@@ -124,8 +125,4 @@ fn message<'a>(env: &Env, failure: &'a Failure) -> &'a str {
         true => &failure.message,
         false => "<insufficient privilege>",
     }
-}
-
-fn lsn(position: u64) -> Datum {
-    Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into())
 }

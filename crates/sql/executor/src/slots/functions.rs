@@ -4,6 +4,7 @@ use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::store::LogHold;
 use meridian_sql_types::context::backend_pid;
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::opaque::lsn::lsn;
 use meridian_sql_types::value::Record;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
@@ -55,10 +56,6 @@ pub(crate) static FUNCTIONS: &[WaitingFunction] = &[
         call: |run, env, args| Box::pin(advance(run, env, args)),
     },
 ];
-
-fn lsn(position: u64) -> Datum {
-    Datum::Opaque(Oid::PG_LSN, position.to_be_bytes().into())
-}
 
 fn text(args: &[Datum], index: usize) -> &str {
     args.get(index).and_then(Datum::as_text).unwrap_or_default()

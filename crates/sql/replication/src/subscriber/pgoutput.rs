@@ -76,18 +76,6 @@ pub enum Value {
     Text(String),
 }
 
-/// Reads the text form of an LSN.
-pub fn parse_lsn(text: &str) -> SqlResult<u64> {
-    let half = |digits: &str| u32::from_str_radix(digits, 16).ok().map(u64::from);
-    let halves = text
-        .split_once('/')
-        .and_then(|(high, low)| half(high).zip(half(low)));
-    halves.map(|(high, low)| (high << 32) | low).ok_or_else(|| {
-        let what = format!("invalid input syntax for type pg_lsn: \"{text}\"");
-        SqlError::invalid_text(what)
-    })
-}
-
 /// Confirms a position. `wants_reply`: the publisher is to answer with a keepalive.
 pub fn standby_status(position: u64, now: i64, wants_reply: bool) -> Bytes {
     let mut out = vec![b'r'];
@@ -206,6 +194,8 @@ fn string(data: &mut &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use meridian_sql_types::types::opaque::lsn::lsn_text;
+
+    use meridian_sql_types::types::opaque::lsn::parse_lsn;
 
     use super::*;
 

@@ -9,10 +9,10 @@ use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_publisher::{Publisher, Subscriber, TextRows};
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
-use meridian_sql_types::types::opaque::lsn::lsn_text;
+use meridian_sql_types::types::opaque::lsn::{lsn_text, parse_lsn};
 use meridian_sql_types::{SqlError, SqlResult};
 
-use super::pgoutput::{parse_lsn, violation};
+use super::pgoutput::violation;
 
 /// Values arrive in forms that lose nothing, whatever the publisher's defaults are.
 const PARAMETERS: [(&str, &str); 10] = [

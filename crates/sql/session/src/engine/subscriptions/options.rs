@@ -1,8 +1,8 @@
 //! The options of the statements, and their lists of publications.
 
 use meridian_sql_parser::ast::{Ident, MemberChange, Parameter};
-use meridian_sql_replication::subscriber::pgoutput::parse_lsn;
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::opaque::lsn::parse_lsn;
 use meridian_sql_types::{SqlError, SqlResult};
 
 /// The options that each statement takes.

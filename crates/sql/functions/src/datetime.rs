@@ -23,6 +23,7 @@ mod tests;
 pub(crate) use scan::strictly;
 
 use super::{Call, Function, Operator, Volatility};
+use meridian_sql_types::types::datetime::interval::out_of_range as interval_out_of_range;
 use meridian_sql_types::types::datetime::{cast, names};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
 
@@ -41,10 +42,6 @@ const NUMERIC: Oid = Oid::NUMERIC;
 /// The error for arguments of other types than the table names, which the binder must not pass.
 fn unexpected(args: &[Datum]) -> SqlError {
     SqlError::internal(format!("unexpected arguments: {args:?}"))
-}
-
-fn interval_out_of_range() -> SqlError {
-    meridian_sql_types::types::datetime::interval::out_of_range()
 }
 
 /// The error for the name of a part that does not exist.

@@ -202,6 +202,6 @@ pub fn logged<T>(result: SqlResult<T>, work: &str) -> Option<T> {
 }
 
 /// The least key after this one.
-fn successor(key: &[u8]) -> Bytes {
+pub fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }

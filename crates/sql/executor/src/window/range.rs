@@ -2,11 +2,10 @@
 
 use meridian_sql_functions::{datetime, numeric};
 use meridian_sql_types::error::state;
+use meridian_sql_types::types::datetime::calendar::DAY;
 use meridian_sql_types::types::order::interval_length;
 use meridian_sql_types::value::{Interval, Numeric};
 use meridian_sql_types::{Context, Datum, Oid, SqlError, SqlResult};
-
-const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// A value to sort by, in the type in which an offset is added to it.
 pub(super) fn widened(value: &Datum) -> Datum {
@@ -15,7 +14,7 @@ pub(super) fn widened(value: &Datum) -> Datum {
         Datum::Int4(value) => Datum::Int8((*value).into()),
         Datum::Int8(value) => Datum::Numeric(numeric::from_int(*value)),
         Datum::Float4(value) => Datum::Float8((*value).into()),
-        Datum::Date(days) => Datum::Timestamp(i64::from(*days).saturating_mul(MICROS_PER_DAY)),
+        Datum::Date(days) => Datum::Timestamp(i64::from(*days).saturating_mul(DAY)),
         other => other.clone(),
     }
 }

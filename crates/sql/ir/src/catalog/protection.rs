@@ -1,14 +1,7 @@
 //! The access control lists of the catalog's objects.
 
 use super::{Database, Object, PG_CATALOG, Schema};
-use crate::acl::{Acl, Class, Privileges, Protected};
-
-impl Privileges {
-    /// What can be granted for an object of this kind.
-    pub fn of(object: &Object) -> Self {
-        Class::of(object).all()
-    }
-}
+use crate::acl::{Acl, Class, Protected};
 
 impl Class {
     /// The class of an object.

@@ -131,14 +131,6 @@ pub enum ExprKind {
 }
 
 impl Expr {
-    /// An expression that comes from no text.
-    pub fn new(kind: ExprKind) -> Self {
-        Self {
-            kind,
-            location: Location::NONE,
-        }
-    }
-
     /// The location of the leftmost token, where errors about the whole expression point.
     pub fn start(&self) -> Location {
         let mut start = self.location.0;

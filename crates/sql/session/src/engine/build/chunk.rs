@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use meridian_sql_ir::catalog::{Index, Table, keys};
 use meridian_sql_ir::store::{Begin, KeyValue, Scan, Transaction, Validation, pace, read_all};
-use meridian_sql_transaction::{covers_any, logged};
+use meridian_sql_transaction::{covers_any, logged, successor};
 use meridian_sql_types::SqlResult;
 use meridian_sql_types::error::Refusal;
 use meridian_types::mutation::{Rule, is_broken};
@@ -22,7 +22,7 @@ use meridian_types::mutation::{Rule, is_broken};
 use super::super::Engine;
 use super::super::locks::rows_of;
 use super::super::transaction::TransactionState;
-use super::entries::{EntryMaker, holders, successor};
+use super::entries::{EntryMaker, holders};
 
 /// How many rows of suspects are read at once.
 const SUSPECT_ROWS: usize = 256;

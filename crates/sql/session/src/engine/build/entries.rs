@@ -15,6 +15,7 @@ use meridian_sql_ir::catalog::{Table, keys};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::TableRules;
 use meridian_sql_ir::store::{ChecksSince, KeyValue, Scan, Transaction, Validation, pace};
+use meridian_sql_transaction::successor;
 use meridian_sql_types::encoding::row::large;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
@@ -287,11 +288,6 @@ pub(super) async fn put_all(txn: &dyn Transaction, mut entries: Vec<KeyValue>) -
         txn.put(key, value).await?;
     }
     Ok(())
-}
-
-/// The least key after this one.
-pub(super) fn successor(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 /// The range of the rows after a position.

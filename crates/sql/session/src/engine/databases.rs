@@ -14,6 +14,7 @@ use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::privileges::{Protected, require_member};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_parser::ast;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -92,7 +93,7 @@ impl Engines {
     /// The engines of all databases of the cluster; if they cannot be read now, those in use.
     /// Forgets those that were dropped.
     pub async fn all(&self) -> Vec<Arc<Engine>> {
-        self.read_all().await.unwrap_or_else(|_| self.opened())
+        logged(self.read_all().await, "read the list of databases").unwrap_or_else(|| self.opened())
     }
 
     /// Like [`Self::all`], but fails if they cannot be read now.

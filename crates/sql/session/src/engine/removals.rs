@@ -23,6 +23,7 @@ use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
 use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::Roles;
 use meridian_sql_types::{Context, SqlResult};
@@ -65,7 +66,9 @@ impl Removals {
     pub(super) async fn catch_up(&self, roles: Arc<Roles>, now: i64) -> Arc<Roles> {
         if roles.last_removal() > self.applied() {
             let _running = self.running.lock().await;
-            if now >= self.paused_until.load(Ordering::Relaxed) && self.apply(&roles).await.is_err() {
+            if now >= self.paused_until.load(Ordering::Relaxed)
+                && logged(self.apply(&roles).await, "apply the removal of roles").is_none()
+            {
                 self.paused_until.store(now + PAUSE_MICROS, Ordering::Relaxed);
             }
         }

@@ -241,7 +241,9 @@ impl Listener {
     /// Fills the inbox with what is committed by now. After an error, that arrives later.
     pub(in crate::engine) fn receive(&self) -> BoxFuture<'static, ()> {
         let hub = self.hub.clone();
-        Box::pin(async move { drop(hub.catch_up().await) })
+        Box::pin(async move {
+            logged(hub.catch_up().await, "read the notifications");
+        })
     }
 }
 

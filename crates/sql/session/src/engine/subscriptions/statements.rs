@@ -13,6 +13,7 @@ use meridian_sql_parser::ast::{
 use meridian_sql_publisher::Subscriber;
 use meridian_sql_publisher::conninfo::Conninfo;
 use meridian_sql_replication::subscriber::source::Source;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::identifier;
@@ -238,7 +239,12 @@ impl EngineSession {
             }
             // It may be committed.
             Err(error) if error.code.starts_with("08") => {}
-            Err(_) => drop(source.drop_slot().await),
+            Err(_) => {
+                logged(
+                    source.drop_slot().await,
+                    "drop the slot of a failed CREATE SUBSCRIPTION",
+                );
+            }
         }
         stored
     }

@@ -12,6 +12,7 @@ use meridian_sql_ir::liveness::{Runner, is_vacant};
 use meridian_sql_ir::records::{decode, encode, load, try_commit};
 use meridian_sql_ir::store::{Begin, Transaction};
 use meridian_sql_replication::subscriber::source::Source;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::types::opaque::lsn::lsn_text;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -162,7 +163,7 @@ impl Worker {
 
     async fn keep_reporting(&self) {
         self.engine.store.wait().await;
-        while self.report().await != Ok(false) {
+        while logged(self.report().await, "store the status of a subscription") != Some(false) {
             self.engine.store.wait().await;
         }
     }

@@ -40,7 +40,7 @@ pub use self::group::NeededLocks;
 pub(crate) use self::held::lock_timeout;
 pub use self::held::{HeldLocks, Tenure, Waiting};
 pub(crate) use self::removers::Obstacle;
-pub use self::unawaited::{Premises, Reference};
+pub use self::unawaited::{Premises, Reference, blind_insert};
 pub use self::writes::Handling;
 pub(crate) use self::writes::WriteLocks;
 use crate::ExecutionContext;
@@ -61,7 +61,7 @@ pub struct Locking {
     pub is_read_committed: bool,
     /// READ COMMITTED in a transaction block: it locks what it writes.
     pub locks_writes: bool,
-    /// It is optimistic, and the rows that it changes may be hot.
+    /// It locks no writes, but may yet lock its first rows: if they are hot, or if it fails.
     pub notes_changed_rows: bool,
     /// Its transaction has added foreign keys, so others may delete their rows without guard keys.
     pub has_new_parents: bool,

@@ -104,12 +104,12 @@ impl ExecutionContext {
         !self.statement.write_locks.lock().skipped.is_empty()
     }
 
-    /// After a violation: waits for the transactions that may be removing its cause, which hold a
-    /// table or the obstacle. If one of them commits, the statement is outdated.
+    /// After a failure: waits for the transactions that may be removing its cause, which hold a
+    /// table, a changed row or the obstacle. If one of them commits, the statement is outdated.
     pub async fn await_removers(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
         let obstacles = std::mem::take(&mut self.statement.write_locks.lock().obstacles);
         let obstacles = self.with_tables(self.removable(obstacles, &is_shared));
-        self.want_only_tables();
+        self.want_only_causes();
         // The holder of a table removes rows without their locks, so the table comes first.
         self.lock_writes(env, None, is_shared).await?;
         let busy = self.busy_obstacles(obstacles, true, env).await?;

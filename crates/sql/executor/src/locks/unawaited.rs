@@ -124,7 +124,8 @@ impl ExecutionContext {
     }
 }
 
-fn blind_insert(plan: &Plan) -> Option<&Modify> {
+/// The plan, if it is an INSERT whose result depends on no stored row, unless it fails.
+pub fn blind_insert(plan: &Plan) -> Option<&Modify> {
     let mut root = plan;
     while let Plan::Project(input, _) = root {
         root = input;

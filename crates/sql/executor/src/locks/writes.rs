@@ -222,6 +222,13 @@ impl ExecutionContext {
         }
     }
 
+    /// Notes a row whose change a trigger has skipped, or that has caused an error. That may be due
+    /// to a version which another transaction is replacing.
+    pub(crate) fn refuse_row(&self, key: &Bytes) {
+        self.note_changed_row(key, LockMode::ForNoKeyUpdate);
+        self.want_lock(key, LockMode::ForNoKeyUpdate);
+    }
+
     /// Notes that the statement changes a row.
     pub(crate) fn change_row(&self, key: &Bytes, mode: LockMode) {
         self.note_changed_row(key, mode);
@@ -301,11 +308,19 @@ impl ExecutionContext {
         Ok(!grant.taken.is_empty())
     }
 
-    /// Forgets the noted locks on rows and keys, which a failed statement will not write.
-    pub fn want_only_tables(&self) {
+    /// Forgets the noted locks on the keys that a failed statement will not write. Those on tables,
+    /// updated rows and guard keys stay, because their holders may be removing the failure's cause.
+    pub fn want_only_causes(&self) {
+        let mut changed = self.take_changed_rows();
         let noted = &mut *self.statement.write_locks.lock();
+        let mut locks = std::mem::take(&mut noted.locks);
+        locks.retain(|lock| {
+            matches!(lock.mode, LockMode::ForNoKeyUpdate | LockMode::Exclusive)
+                || noted.of_tables.contains(lock)
+        });
+        locks.append(&mut changed);
         *noted = WriteLocks {
-            locks: std::mem::take(&mut noted.of_tables),
+            locks,
             ..WriteLocks::default()
         };
     }

@@ -420,7 +420,8 @@ impl Writer<'_> {
         let writes = run.snapshot.writes();
         // Before WHERE, which could show a row that the user may not see.
         results.check_policies(PolicyStage::Conflict, &old, self).await?;
-        let new = self.updated(&old, excluded, update, results).await?;
+        let new = self.updated(&old, excluded, update, results).await;
+        let new = new.inspect_err(|_| run.refuse_row(&key))?;
         *is_stale |= run.snapshot.writes() != writes || self.is_disturbed();
         let Some(new) = new else {
             run.change_row(&key, mode);

@@ -85,7 +85,11 @@ impl Writer<'_> {
         } else {
             Event::Delete
         };
-        triggers.before_row(self.run, event, Some(old), new).await
+        let changed = triggers.before_row(self.run, event, Some(old), new).await;
+        if !matches!(changed, Ok(Some(_))) {
+            self.run.refuse_row(&self.key(old)?);
+        }
+        changed
     }
 
     /// Deletes the rows that no trigger spares, and returns them.

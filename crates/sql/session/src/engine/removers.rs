@@ -28,7 +28,8 @@ impl TransactionState {
         let (run, env) = (&frame.run, &frame.env);
         let is_shared = |storage| self.is_open_to_others(storage);
         if let Some(error) = failure {
-            if error.code.starts_with("23") {
+            // Data exceptions, violations, CHECK OPTION and RAISE depend on the values of rows.
+            if matches!(error.code.get(..2), Some("22" | "23" | "44" | "P0")) {
                 Box::pin(run.await_removers(env, is_shared)).await?;
             }
             return Ok(());

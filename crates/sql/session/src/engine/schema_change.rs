@@ -117,7 +117,7 @@ impl EngineSession {
                 Ok(done) => Ok(done),
                 // A violation counts only if it is still there under the lock.
                 Err(violation) if violation.code.starts_with("23") && open.is_read_committed() => {
-                    frame.run.want_only_tables();
+                    frame.run.want_only_causes();
                     Err(violation)
                 }
                 Err(error) => {

@@ -293,7 +293,11 @@ impl Engine {
             is_read_committed: open.is_read_committed(),
             locks_writes: open.locks_writes(),
             packs_beyond: open.packs_beyond(),
-            notes_changed_rows: open.concurrency == Concurrency::Optimistic && !self.hot_rows.is_empty(),
+            notes_changed_rows: match open.concurrency {
+                Concurrency::Lockless => false,
+                Concurrency::Optimistic => !self.hot_rows.is_empty(),
+                Concurrency::ReadCommitted { locks_writes } => !locks_writes,
+            },
             has_new_parents: open.changes_schema()
                 && !super::locks::new_parents(&open.before, &open.catalog).is_empty(),
         };
@@ -318,6 +322,7 @@ impl Engine {
         let mut run = self.new_run(open, sequences, Effects::default());
         // The commit follows immediately, and validates what they read.
         run.locking.locks_writes &= modes.is_some();
-        Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await
+        Box::pin(run.check_deferred(modes, !open.savepoints.is_empty(), &env)).await?;
+        Box::pin(run.lock_writes(&env, None, |storage| open.is_open_to_others(storage))).await
     }
 }

@@ -1,10 +1,11 @@
 //! LOCK TABLE.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_binder::TableLocks;
-use meridian_sql_executor::{Waiting, table_lock, wait_event};
+use meridian_sql_executor::{SchemaLock, Waiting, table_lock, wait_event};
 use meridian_sql_ir::LockMode;
 use meridian_sql_ir::catalog::Catalog;
 use meridian_sql_parser::ast::{Lock, Statement};
@@ -83,6 +84,24 @@ pub(super) async fn lock_requested(
         for table in relations.iter().filter_map(|oid| env.catalog.table(*oid)) {
             run.transaction.locks.lock_table(table.storage, mode, since);
         }
+    }
+    Ok(())
+}
+
+/// Locks the tables and views that schema changes have noted, without their parts and descriptors.
+pub(super) async fn lock_altered(frame: &Frame, committed: &Catalog) -> SqlResult<()> {
+    let Frame { run, env, .. } = frame;
+    let waiting = Waiting::of(&env.context);
+    let mut tables = Vec::new();
+    for lock in run.transaction.locks.schema_locks() {
+        if let SchemaLock::Relation(oid, mode) = lock {
+            tables.extend(lock_target(committed, oid).map(|table| (table, mode)));
+        }
+    }
+    // An upgrade could deadlock.
+    tables.sort_by_key(|(_, mode)| Reverse(*mode));
+    for (table, mode) in tables {
+        run.lock_tables(&[table], mode, false, waiting, env).await?;
     }
     Ok(())
 }

@@ -38,6 +38,7 @@ pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::inlining::inline_functions;
+use super::routines::can_commit;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
 
@@ -109,6 +110,8 @@ pub(super) struct Properties {
     pub(super) may_have_effects: bool,
     /// Whether it calls no routine, and no volatile or waiting function but `nextval`.
     pub(super) is_foreseeable: bool,
+    /// Whether it calls a procedure that may end transactions.
+    pub(super) may_commit: bool,
     /// About the memory of one of its plans.
     pub(super) bytes: usize,
 }
@@ -203,9 +206,10 @@ impl Properties {
                 implied_reads.push(table.storage);
             }
         });
-        let mut is_foreseeable = true;
+        let (mut is_foreseeable, mut may_commit) = (true, false);
         plan.visit_exprs(&mut |node| {
             is_foreseeable &= super::group::is_foreseeable(node);
+            may_commit |= matches!(&node.kind, Kind::Routine { callee, .. } if can_commit(&callee.routine));
             bytes += NODE_BYTES + node.as_constant().map_or(0, size::heap);
             may_have_effects |= node.is_volatile_node() || matches!(node.kind, Kind::Routine { .. });
             uses_user_objects |= matches!(node.kind, Kind::Routine { .. });
@@ -222,6 +226,7 @@ impl Properties {
             implied_reads,
             may_have_effects,
             is_foreseeable,
+            may_commit,
             bytes,
         }
     }

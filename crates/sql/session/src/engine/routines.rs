@@ -60,7 +60,7 @@ pub(super) use self::spi::Kept;
 pub(crate) use self::spi::{Spi, guarded};
 pub(super) use self::statements::{CursorResult, Opened, Unread};
 pub(crate) use self::subtransaction::Subtransaction;
-pub(super) use self::transactions::Progress;
+pub(super) use self::transactions::{Progress, can_commit};
 pub(super) use self::unplanned::RoutineStatement;
 use super::client::EngineSession;
 use super::cursor::Cursors;

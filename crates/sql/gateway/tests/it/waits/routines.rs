@@ -83,3 +83,95 @@ async fn the_first_statement_of_a_block_restarts_with_a_statement_of_the_protoco
     );
     sessions.run(&script).await;
 }
+
+/// Each body waits for `b` after its first COMMIT, and then adds 1 to the new value.
+#[tokio::test]
+async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
+    let mut sessions = Sessions::read_committed().await;
+    let routines = "
+        a: CREATE FUNCTION bump(k int) RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = k RETURNING n'
+        a: CREATE PROCEDURE nested() LANGUAGE plpgsql AS $$ BEGIN PERFORM bump(2); COMMIT; END $$
+        a: CREATE PROCEDURE atomic() LANGUAGE sql AS 'SELECT bump(2)'";
+    sessions.run(routines).await;
+    for body in [
+        "FOR k IN 2..4 LOOP UPDATE t SET n = n + 1 WHERE id = k; COMMIT; END LOOP",
+        "FOR k IN REVERSE 4..2 LOOP x := bump(k); END LOOP",
+        "CALL nested()",
+        "CALL atomic(); COMMIT",
+        "SELECT n INTO x FROM t WHERE id = 2 FOR UPDATE; UPDATE t SET n = x + 1 WHERE id = 2",
+        "BEGIN INSERT INTO t VALUES (2); EXCEPTION WHEN unique_violation THEN x := bump(2); END",
+        "ALTER TABLE t ADD CHECK (n >= 0); x := bump(2); COMMIT",
+    ] {
+        let script = format!(
+            "
+            b: UPDATE t SET n = 0
+            b: BEGIN; UPDATE t SET n = 100 WHERE id = 2
+            a: DO $$ DECLARE x int; BEGIN x := bump(1); COMMIT; INSERT INTO child VALUES (1, 1); {body}; END $$ => waits
+            b: COMMIT
+            a resumes
+            a: SELECT n FROM t WHERE id <= 2 ORDER BY id; DELETE FROM child RETURNING id => 1 101 1"
+        );
+        sessions.run(&script).await;
+    }
+    sessions.verify().await;
+}
+
+#[tokio::test]
+async fn a_schema_change_obeys_the_lock_timeout_and_the_handlers_of_its_routine() {
+    let script = "
+        a: CREATE FUNCTION migrate(patience text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN \
+            PERFORM set_config('lock_timeout', patience, true); ALTER TABLE t ADD m int; UPDATE t SET m = n; \
+            RETURN 'done'; EXCEPTION WHEN lock_not_available THEN RETURN 'busy'; END $$
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: SELECT migrate('10ms') => busy
+        a: BEGIN; SELECT migrate('10ms') => busy
+        c: UPDATE t SET n = 200 WHERE id = 2
+        a: SELECT migrate('10min') => waits
+        b: COMMIT
+        a resumes => done
+        a: COMMIT; SELECT m FROM t ORDER BY id => 100 200 30 40";
+    read_committed(script).await;
+}
+
+/// On the old version of the row, each statement fails or does nothing.
+#[tokio::test]
+async fn a_statement_awaits_the_writer_of_a_row_that_it_refuses() {
+    let mut sessions = Sessions::read_committed().await;
+    let setup = "
+        a: CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+            IF old.n < 50 THEN RAISE 'too little'; END IF; RETURN new; END $$";
+    sessions.run(setup).await;
+    let update = "UPDATE t SET n = 10 WHERE id = 1";
+    let upsert = "INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 900 / (t.n - 10)";
+    let in_block = "BEGIN; UPDATE t SET n = 10 WHERE id = 1";
+    for (timing, function, statement) in [
+        ("BEFORE UPDATE", "refuse", update),
+        ("BEFORE UPDATE", "refuse", in_block),
+        ("AFTER UPDATE", "refuse", update),
+        ("AFTER UPDATE", "refuse", in_block),
+        ("BEFORE UPDATE", "suppress_redundant_updates_trigger", in_block),
+        ("BEFORE DELETE", "refuse", upsert),
+    ] {
+        let script = format!(
+            "
+            a: CREATE TRIGGER g {timing} ON t FOR EACH ROW WHEN (pg_backend_pid() = $a) EXECUTE FUNCTION {function}()
+            b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+            a: {statement} => waits
+            b: COMMIT
+            a resumes
+            a: COMMIT; DROP TRIGGER g ON t; SELECT n FROM t WHERE id = 1 => 10"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn set_constraints_locks_the_referenced_rows() {
+    let script = "
+        a: ALTER TABLE child ALTER CONSTRAINT child_parent_fkey INITIALLY DEFERRED
+        a: BEGIN; INSERT INTO child VALUES (1, 1); SET CONSTRAINTS ALL IMMEDIATE
+        b: DELETE FROM t WHERE id = 1 => waits
+        a: COMMIT
+        b resumes => error 23503";
+    read_committed(script).await;
+}

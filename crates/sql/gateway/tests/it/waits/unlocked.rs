@@ -91,7 +91,8 @@ async fn an_unlocked_update_or_upsert_has_no_duplicate() {
         let script = format!(
             "
             a: BEGIN; {change}
-            b: DO 'BEGIN COMMIT; {statement}; END' => waits
+            b: DEALLOCATE ALL; PREPARE unlocked AS {statement}
+            b: DO $$ BEGIN COMMIT; EXECUTE 'EXECUTE unlocked'; END $$ => waits
             a: COMMIT
             b resumes => error {result}"
         );

@@ -45,8 +45,9 @@ impl Spi {
         values: &[Datum],
     ) -> SqlResult<(Datum, Shape)> {
         let present = self.present()?;
-        let Expression::Simple(simple) = self.expression_in(&present, query, variables) else {
-            return Box::pin(self.computed_value(query, variables)).await;
+        let simple = match self.expression_in(&present, query, variables) {
+            Expression::Simple(simple) if !(simple.can_wait && self.locks_by_statement()) => simple,
+            _ => return Box::pin(self.computed_value(query, variables)).await,
         };
         pace(STATEMENT_ROWS).await;
         let value = match simple.can_wait {

@@ -112,7 +112,8 @@ impl plpgsql::Spi for Spi {
         variables: &dyn Variables,
         limit: Option<usize>,
     ) -> SqlResult<Collected> {
-        let (opened, _) = self.begin(statement, variables, Reading::Eagerly).await?;
+        let reading = limit.map_or(Reading::Eagerly, Reading::First);
+        let (opened, _) = self.begin(statement, variables, reading).await?;
         opened.collect(self.hold(), limit.unwrap_or(usize::MAX)).await
     }
 

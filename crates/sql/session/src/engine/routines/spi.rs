@@ -12,7 +12,6 @@ use std::task::Poll;
 
 use futures::future::BoxFuture;
 use meridian_sql_executor::ExecutionContext;
-use meridian_sql_ir::catalog::routine::Language;
 use meridian_sql_ir::catalog::{Catalog, Routine};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::function::Volatility;
@@ -24,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::detached::Sandbox;
 use super::generation::Generation;
-use super::transactions::Control;
+use super::transactions::{Control, can_commit};
 use super::{Embedded, RoutineRuntime};
 use crate::engine::cursor::DefinerCall;
 use crate::engine::frame::Frame;
@@ -137,11 +136,7 @@ impl Spi {
         env: &Env,
         routine: &Routine,
     ) -> SqlResult<Self> {
-        let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
-        let control = run
-            .control
-            .get()
-            .filter(|_| is_plain && routine.language == Language::PlPgSql);
+        let control = run.control.get().filter(|_| can_commit(routine));
         let mut spi = Self::with_run(host, run.for_routine()?, env, routine)?;
         spi.control = control.and_then(|control| control.clone().downcast().ok());
         Ok(spi)

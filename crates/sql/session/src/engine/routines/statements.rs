@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_sql_binder::{Shape, Variables};
 use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
-use meridian_sql_parser::ast::Dml;
+use meridian_sql_parser::ast::{Dml, Statement as Tree};
 use meridian_sql_plpgsql::{Collected, Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
@@ -45,6 +45,8 @@ pub(in crate::engine) struct CursorResult {
 pub(super) enum Reading {
     /// Before it goes on.
     Eagerly,
+    /// The same, but only so many.
+    First(usize),
     /// The same, as the value of an expression.
     AsValue,
     /// Streamed while it goes on.
@@ -189,11 +191,49 @@ impl Spi {
         pace(STATEMENT_ROWS).await;
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
-            let call = NestedCall::begin(&self.frame()?, &statement.prepared.statement);
-            let opened = Box::pin(self.utility(statement, variables)).await?;
-            return Ok((opened.counted(call), None));
+            let takes_tables = matches!(statement.tree(), Some(Tree::Ddl(_) | Tree::Lock(_)));
+            return match takes_tables && self.locks_by_statement() {
+                true => Box::pin(self.restarting(statement, None, variables, reading)).await,
+                false => Box::pin(self.complete(statement, None, variables, reading)).await,
+            };
         };
         let (planned, frame) = self.planned(statement, body, variables).await?;
+        if self.restarts_alone(&planned.statement) {
+            return Box::pin(self.restarting(statement, Some(body), variables, reading)).await;
+        }
+        let opened = self.start(statement, &planned, &frame, reading).await?;
+        Ok((opened, Some(planned)))
+    }
+
+    /// Runs a statement once, and computes the rows that will be read. A utility has no `body`.
+    pub(super) async fn complete(
+        &self,
+        statement: &Embedded,
+        body: Option<Plannable<'_>>,
+        variables: &dyn Variables,
+        reading: Reading,
+    ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
+        let Some(body) = body else {
+            let call = NestedCall::begin(&self.frame()?, &statement.prepared.statement);
+            return Ok((self.utility(statement, variables).await?.counted(call), None));
+        };
+        let (planned, frame) = self.planned(statement, body, variables).await?;
+        let mut opened = self.start(statement, &planned, &frame, reading).await?;
+        if let Reading::First(limit) = reading {
+            let batches = opened.rows.try_filter(|batch| future::ready(!batch.is_empty()));
+            opened.rows = batches.take(limit).boxed();
+        }
+        opened.rows = frame.run.buffered(opened.rows, &frame.env).await?;
+        Ok((opened, Some(planned)))
+    }
+
+    async fn start(
+        &self,
+        statement: &Embedded,
+        planned: &Planned,
+        frame: &Frame,
+        reading: Reading,
+    ) -> SqlResult<Opened> {
         let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
         let is_query = properties.command == Command::Select;
         let is_change = plan.writes() || !matches!(properties.command, Command::Select | Command::Utility(_));
@@ -203,11 +243,11 @@ impl Spi {
         {
             self.require_volatile(name)?;
         }
-        self.share_control(&frame);
+        self.share_control(frame);
         // Only the first evaluation of a simple expression comes here, and PostgreSQL counts none.
         let call = match reading == Reading::AsValue && planned.expression().is_some() {
             true => None,
-            false => NestedCall::begin(&frame, &statement.prepared.statement),
+            false => NestedCall::begin(frame, &statement.prepared.statement),
         };
         let is_kept = reading == Reading::Streaming;
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
@@ -233,7 +273,7 @@ impl Spi {
             rows,
             changed: (is_change && !is_query).then(|| frame.run.affected.load(Ordering::Relaxed)),
         };
-        Ok((opened.counted(call), Some(planned)))
+        Ok(opened.counted(call))
     }
 
     /// The plan of a statement, and the frame in which it runs.

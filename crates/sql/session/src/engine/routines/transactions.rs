@@ -4,12 +4,13 @@
 //!
 //! ```text
 //! session ──────────── ends the transaction, begins one ────────────
-//!            ^ Ending                                    │ its frame
+//!            ^ Request                                   │ its frame
 //! body    ───┘                                           └──────────
 //! ```
 //!
 //! Until the first transaction has ended, the statement can run again after a conflict. Later, the
-//! conflict is its error.
+//! conflict is its error. So under READ COMMITTED, each further statement of the body locks what it
+//! writes, and restarts alone, like one of a transaction block.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,33 +19,47 @@ use std::sync::atomic::Ordering;
 use futures::StreamExt;
 use futures::channel::{mpsc, oneshot};
 use futures::future::{Either, select};
-use meridian_sql_executor::Effects;
-use meridian_sql_types::error::state;
+use meridian_sql_binder::Variables;
+use meridian_sql_executor::{Effects, blind_insert};
+use meridian_sql_ir::catalog::Routine;
+use meridian_sql_ir::catalog::routine::Language;
+use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
-use super::{RoutineRuntime, Spi};
+use super::embedded::Planned;
+use super::statements::Reading;
+use super::{Embedded, Opened, RoutineRuntime, Spi};
 use crate::engine::client::EngineSession;
 use crate::engine::commit::Committed;
-use crate::engine::conflict_queue::Contender;
+use crate::engine::conflict_queue::{Contender, has_ended_wait};
 use crate::engine::frame::Frame;
-use crate::engine::plans::StatementPlan;
+use crate::engine::plans::{Plannable, StatementPlan};
 use crate::engine::replay::NoReplay;
 use crate::engine::statement::Outcome;
-use crate::engine::transaction::Concurrency;
+
+const AFTER_ENDING: NoReplay = NoReplay::Used("a procedure's COMMIT or ROLLBACK");
 
 /// Connects the procedures of one client's statement with the session.
 pub(super) struct Control {
-    endings: mpsc::UnboundedSender<Ending>,
-    /// The present transaction, unless it is the first.
+    requests: mpsc::UnboundedSender<(Request, oneshot::Sender<SqlResult<()>>)>,
+    /// The present transaction with its newest frame, unless it is the first.
     present: Mutex<Option<(Arc<RoutineRuntime>, Frame)>>,
 }
 
-/// COMMIT or ROLLBACK.
-struct Ending {
-    is_commit: bool,
-    is_chained: bool,
-    done: oneshot::Sender<()>,
+/// What a body asks of the session.
+enum Request {
+    /// COMMIT or ROLLBACK.
+    End { is_commit: bool, is_chained: bool },
+    /// A frame for a run of a statement. Each further attempt gets a newer snapshot.
+    Start {
+        earlier: Effects,
+        attempt: usize,
+        /// The body has changed the catalog, or may roll back to it, so it cannot follow another.
+        keeps_catalog: bool,
+    },
+    /// The locks of a run that has ended, perhaps with this error.
+    Lock(Frame, Option<SqlError>),
 }
 
 /// How far CALL or DO has come.
@@ -57,34 +72,99 @@ pub(in crate::engine) enum Progress {
     Refused,
 }
 
+/// Whether a routine may end transactions, if its caller may.
+pub(in crate::engine) fn can_commit(routine: &Routine) -> bool {
+    let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
+    is_plain && routine.language == Language::PlPgSql
+}
+
 impl Spi {
     /// Ends the transaction, and goes on in a new one.
     pub(crate) async fn end_transaction(&self, is_commit: bool, is_chained: bool) -> SqlResult<()> {
         let refused = |what: &str| SqlError::new(state::INVALID_TRANSACTION_TERMINATION, what);
-        let control = self
-            .control
-            .as_ref()
-            .ok_or_else(|| refused("invalid transaction termination"))?;
+        if self.control.is_none() {
+            return Err(refused("invalid transaction termination"));
+        }
         if self.subtransactions.load(Ordering::Relaxed) > 0 {
             let verb = if is_commit { "commit" } else { "roll back" };
             return Err(refused(&format!(
                 "cannot {verb} while a subtransaction is active"
             )));
         }
-        let (done, has_ended) = oneshot::channel();
-        let is_sent = control
-            .endings
-            .unbounded_send(Ending {
-                is_commit,
-                is_chained,
-                done,
-            })
-            .is_ok();
-        if !is_sent || has_ended.await.is_err() {
-            return Err(SqlError::internal("the session has left a procedure"));
-        }
+        self.ask(Request::End {
+            is_commit,
+            is_chained,
+        })
+        .await
+    }
+
+    async fn ask(&self, request: Request) -> SqlResult<()> {
+        let (done, answer) = oneshot::channel();
+        let gone = || SqlError::internal("the session has left a procedure");
+        let control = self.control.as_ref().ok_or_else(gone)?;
+        control
+            .requests
+            .unbounded_send((request, done))
+            .map_err(|_| gone())?;
+        answer.await.map_err(|_| gone())??;
         self.follow_transaction();
         Ok(())
+    }
+
+    /// Whether it has ended a transaction, and is in one with READ COMMITTED.
+    pub(super) fn locks_by_statement(&self) -> bool {
+        let control = self.control.as_ref();
+        control.is_some_and(|control| control.present.lock().is_some())
+            && self.level().run.locking.locks_writes
+    }
+
+    /// Whether a statement needs [`Self::restarting`]. A procedure that may commit restarts its own
+    /// statements. New rows that depend on nothing leave their keys to the commit, which saves a
+    /// round trip for each. Neither holds within a block that handles errors.
+    pub(super) fn restarts_alone(&self, planned: &StatementPlan) -> bool {
+        let StatementPlan { plan, properties, .. } = planned;
+        let is_exempt = || properties.may_commit || blind_insert(plan).is_some();
+        self.locks_by_statement()
+            && (properties.writes || properties.locks)
+            && (self.subtransactions.load(Ordering::Relaxed) > 0 || !is_exempt())
+    }
+
+    /// Runs a statement to its end and takes its locks, again while it is outdated.
+    pub(super) async fn restarting(
+        &self,
+        statement: &Embedded,
+        body: Option<Plannable<'_>>,
+        variables: &dyn Variables,
+        reading: Reading,
+    ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
+        let level = self.level();
+        let held = &level.run.transaction.held;
+        let keeps_catalog =
+            self.subtransactions.load(Ordering::Relaxed) > 0 || level.host.pending.lock().has_changed;
+        let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
+        loop {
+            self.ask(Request::Start {
+                earlier,
+                attempt,
+                keeps_catalog,
+            })
+            .await?;
+            let frame = self.frame_for(&statement.prepared, self.present()?);
+            let start = self.begin_subtransaction().await?;
+            let opened = self.complete(statement, body, variables, reading).await;
+            let failure = opened.as_ref().err().cloned();
+            let locked = self.ask(Request::Lock(frame.clone(), failure)).await;
+            frame.run.release_unreported().await?;
+            let outdated = held.take_outdated().inspect(|newest| held.note_outdated(*newest));
+            if outdated.is_none() || locked.as_ref().is_err_and(has_ended_wait) {
+                self.release(&start)?;
+                held.release_spare().await;
+                return locked.and(opened);
+            }
+            self.roll_back(start).await?;
+            held.restart_statement(first_lock);
+            (earlier, attempt) = (frame.run.take_effects(), attempt + 1);
+        }
     }
 
     /// Lets the procedure of a nested CALL or DO end transactions, if this one may.
@@ -95,13 +175,15 @@ impl Spi {
         }
     }
 
-    /// Moves to the present transaction, after this procedure or one that it called has ended one.
+    /// Moves to the newest frame, after this procedure or one that it called has asked for one.
     pub(super) fn follow_transaction(&self) {
         let present = self
             .control
             .as_ref()
             .and_then(|control| control.present.lock().clone());
-        if let Some((host, frame)) = present.filter(|(host, _)| !Arc::ptr_eq(host, &self.level().host)) {
+        // A run shares its memory only with those inside it.
+        let is_new = |frame: &Frame| !Arc::ptr_eq(&frame.run.memory, &self.level().run.memory);
+        if let Some((host, frame)) = present.filter(|(_, frame)| is_new(frame)) {
             self.move_to(host, &frame);
         }
     }
@@ -115,61 +197,102 @@ impl EngineSession {
         plan: &StatementPlan,
         contender: &mut Contender,
     ) -> SqlResult<Progress> {
-        let (endings, mut wanted) = mpsc::unbounded();
+        let (requests, mut wanted) = mpsc::unbounded();
         let control = Arc::new(Control {
-            endings,
+            requests,
             present: Mutex::default(),
         });
         frame.run.control.get_or_init(|| control.clone());
-        let (mut running, mut is_non_atomic) = (pin!(frame.start(plan)), false);
+        let mut running = pin!(frame.start(plan));
         loop {
-            let Ending {
-                is_commit,
-                is_chained,
-                done,
-            } = match select(running.as_mut(), wanted.next()).await {
-                Either::Left((result, _)) if is_non_atomic => return result.map(Progress::NonAtomic),
+            let (request, done) = match select(running.as_mut(), wanted.next()).await {
+                Either::Left((result, _)) if control.present.lock().is_some() => {
+                    return result.map(Progress::NonAtomic);
+                }
                 Either::Left((result, _)) => return Ok(Progress::Atomic(result)),
-                Either::Right((ending, _)) => {
-                    ending.ok_or_else(|| SqlError::internal("a procedure is gone"))?
+                Either::Right((asked, _)) => {
+                    asked.ok_or_else(|| SqlError::internal("a procedure is gone"))?
                 }
             };
-            let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
-            let may_run_again = open.log.is_complete();
-            // FOR loops go on with their cursors.
-            let cursors = self.cursors.keep_open();
-            if !is_commit {
-                self.undo().await;
-            } else if may_run_again {
-                if Box::pin(self.commit_statement(contender)).await? == Committed::MustRestart {
-                    drop(cursors);
-                    self.cursors.undo(0, &self.context.objects)?;
-                    return Ok(Progress::Refused);
+            let (earlier, attempt) = match request {
+                Request::End {
+                    is_commit,
+                    is_chained,
+                } => {
+                    if !self.next_transaction(is_commit, is_chained, contender).await? {
+                        return Ok(Progress::Refused);
+                    }
+                    (Effects::default(), 0)
                 }
-                self.is_committing.store(false, Ordering::Relaxed);
-            } else {
-                self.apply_requested_settings()?;
-                Box::pin(self.commit()).await?;
-            }
-            drop(cursors);
+                Request::Start {
+                    earlier,
+                    attempt,
+                    keeps_catalog,
+                } => {
+                    if attempt > 0 {
+                        self.restart_in_body(keeps_catalog).await?;
+                    }
+                    (earlier, attempt)
+                }
+                Request::Lock(own, failure) => {
+                    _ = done.send(self.lock_after(&own, failure.map_or(Ok(()), Err)).await);
+                    continue;
+                }
+            };
             self.cursors.forget_undo();
-            is_non_atomic = true;
-            if is_chained {
-                self.transaction_modes(&modes)?;
-            }
-            self.begin_statement().await?;
-            self.block.has_snapshot = true;
-            let open = self.transaction().await?;
-            open.log
-                .forbid_replay(NoReplay::Used("a procedure's COMMIT or ROLLBACK"));
-            if open.is_read_committed() {
-                open.concurrency = Concurrency::ReadCommitted { locks_writes: false };
-            }
-            let host = open.host.clone();
-            let next = self.frame_after(&frame.prepared, Vec::new(), Effects::default(), 0)?;
+            let host = self.transaction().await?.host.clone();
+            let next = self.frame_after(&frame.prepared, Vec::new(), earlier, attempt)?;
             *control.present.lock() = Some((host, next));
             // The body is waiting for it.
-            let _ = done.send(());
+            _ = done.send(Ok(()));
+        }
+    }
+
+    /// Ends a transaction of a procedure, and begins the next. Returns `false` if the client's
+    /// statement must run again instead.
+    async fn next_transaction(
+        &mut self,
+        is_commit: bool,
+        is_chained: bool,
+        contender: &mut Contender,
+    ) -> SqlResult<bool> {
+        let ((modes, _), open) = (self.chained_modes(), self.transaction().await?);
+        let may_run_again = open.log.is_complete();
+        // FOR loops go on with their cursors.
+        let cursors = self.cursors.keep_open();
+        if !is_commit {
+            self.undo().await;
+        } else if may_run_again {
+            if Box::pin(self.commit_statement(contender)).await? == Committed::MustRestart {
+                drop(cursors);
+                self.cursors.undo(0, &self.context.objects)?;
+                return Ok(false);
+            }
+            self.is_committing.store(false, Ordering::Relaxed);
+        } else {
+            self.apply_requested_settings()?;
+            Box::pin(self.commit()).await?;
+        }
+        drop(cursors);
+        if is_chained {
+            self.transaction_modes(&modes)?;
+        }
+        self.begin_statement().await?;
+        self.block.has_snapshot = true;
+        let open = self.transaction().await?;
+        open.log.forbid_replay(AFTER_ENDING);
+        Ok(true)
+    }
+
+    /// Takes the snapshot in which an outdated statement of a body runs again.
+    async fn restart_in_body(&mut self, keeps_catalog: bool) -> SqlResult<()> {
+        self.cursors.undo(0, &self.context.objects)?;
+        self.contention.restarts();
+        let version = self.transaction().await?.before.version;
+        let is_fresh = Box::pin(self.refresh()).await?;
+        match is_fresh && (!keeps_catalog || self.transaction().await?.before.version == version) {
+            true => Ok(()),
+            false => Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint())),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use futures::future::BoxFuture;
 use meridian_sql_binder::Variables;
 use meridian_sql_ddl::Ddl;
+use meridian_sql_executor::Waiting;
 use meridian_sql_parser::ast::{self, Statement as Tree};
 use meridian_sql_plpgsql::{Spi as _, Statement as _};
 use meridian_sql_types::error::{Refusal, state};
@@ -16,7 +17,7 @@ use super::embedded::capture;
 use super::{Embedded, Opened, RoutineRuntime, Spi};
 use crate::engine::describe::{analyzed_part, fields_of};
 use crate::engine::frame::Frame;
-use crate::engine::lock_table::lock_requested;
+use crate::engine::lock_table::{lock_altered, lock_requested};
 use crate::engine::locks::new_parents;
 use crate::engine::replay::NoReplay;
 use crate::engine::schema_change::command_name;
@@ -122,6 +123,13 @@ impl<'a> RoutineStatement<'a> {
         let changing = host.begin_change();
         let done = Ddl::run(frame, &host.numbers, statement, tree, name, false).await?;
         drop(changing);
+        // The other locks are taken when the client's statement ends. By then the body's timeout
+        // and handlers are gone, and perhaps its transaction.
+        let has_timeout = Waiting::of(&frame.env.context).timeout_ms > 0;
+        if has_timeout && frame.run.locking.is_read_committed || spi.locks_by_statement() {
+            let committed = Arc::clone(&host.pending.lock().committed);
+            lock_altered(frame, &committed).await?;
+        }
         frame.statistics.follow_rewrites(&done, frame).await;
         let cursors = &host.cursors;
         if let Err(error) = cursors.check_tables(tree, &frame.env.catalog, &done.catalog, name) {

@@ -280,7 +280,10 @@ impl ExecutionContext {
                 .delete(Bytes::from([&part(b'm')[..], &marker].concat()))
                 .await?;
         } else {
-            self.txn.check_range(part(b'm'), part(b't')).await?;
+            // The key of the lock lies between these two. Within a checked range it would not let
+            // the lock's next holder refuse the commit (R24).
+            self.txn.check_range(part(b'm'), part(b'n')).await?;
+            self.txn.check_range(part(b's'), part(b't')).await?;
             self.txn.delete(part(b'x')).await?;
         }
         Ok(true)

@@ -11,7 +11,6 @@ mod watched;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_client::fake::FakeCluster;
 use meridian_client::{KeyRange, ScanOptions};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::error::state;
@@ -22,7 +21,6 @@ use meridian_sql_gateway::ClientStore;
 use watched::{Moment, WatchedStore};
 
 use crate::embedded::{Embedded, Layout};
-use crate::server::AnyCluster;
 
 /// All keys of the rows and entries of SQL begin with these bytes.
 const ENTRIES: &[u8] = &[0xff, b'S', b't'];
@@ -33,6 +31,13 @@ fn engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
         ..Options::default()
     };
     Engine::new(Arc::new(store), Arc::new(move || minute * 60_000_000), options)
+}
+
+/// Makes stores of the cluster, after it has [cleared](Embedded::clear) it.
+async fn empty(cluster: &Embedded) -> impl Fn() -> ClientStore {
+    cluster.clear().await;
+    let client = cluster.store();
+    move || ClientStore::new(client.clone())
 }
 
 async fn run(session: &mut EngineSession, text: &str) -> SqlResult<Vec<Vec<Datum>>> {
@@ -137,14 +142,10 @@ fn allowed(text: &str, result: SqlResult<Vec<Vec<Datum>>>) -> bool {
 }
 
 /// The entries of each index of the only table, by the numbers of the indexes.
-async fn entries(cluster: &impl AnyCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>> {
+async fn entries(cluster: &Embedded) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>> {
     let range = KeyRange::prefix(ENTRIES.to_vec().into());
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    let rows = cluster
-        .sql_client()
-        .scan(range, ScanOptions::default())
-        .await
-        .unwrap();
+    let rows = cluster.store().scan(range, ScanOptions::default()).await.unwrap();
     for row in rows {
         let key = &row.key.0[ENTRIES.len()..];
         if let Some((index, rest)) = key.split_at_checked(8) {
@@ -156,9 +157,8 @@ async fn entries(cluster: &impl AnyCluster) -> BTreeMap<Vec<u8>, Vec<(Vec<u8>, V
 }
 
 /// Builds an index while others write, and returns whether that was possible.
-async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool {
-    let cluster = FakeCluster::new();
-    let store = || ClientStore::new(cluster.sql_client());
+async fn build(cluster: &Embedded, seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool {
+    let store = empty(cluster).await;
     let writing = engine(store(), 0);
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int, c text);
@@ -197,7 +197,7 @@ async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool
         let reference = format!("CREATE {kind} INDEX reference ON t {columns}");
         run(&mut user, &reference).await.unwrap();
     }
-    let all = entries(&cluster).await;
+    let all = entries(cluster).await;
     let all: Vec<_> = all.into_values().collect();
     match (is_built, all.as_slice()) {
         (true, [_, built, reference]) => assert_eq!(built, reference, "{columns}, seed {seed}"),
@@ -209,6 +209,7 @@ async fn build(seed: u64, kind: &str, columns: &str, keeps_unique: bool) -> bool
 
 #[tokio::test]
 async fn an_index_has_all_entries_though_others_write_and_builders_die() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for seed in 0..6 {
         for columns in [
             "(a)",
@@ -218,7 +219,7 @@ async fn an_index_has_all_entries_though_others_write_and_builders_die() {
             "(a) INCLUDE (b, c)",
             "USING gin ((ARRAY[a, b, 0]), (ARRAY[c]))",
         ] {
-            assert!(build(seed, "", columns, false).await);
+            assert!(build(&cluster, seed, "", columns, false).await);
         }
     }
 }
@@ -233,10 +234,10 @@ async fn open_writer(engine: &Arc<Engine>, write: &str) -> EngineSession {
 
 #[tokio::test]
 async fn a_writer_from_before_an_index_commits_at_any_moment_of_its_build() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for kind in ["", "UNIQUE"] {
         for turn in 1..40 {
-            let cluster = FakeCluster::new();
-            let store = || ClientStore::new(cluster.sql_client());
+            let store = empty(&cluster).await;
             let writing = engine(store(), 0);
             let mut user = writing.session("me", &[]).unwrap();
             let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int);
@@ -303,7 +304,7 @@ async fn write_before_backfill(commit: &str) {
         ),
         ("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (9, 2)", false),
     ] {
-        let store = || ClientStore::new(cluster.sql_client());
+        let store = || ClientStore::new(cluster.store());
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
         let schema = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, a int, b int, c int);
@@ -328,9 +329,9 @@ async fn write_before_backfill(commit: &str) {
 
 #[tokio::test]
 async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statements() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for commit in ["COMMIT", "SHOW meridian.commit_token; COMMIT"] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.sql_client());
+        let store = empty(&cluster).await;
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
         for text in [
@@ -342,8 +343,8 @@ async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statemen
         ] {
             run(&mut user, text).await.unwrap();
         }
-        cluster.forget_locks();
-        engine(store(), 1).continue_building().await.unwrap();
+        let builder = engine(store(), 1);
+        cluster.losing_locks(builder.continue_building()).await.unwrap();
         run(&mut user, "DELETE FROM t WHERE id = 2").await.unwrap();
         run(&mut user, commit).await.unwrap();
         assert_eq!(run(&mut user, "TABLE t").await.unwrap().len(), 1, "{commit}");
@@ -353,6 +354,7 @@ async fn a_writer_that_lost_its_locks_commits_if_the_build_ends_between_statemen
 
 #[tokio::test]
 async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for last in [
         "DELETE FROM t WHERE id = 1",
         "UPDATE t SET b = 1 WHERE id = 1",
@@ -360,8 +362,7 @@ async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
         "DELETE FROM t WHERE id = 1; SHOW meridian.commit_token",
         "UPDATE t SET b = 1 WHERE id = 1; SHOW meridian.commit_token",
     ] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.sql_client());
+        let store = empty(&cluster).await;
         let writing = engine(store(), 0);
         let mut user = writing.session("me", &[]).unwrap();
         for text in [
@@ -373,8 +374,8 @@ async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
         ] {
             run(&mut user, text).await.unwrap();
         }
-        cluster.forget_locks();
-        engine(store(), 1).continue_building().await.unwrap();
+        let builder = engine(store(), 1);
+        cluster.losing_locks(builder.continue_building()).await.unwrap();
         let ended = run(&mut user, &format!("{last}; COMMIT")).await;
         assert_eq!(writing.verify().await.unwrap(), [""; 0], "{last}");
         assert_eq!(ended.unwrap_err().code, state::SERIALIZATION_FAILURE, "{last}");
@@ -384,7 +385,7 @@ async fn a_duplicate_is_refused_if_the_build_ends_between_statements() {
 #[tokio::test]
 async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
-    let writing = engine(ClientStore::new(cluster.sql_client()), 0);
+    let writing = engine(ClientStore::new(cluster.store()), 0);
     let mut user = writing.session("me", &[]).unwrap();
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int); CREATE UNIQUE INDEX gone ON t (a);
         INSERT INTO t VALUES (1, 1)";
@@ -399,15 +400,16 @@ async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
 
 #[tokio::test]
 async fn a_unique_index_is_complete_or_removed() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let mut removed = 0;
     for seed in 0..10 {
-        assert!(build(seed, "UNIQUE", "(a)", true).await, "seed {seed}");
+        assert!(build(&cluster, seed, "UNIQUE", "(a)", true).await, "seed {seed}");
         assert!(
-            build(seed, "UNIQUE", "(a) INCLUDE (b)", true).await,
+            build(&cluster, seed, "UNIQUE", "(a) INCLUDE (b)", true).await,
             "seed {seed}"
         );
-        assert!(build(seed, "UNIQUE", "(a, id) WHERE b > 1", false).await);
-        removed += usize::from(!build(seed, "UNIQUE", "(a)", false).await);
+        assert!(build(&cluster, seed, "UNIQUE", "(a, id) WHERE b > 1", false).await);
+        removed += usize::from(!build(&cluster, seed, "UNIQUE", "(a)", false).await);
     }
     assert!(removed > 0, "no writer has made a duplicate");
 }

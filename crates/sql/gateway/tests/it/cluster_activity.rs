@@ -145,7 +145,7 @@ async fn termination_with_a_timeout_returns_when_the_session_is_gone() {
 
 #[tokio::test]
 async fn a_silent_node_gives_partial_answers_with_one_warning() {
-    let pair = Pair::over_fake().await;
+    let pair = Pair::silenceable().await;
     let ((admin, notices), other) = (connect_with_notices(&pair.a).await, victim(&pair).await);
     let pid = answer(&other, "SELECT pg_backend_pid()").await;
     let count = admin

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
-use meridian_client::fake::{FakeCluster, Fault};
-use meridian_client::{Builder, KvError};
+use meridian_client::KvError;
+use meridian_sql::engine::Options;
+use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
+use crate::embedded::relay::{DEADLINE, Fault};
+use crate::nodes::answer;
 use crate::server::{Server, code, error, rows};
 
 #[tokio::test]
@@ -80,54 +83,81 @@ async fn a_conflict_ends_a_transaction_with_a_token() {
     assert_eq!(rows(&b, "SELECT n FROM t").await, ["1"]);
 }
 
+/// Runs a statement whose commit succeeds and loses its answer. The node learns no outcome until
+/// `meanwhile` has ended. A statement that times out before its commit is run again.
+async fn in_doubt<T>(server: &Server, statement: impl AsyncFn() -> T, meanwhile: impl Future) -> T {
+    let relay = server.relay();
+    let before = relay.requests();
+    relay.inject(Fault::LoseReply);
+    relay.hide_outcomes(true);
+    let committing = async {
+        loop {
+            let result = statement().await;
+            if relay.requests().commits > before.commits {
+                return result;
+            }
+        }
+    };
+    let doubting = async {
+        while relay.requests().outcomes == before.outcomes {
+            sleep(Duration::from_millis(5)).await;
+        }
+        meanwhile.await;
+        relay.hide_outcomes(false);
+    };
+    let both = async { tokio::join!(committing, doubting).0 };
+    tokio::time::timeout(3 * DEADLINE, both).await.unwrap()
+}
+
+/// Moves the clock of the test's runtime, on which the node runs, past the deadline of its client.
+async fn pass_deadline() {
+    tokio::time::pause();
+    tokio::time::advance(DEADLINE).await;
+    tokio::time::resume();
+}
+
 /// The error of a commit whose answer is lost for good tells how to ask later.
 #[tokio::test]
 async fn an_unknown_outcome_comes_with_the_question() {
-    let server = Server::over(
-        &FakeCluster::new(),
-        Builder::default().deadline(Duration::from_millis(300)),
-    );
+    let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
-    let create = "CREATE TABLE t (id int PRIMARY KEY)";
-    client.batch_execute(create).await.unwrap();
-    server.fake().inject([Fault::LoseReply]);
-    server
-        .fake()
-        .fail_outcomes(std::iter::repeat_n(KvError::internal("down"), 40));
-    let unknown = error(&client, "INSERT INTO t VALUES (1)").await;
+    rows(&client, "CREATE TABLE t (id int PRIMARY KEY)").await;
+    let insert = async || error(&client, "INSERT INTO t VALUES (1)").await;
+    let unknown = in_doubt(&server, insert, pass_deadline()).await;
     assert_eq!(unknown.code(), &SqlState::TRANSACTION_RESOLUTION_UNKNOWN);
     let hint = unknown.hint().unwrap();
     let question = hint.split_once("SELECT ").unwrap().1.trim_end_matches('.');
-    let answer = loop {
-        if let Ok(found) = client.query_one(&format!("SELECT {question}"), &[]).await {
-            break found.get::<_, String>(0);
-        }
-    };
-    assert_eq!(answer, "committed");
+    assert_eq!(rows(&client, &format!("SELECT {question}")).await, ["committed"]);
 }
 
 #[tokio::test]
 async fn a_timeout_does_not_hide_an_unknown_outcome() {
-    let builder = Builder::default().deadline(Duration::from_secs(2));
-    let server = Server::over(&FakeCluster::new(), builder);
+    let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY)").await;
     rows(&client, "SET statement_timeout = '1s'").await;
-    server.fake().inject([Fault::LoseReply]);
-    let busy = KvError::overloaded("busy", Duration::from_secs(60));
-    server.fake().fail_outcomes([busy]);
     // The second transaction of a procedure commits like a block, but under the timeout.
-    let procedure = "DO $$ BEGIN ROLLBACK; INSERT INTO t VALUES (1); COMMIT; END $$";
+    let procedure = async || {
+        code(
+            &client,
+            "DO $$ BEGIN ROLLBACK; INSERT INTO t VALUES (1); COMMIT; END $$",
+        )
+        .await
+    };
+    let meanwhile = async {
+        sleep(Duration::from_secs(1)).await;
+        pass_deadline().await;
+    };
     assert_eq!(
-        code(&client, procedure).await,
+        in_doubt(&server, procedure, meanwhile).await,
         SqlState::TRANSACTION_RESOLUTION_UNKNOWN
     );
-    assert_eq!(rows(&client, "SELECT id FROM t").await, ["1"]);
+    assert_eq!(rows(&server.connect().await, "SELECT id FROM t").await, ["1"]);
 }
 
 #[tokio::test]
 async fn a_timeout_does_not_fail_a_committed_explain_analyze() {
-    let server = Server::open_fake().await;
+    let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     rows(
         &client,
@@ -135,14 +165,13 @@ async fn a_timeout_does_not_fail_a_committed_explain_analyze() {
     )
     .await;
     rows(&client, "SET statement_timeout = '2s'").await;
-    server.fake().inject([Fault::LoseReply]);
-    let busy = KvError::overloaded("busy", Duration::from_secs(2));
-    server.fake().fail_outcomes([busy]);
     // Printing this filter passes an interrupt point.
     let list = "1,".repeat(10_000);
     let explain = format!("EXPLAIN ANALYZE UPDATE t SET n = 2 WHERE ARRAY[n] <> '{{{list}1}}'");
-    rows(&client, &explain).await;
-    assert_eq!(rows(&client, "SELECT n FROM t").await, ["2"]);
+    let meanwhile = async { sleep(Duration::from_secs(2)).await };
+    let plan = in_doubt(&server, async || answer(&client, &explain).await, meanwhile).await;
+    assert!(plan.starts_with("Update on t"), "{plan}");
+    assert_eq!(rows(&server.connect().await, "SELECT n FROM t").await, ["2"]);
 }
 
 #[tokio::test]
@@ -250,17 +279,17 @@ async fn conflicts_name_the_row() {
 /// After a handover, the new owner refuses all snapshots before a time that can lie in the future.
 #[tokio::test]
 async fn a_retry_begins_at_the_floor_of_a_new_owner() {
-    let server = Server::open_fake().await;
+    let (server, _) = Server::with_engine(Options::default()).await;
     let (client, store) = (server.connect().await, server.store());
     let create = "CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE s";
     client.batch_execute(create).await.unwrap();
-    // The fake's clock is a counter, which jumps only if a transaction asks for a later start.
     let now = async || store.put("clock", "").await.unwrap().timestamp;
     for statement in ["INSERT INTO t VALUES (1)", "SELECT nextval('s')"] {
-        let min_start = now().await.saturating_add(Duration::from_secs(10));
+        let min_start = now().await.saturating_add(Duration::from_millis(100));
         let refusal = KvError::SnapshotTooOld { min_start };
-        server.fake().inject([Fault::Refuse(refusal)]);
+        server.relay().inject(Fault::Refuse(refusal));
         client.batch_execute(statement).await.unwrap();
+        assert!(server.relay().requests().min_start >= min_start.0, "{statement}");
         assert!(now().await >= min_start, "{statement}");
     }
 }

@@ -10,7 +10,9 @@ use crate::waits::script::{WAITS_APART, eventually};
 const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, u int UNIQUE);
     INSERT INTO t VALUES (1, 10, 1), (2, 20, 2), (3, 30, 3);
     CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES t)";
-const STEPS: &str = "SELECT string_agg(step, ', ' ORDER BY position) FROM meridian.last_commit";
+/// Those of the SQL node. The deeper ones are the cluster's, and depend on what it has cached.
+const STEPS: &str =
+    "SELECT string_agg(step, ', ' ORDER BY position) FROM meridian.last_commit WHERE depth < 2";
 
 /// Sessions on the nodes `a` and `b`, in a database that is not the first.
 struct Sessions {
@@ -22,15 +24,7 @@ struct Sessions {
 
 impl Sessions {
     async fn open(settings: &str) -> Self {
-        Self::on(Pair::open().await, settings).await
-    }
-
-    /// For exact traces: a store in memory adds no steps of its own.
-    async fn over_fake(settings: &str) -> Self {
-        Self::on(Pair::over_fake().await, settings).await
-    }
-
-    async fn on(pair: Pair, settings: &str) -> Self {
+        let pair = Pair::open().await;
         expect(&pair.a.connect().await, "CREATE DATABASE shop", "").await;
         let sessions = Self {
             a: pair.a.try_connect("shop").await.unwrap(),
@@ -299,16 +293,19 @@ async fn no_function_of_a_user_stands_in_for_one_of_pg_meridian() {
 
 #[tokio::test]
 async fn the_last_commit_that_wrote_is_traced_on_request() {
-    let sessions = Sessions::over_fake("").await;
+    let sessions = Sessions::open("").await;
     let Sessions { a, b, .. } = &sessions;
     let update = "UPDATE t SET n = n * 2 WHERE id = 1";
     expect(a, update, "").await;
     expect(a, STEPS, "NULL").await;
     expect(a, "SET meridian.trace_commits = on", "").await;
     expect(a, update, "").await;
-    let places = "SELECT position, depth, step, node, region FROM meridian.last_commit";
-    let expected = "1|0|execute|a|north 2|0|commit attempt|a|north 3|1|call|a|north";
+    let places = "SELECT position, depth, step, node, region FROM meridian.last_commit WHERE depth < 2";
+    let expected = "1|0|execute|sql-a|a 2|0|commit attempt|sql-a|a 3|1|call|sql-a|a";
     expect(a, places, expected).await;
+    let of_cluster =
+        "SELECT array_agg(step) @> '{commit,home,decide,journal}' FROM meridian.last_commit WHERE depth >= 2";
+    expect(a, of_cluster, "t").await;
     expect(a, "BEGIN; SELECT count(*) FROM t; COMMIT", "3").await;
     expect(a, &format!("BEGIN; {update}; ROLLBACK"), "").await;
     expect(a, places, expected).await;
@@ -330,7 +327,7 @@ async fn the_last_commit_that_wrote_is_traced_on_request() {
 
 #[tokio::test]
 async fn the_trace_of_an_autocommit_statement_shows_its_wait() {
-    let sessions = Sessions::over_fake("SET meridian.read_committed = on").await;
+    let sessions = Sessions::read_committed().await;
     expect(&sessions.b, "SET meridian.trace_commits = on", "").await;
     expect(&sessions.a, "BEGIN; UPDATE t SET n = 1 WHERE id = 1", "").await;
     let answers = sessions.while_b_waits("UPDATE t SET n = n * 2 WHERE id = 1 RETURNING n", "COMMIT");

@@ -2,6 +2,8 @@
 //!
 //! Each test starts its own, so that it shares no roles, locks or statistics with another test.
 
+mod locks;
+pub mod relay;
 mod tunnel;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,6 +16,7 @@ use meridian_types::{TABLES_PREFIX, TableKey};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
+use self::relay::Relay;
 use crate::secured::{PASSWORD, VERIFIER, add_user};
 use crate::server::{Server, rows};
 
@@ -117,6 +120,8 @@ impl Layout {
 pub struct Embedded {
     /// The addresses of the SQL nodes, for clients without TLS.
     pub nodes: Vec<SocketAddr>,
+    /// For faults and counts. It has no TLS, and the SQL nodes of the cluster do not use it.
+    pub relay: Relay,
     cluster: Cluster,
     runtime: OwnRuntime,
     _directory: tempfile::TempDir,
@@ -156,6 +161,7 @@ impl Embedded {
         }
         Self {
             nodes,
+            relay: Relay::to(cluster.address().unwrap()),
             cluster,
             runtime,
             _directory: directory,
@@ -216,6 +222,18 @@ impl Embedded {
             );
         }
         builder.changes_tables().connect_lazy().unwrap()
+    }
+
+    /// Deletes all data and locks of SQL, so that the next case of a test needs no new cluster. The
+    /// engines of earlier cases must have ended.
+    pub async fn clear(&self) {
+        let store = self.store();
+        let all = KeyRange::prefix(TABLES_PREFIX.into());
+        let cleared = store.transact(|txn| {
+            let all = all.clone();
+            async move { txn.clear_range(all).await }
+        });
+        self.losing_locks(cleared).await.unwrap();
     }
 
     /// How a user connects to a node.

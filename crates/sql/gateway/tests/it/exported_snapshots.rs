@@ -173,13 +173,13 @@ async fn imports_and_exports_are_refused_as_in_postgresql() {
 
 #[tokio::test]
 async fn an_export_survives_a_takeover_and_a_lost_snapshot_says_what_to_do() {
-    let nodes = nodes(Server::two_over_fake(), None).await;
+    let nodes = nodes(Server::relayed().await, None).await;
     let [exporter, importer, _] = &nodes.sessions;
     let import = export(exporter, BEGIN).await;
-    nodes.servers[0].fake().forget_locks();
-    nodes.servers[0].fake().kill_sessions();
+    let cluster = &nodes.servers[0].cluster;
+    cluster.losing_locks(async { cluster.relay.disconnect() }).await;
     rows(importer, &format!("{BEGIN}; {import}")).await;
-    nodes.servers[0].fake().expire_snapshots();
+    cluster.relay.expire_snapshots().await;
     let refusal = error(importer, "SELECT * FROM t").await;
     assert_eq!(refusal.code().code(), "72000");
     assert!(refusal.hint().unwrap().starts_with("Begin a new transaction"));

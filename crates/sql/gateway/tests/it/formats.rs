@@ -4,13 +4,12 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use meridian_client::fake::FakeCluster;
 use meridian_client::{KeyRange, ScanOptions};
+use meridian_types::ClusterVersion;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_util::sync::CancellationToken;
 
 use crate::embedded::{Embedded, Layout, overwrite};
-use crate::server::AnyCluster;
 
 /// All keys of SQL begin with these bytes.
 const PREFIX: &[u8] = &[0xff, b'S'];
@@ -64,13 +63,13 @@ const QUERIES: &[&str] = &[
     "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint ORDER BY 1",
 ];
 
-async fn rows(cluster: &impl AnyCluster, text: &str) -> Vec<String> {
+async fn rows(cluster: &Embedded, text: &str) -> Vec<String> {
     run(cluster, text)
         .await
         .unwrap_or_else(|error| panic!("{text}: {error:?}"))
 }
 
-async fn error_code(cluster: &impl AnyCluster, text: &str) -> String {
+async fn error_code(cluster: &Embedded, text: &str) -> String {
     run(cluster, text)
         .await
         .expect_err(text)
@@ -80,14 +79,14 @@ async fn error_code(cluster: &impl AnyCluster, text: &str) -> String {
         .to_owned()
 }
 
-async fn run(cluster: &impl AnyCluster, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+async fn run(cluster: &Embedded, text: &str) -> Result<Vec<String>, tokio_postgres::Error> {
     let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let shutdown = CancellationToken::new();
     let served = meridian_sql_gateway::serve(
         Default::default(),
         socket,
-        cluster.sql_client(),
+        cluster.relay.client(),
         None,
         None,
         shutdown.clone(),
@@ -123,12 +122,12 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(digits).collect()
 }
 
-async fn write_fixture(name: &str, cluster: &impl AnyCluster, answers: Vec<String>) {
+async fn write_fixture(name: &str, cluster: &Embedded, answers: Vec<String>) {
     let mut text = String::new();
     for row in answers {
         writeln!(text, "= {row}").unwrap();
     }
-    let client = cluster.sql_client();
+    let client = cluster.store();
     let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         writeln!(text, "{} {}", hex(&row.key.0), hex(&row.value)).unwrap();
@@ -156,11 +155,7 @@ async fn load(name: &str) -> (Embedded, Vec<String>) {
         let (key, value) = line.split_once(' ').unwrap();
         stored.push((bytes(key), bytes(value)));
     }
-    (cluster_with(&stored).await, expected)
-}
-
-async fn cluster_with(stored: &[(Vec<u8>, Vec<u8>)]) -> Embedded {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (cluster, stored) = (Embedded::start(Layout::WITHOUT_SQL).await, &stored);
     let client = cluster.store();
     let written = client.transact(|txn| async move {
         for (key, value) in stored {
@@ -169,10 +164,10 @@ async fn cluster_with(stored: &[(Vec<u8>, Vec<u8>)]) -> Embedded {
         Ok(())
     });
     written.await.unwrap();
-    cluster
+    (cluster, expected)
 }
 
-async fn answers(cluster: &impl AnyCluster) -> Vec<String> {
+async fn answers(cluster: &Embedded) -> Vec<String> {
     let mut found = Vec::new();
     for query in QUERIES {
         found.extend(
@@ -206,15 +201,15 @@ const INCLUDING: &str = "
     INSERT INTO t VALUES (1, 5, 'included', 1.50), (2, 5, NULL, NULL);";
 
 /// How many values of the store have the text of the first row of [`INCLUDING`].
-async fn copies(cluster: &impl AnyCluster) -> usize {
-    let client = cluster.sql_client();
+async fn copies(cluster: &Embedded) -> usize {
+    let client = cluster.store();
     let tables = KeyRange::prefix([PREFIX, b"t"].concat().into());
     let all = client.scan(tables, ScanOptions::default()).await.unwrap();
     let has_text = |value: &[u8]| value.windows(8).any(|part| part == b"included");
     all.iter().filter(|row| has_text(&row.value)).count()
 }
 
-async fn check_including(cluster: &impl AnyCluster) {
+async fn check_including(cluster: &Embedded) {
     let text = "SELECT id, b, c FROM t WHERE a = 5 ORDER BY id;
         INSERT INTO t VALUES (3, 0, 'included', 0) ON CONFLICT (b) DO UPDATE SET c = t.c RETURNING id;
         SELECT a, c FROM t WHERE b = 'included'";
@@ -238,24 +233,16 @@ async fn entries_with_included_columns_are_read() {
 
 #[tokio::test]
 async fn entries_get_included_columns_only_with_the_cluster_version_and_a_reindex() {
-    let old = FakeCluster::new();
-    old.disable_locks();
-    rows(&old, INCLUDING).await;
-    check_including(&old).await;
-    let raised = with_raised_version(&old).await;
-    rows(&raised, "UPDATE t SET c = c + 1; UPDATE t SET c = c - 1").await;
-    assert_eq!(copies(&raised).await, 1);
-    rows(&raised, "REINDEX INDEX t_a").await;
-    assert_eq!(copies(&raised).await, 2);
-    check_including(&raised).await;
-}
-
-/// A cluster of the newest version with the same data.
-async fn with_raised_version(old: &FakeCluster) -> Embedded {
-    let range = KeyRange::prefix(PREFIX.to_vec().into());
-    let all = old.client().scan(range, ScanOptions::default()).await.unwrap();
-    let stored = all.iter().map(|row| (row.key.0.to_vec(), row.value.to_vec()));
-    cluster_with(&Vec::from_iter(stored)).await
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.disable_locks();
+    rows(&cluster, INCLUDING).await;
+    check_including(&cluster).await;
+    cluster.relay.set_version(ClusterVersion::SUPPORTED.0);
+    rows(&cluster, "UPDATE t SET c = c + 1; UPDATE t SET c = c - 1").await;
+    assert_eq!(copies(&cluster).await, 1);
+    rows(&cluster, "REINDEX INDEX t_a").await;
+    assert_eq!(copies(&cluster).await, 2);
+    check_including(&cluster).await;
 }
 
 /// Keys that are unpadded or hashed from cluster version 9 on.
@@ -266,7 +253,7 @@ const KEY_FORMS: &str = "
 ";
 const LONG_URL: &str = "INSERT INTO code VALUES ('c', repeat('long', 300000))";
 
-async fn check_key_forms(cluster: &impl AnyCluster) {
+async fn check_key_forms(cluster: &Embedded) {
     for (url, code) in [("'short'", "a "), ("repeat('long', 10)", "b")] {
         let query = format!("SELECT c FROM code WHERE url = {url}");
         assert_eq!(rows(cluster, &query).await, [code]);
@@ -296,24 +283,24 @@ async fn unpadded_and_hashed_keys_are_read() {
 
 #[tokio::test]
 async fn keys_change_their_form_only_with_the_cluster_version_and_a_reindex() {
-    let old = FakeCluster::new();
-    old.disable_locks();
-    rows(&old, &format!("{KEY_FORMS} INSERT INTO code VALUES ('b ')")).await;
-    let raised = with_raised_version(&old).await;
-    check_key_forms(&raised).await;
-    assert_eq!(error_code(&raised, LONG_URL).await, "54000");
-    rows(&raised, "REINDEX INDEX code_url").await;
-    rows(&raised, LONG_URL).await;
-    check_key_forms(&raised).await;
-    assert_eq!(error_code(&raised, "REINDEX TABLE code").await, "23505");
-    rows(&raised, "DELETE FROM code WHERE url IS NULL").await;
-    rows(&raised, "REINDEX TABLE code").await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    cluster.relay.disable_locks();
+    rows(&cluster, &format!("{KEY_FORMS} INSERT INTO code VALUES ('b ')")).await;
+    cluster.relay.set_version(ClusterVersion::SUPPORTED.0);
+    check_key_forms(&cluster).await;
+    assert_eq!(error_code(&cluster, LONG_URL).await, "54000");
+    rows(&cluster, "REINDEX INDEX code_url").await;
+    rows(&cluster, LONG_URL).await;
+    check_key_forms(&cluster).await;
+    assert_eq!(error_code(&cluster, "REINDEX TABLE code").await, "23505");
+    rows(&cluster, "DELETE FROM code WHERE url IS NULL").await;
+    rows(&cluster, "REINDEX TABLE code").await;
     assert_eq!(
-        error_code(&raised, "INSERT INTO code VALUES ('b ')").await,
+        error_code(&cluster, "INSERT INTO code VALUES ('b ')").await,
         "23505"
     );
     // The index of the referencing table still has its padding.
-    check_key_forms(&raised).await;
+    check_key_forms(&cluster).await;
 }
 
 #[tokio::test]
@@ -336,7 +323,7 @@ async fn large_values_are_read_from_their_chunks() {
 }
 
 /// The rows of all views, for a session that reads dates otherwise than their author did.
-async fn view_rows(cluster: &impl AnyCluster) -> Vec<String> {
+async fn view_rows(cluster: &Embedded) -> Vec<String> {
     let mut found = Vec::new();
     for view in rows(
         cluster,
@@ -498,8 +485,8 @@ async fn old_indexes_that_may_have_lost_a_collation_serve_no_query_until_a_reind
     }
 }
 
-async fn mark_indexes_as_old(cluster: &impl AnyCluster) {
-    let client = cluster.sql_client();
+async fn mark_indexes_as_old(cluster: &Embedded) {
+    let client = cluster.store();
     let all = client.scan(KeyRange::prefix(PREFIX.to_vec().into()), ScanOptions::default());
     for row in all.await.unwrap() {
         if let Ok(text) = std::str::from_utf8(&row.value) {

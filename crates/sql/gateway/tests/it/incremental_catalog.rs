@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_client::Key;
-use meridian_client::fake::FakeCluster;
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::{self, Basis, Catalog, keys};
 use meridian_sql::engine::{Engine, EngineSession, Options};
@@ -16,14 +15,13 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::embedded::{Embedded, Layout};
-use crate::server::AnyCluster;
 
-fn store(cluster: &impl AnyCluster) -> ClientStore {
-    ClientStore::new(cluster.sql_client())
+fn store(cluster: &Embedded) -> ClientStore {
+    ClientStore::new(cluster.relay.client())
 }
 
 /// A session on a new node.
-fn node(cluster: &impl AnyCluster) -> EngineSession {
+fn node(cluster: &Embedded) -> EngineSession {
     let engine = Engine::new(Arc::new(store(cluster)), Arc::new(|| 0), Options::default());
     engine.session("ann", &[]).unwrap()
 }
@@ -98,14 +96,17 @@ const RANDOM_CHANGES: &str = "
     COMMIT
     COMMIT";
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
     let changes = Vec::from_iter(lines(RANDOM_CHANGES));
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let client = cluster.store();
     for seed in 0..4 {
-        let (cluster, mut rng) = (FakeCluster::new(), StdRng::seed_from_u64(seed));
+        cluster.clear().await;
+        let mut rng = StdRng::seed_from_u64(seed);
         let (store, mut nodes) = (store(&cluster), [node(&cluster), node(&cluster)]);
         for node in &mut nodes {
-            run(node, "SET statement_timeout = 100; SET lock_timeout = 10").await;
+            run(node, "SET lock_timeout = 10").await;
         }
         let mut seen = vec![Arc::<Catalog>::default()];
         for step in 0..150 {
@@ -124,8 +125,11 @@ async fn a_catalog_that_follows_random_changes_equals_one_that_is_read_anew() {
             if rng.random_bool(0.1) {
                 // A node of an earlier release leaves no record.
                 let record = Key(keys::catalog_change(last.version.try_into().unwrap()));
-                let client = cluster.sql_client();
-                client.delete(record).await.unwrap();
+                let deleted = client.transact(|txn| {
+                    let record = record.clone();
+                    async move { txn.delete(record).await }
+                });
+                deleted.await.unwrap();
             }
             let base = seen.iter().rev().nth(rng.random_range(0..6)).unwrap_or(last);
             let (followed, anew) = (load(&store, base).await, load(&store, &Arc::default()).await);
@@ -234,7 +238,7 @@ const ABOUT_ONE_OBJECT: &str = "
 async fn statements_about_one_object_visit_no_others_on_any_node() {
     let mut counts = [Vec::new(), Vec::new()];
     for (tables, counts) in [10, 60].into_iter().zip(&mut counts) {
-        let cluster = FakeCluster::new();
+        let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
         let (mut here, mut there) = (node(&cluster), node(&cluster));
         for number in 0..tables {
             let columns = "id serial PRIMARY KEY, n int CHECK (n > 0) REFERENCES t0";
@@ -362,9 +366,9 @@ async fn the_search_for_the_uses_of_a_role_visits_no_other_objects() {
 }
 
 /// How many commits a block sends, if another node runs a text while it is open.
-async fn attempts_to_commit(block: &str, meanwhile: &str) -> u64 {
-    let cluster = FakeCluster::new();
-    let (mut here, mut there) = (node(&cluster), node(&cluster));
+async fn attempts_to_commit(cluster: &Embedded, block: &str, meanwhile: &str) -> u64 {
+    cluster.clear().await;
+    let (mut here, mut there) = (node(cluster), node(cluster));
     run(
         &mut here,
         "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int)",
@@ -375,13 +379,14 @@ async fn attempts_to_commit(block: &str, meanwhile: &str) -> u64 {
     }
     run(&mut here, block).await;
     run(&mut there, meanwhile).await;
-    let before = cluster.counters().commits;
+    let before = cluster.relay.requests().commits;
     run(&mut here, "COMMIT").await;
-    cluster.counters().commits - before
+    cluster.relay.requests().commits - before
 }
 
 #[tokio::test]
 async fn a_table_that_ends_with_its_transaction_conflicts_with_no_schema_change() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let transient = "CREATE TEMP TABLE x (a int) ON COMMIT DROP; INSERT INTO x VALUES (1)";
     let lasting = "ALTER TABLE t ADD a int";
     for (block, meanwhile) in [
@@ -390,7 +395,7 @@ async fn a_table_that_ends_with_its_transaction_conflicts_with_no_schema_change(
         (lasting, transient),
         (lasting, "CREATE TEMP TABLE x AS SELECT 1 AS a; DROP TABLE x"),
     ] {
-        let attempts = attempts_to_commit(&format!("BEGIN; {block}"), meanwhile).await;
+        let attempts = attempts_to_commit(&cluster, &format!("BEGIN; {block}"), meanwhile).await;
         assert_eq!(attempts, 1, "{block} | {meanwhile}");
     }
 }
@@ -407,6 +412,7 @@ async fn a_node_does_not_take_an_unpublished_version_for_the_next_one() {
 
 #[tokio::test]
 async fn a_temporary_table_conflicts_with_no_writer() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for level in [
         "REPEATABLE READ",
         "SERIALIZABLE",
@@ -415,7 +421,7 @@ async fn a_temporary_table_conflicts_with_no_writer() {
         let block = format!("BEGIN ISOLATION LEVEL {level}; TABLE u; INSERT INTO t VALUES (1)");
         for meanwhile in ["CREATE TEMP TABLE x (a int)", "DROP TABLE old", "DISCARD TEMP"] {
             assert_eq!(
-                attempts_to_commit(&block, meanwhile).await,
+                attempts_to_commit(&cluster, &block, meanwhile).await,
                 1,
                 "{level}: {meanwhile}"
             );
@@ -625,6 +631,7 @@ async fn a_serializable_block_passes_compatible_changes_of_views_and_routines() 
 
 #[tokio::test]
 async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_version_11() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (version, change, is_refused) in [
         // An older node may have made this change, so only the catalog's version tells of it.
         (10, "CREATE TEMP TABLE x (a int)", true),
@@ -632,14 +639,14 @@ async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_ver
         (10, "TRUNCATE u", true),
         (11, "TRUNCATE u", true),
     ] {
-        let cluster = FakeCluster::new();
-        cluster.set_cluster_version(10);
+        cluster.clear().await;
+        cluster.relay.set_version(10);
         let (mut here, mut there) = (node(&cluster), node(&cluster));
         run(&mut here, "CREATE TABLE t (a int); CREATE TABLE u (a int)").await;
         run(&mut there, "CREATE TEMP TABLE old (a int)").await;
         // The change begins before the raise, and commits after it.
         run(&mut there, &format!("BEGIN; {change}")).await;
-        cluster.set_cluster_version(version);
+        cluster.relay.set_version(version);
         // A block would check the descriptors that it has used instead.
         run(&mut here, "SET default_transaction_isolation = serializable").await;
         for statement in here
@@ -649,11 +656,11 @@ async fn writers_rely_on_the_guard_key_only_if_they_begin_after_the_raise_to_ver
             let prepared = here.prepare(&statement, &[]).await.unwrap();
             here.execute(prepared, Vec::new()).await.unwrap();
         }
-        cluster.set_cluster_version(11);
+        cluster.relay.set_version(11);
         run(&mut there, "COMMIT").await;
-        let before = cluster.counters().commits;
+        let before = cluster.relay.requests().commits;
         here.sync().await.unwrap();
-        let attempts = cluster.counters().commits - before;
+        let attempts = cluster.relay.requests().commits - before;
         assert_eq!(attempts > 1, is_refused, "{version}: {change}");
     }
 }
@@ -687,10 +694,11 @@ async fn a_query_of_the_catalog_keeps_its_plan_until_that_has_grown_much() {
 
 #[tokio::test]
 async fn a_temporary_table_fails_no_schema_change_that_has_a_token() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for level in ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"] {
         for change in ["ALTER TABLE t ADD a int", "DROP TABLE old"] {
             let block = format!("BEGIN ISOLATION LEVEL {level}; {change}; SHOW meridian.commit_token");
-            attempts_to_commit(&block, "CREATE TEMP TABLE x (a int)").await;
+            attempts_to_commit(&cluster, &block, "CREATE TEMP TABLE x (a int)").await;
         }
     }
 }

@@ -9,6 +9,7 @@ use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql_gateway::ClientStore;
+use meridian_types::ClusterVersion;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
@@ -229,8 +230,8 @@ async fn a_value_beyond_a_limit_fails_its_statement() {
 
 #[tokio::test]
 async fn they_need_the_cluster_version() {
-    let server = Server::open_fake().await;
-    server.fake().disable_locks();
+    let [server] = Server::relayed().await;
+    server.relay().disable_locks();
     let client = server.connect().await;
     rows(&client, TABLE).await;
     assert_eq!(chunks(&server).await, []);
@@ -238,18 +239,13 @@ async fn they_need_the_cluster_version() {
     let refused = error(&client, grow).await;
     assert_eq!(*refused.code(), SqlState::PROGRAM_LIMIT_EXCEEDED);
     assert!(refused.hint().unwrap().contains("raise the cluster version"));
-    let raised = Server::open_fake().await;
-    let all = KeyRange::prefix(keys::PREFIX.to_vec().into());
-    for row in server.store().scan(all, ScanOptions::default()).await.unwrap() {
-        raised.store().put(row.key, row.value).await.unwrap();
-    }
-    let client = raised.connect().await;
+    server.relay().set_version(ClusterVersion::SUPPORTED.0);
     rows(&client, grow).await;
     assert_eq!(
         answer(&client, "SELECT length(body), length(data) FROM t WHERE id = 1").await,
         "1200000|70000"
     );
-    assert_eq!(chunks(&raised).await.len(), 6);
+    assert_eq!(chunks(&server).await.len(), 6);
 }
 
 /// Three rows, each with two values out of line.
@@ -264,8 +260,8 @@ async fn table_bytes(client: &Client) -> usize {
 #[tokio::test]
 async fn long_values_are_compressed_from_cluster_version_14() {
     for (version, count, bytes) in [(13, 0, 159_000..200_000), (14, 6, 1..20_000)] {
-        let server = Server::open_fake().await;
-        server.fake().set_cluster_version(version);
+        let [server] = Server::relayed().await;
+        server.relay().set_version(version);
         let client = server.connect().await;
         rows(&client, ARTICLES).await;
         assert_eq!(chunks(&server).await.len(), count);

@@ -6,7 +6,7 @@ const TABLE: &str = "CREATE TABLE t (a int); INSERT INTO t VALUES (1)";
 
 #[tokio::test]
 async fn the_longest_chains_run() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     let chain = |count| format!("SELECT a{} FROM t", " + a".repeat(count));
@@ -16,7 +16,7 @@ async fn the_longest_chains_run() {
 
 #[tokio::test]
 async fn the_expressions_of_nested_queries_do_not_become_one_tree() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     // As one tree, it would have 40 to the power of 8 leaves.
@@ -36,15 +36,19 @@ async fn the_expressions_of_nested_queries_do_not_become_one_tree() {
 
 #[tokio::test]
 async fn the_columns_of_written_views_are_limited_by_their_nodes_alone() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, "CREATE TABLE v0 (a int, n int DEFAULT -7)").await;
     let calls = |count: usize| format!("{}n{}", "abs(".repeat(count), ")".repeat(count));
-    // The column of v10 has 10,000 nodes, and as many levels.
-    for (below, count) in [1_000; 9].into_iter().chain([999, 1]).enumerate() {
+    for view in 1..=11 {
+        rows(&client, &format!("CREATE VIEW v{view} AS TABLE v{}", view - 1)).await;
+    }
+    // The column of v10 has 10,000 nodes, and as many levels. From the top, no statement binds the
+    // calls of another.
+    for (below, count) in (0..11).rev().zip([1, 999].into_iter().chain([1_000; 9])) {
         let (view, column) = (below + 1, calls(count));
-        let create = format!("CREATE VIEW v{view} AS SELECT a, {column} AS n FROM v{below}");
-        rows(&client, &create).await;
+        let replace = format!("CREATE OR REPLACE VIEW v{view} AS SELECT a, {column} AS n FROM v{below}");
+        rows(&client, &replace).await;
     }
     let insert = format!("INSERT INTO v10 (a) VALUES (1) RETURNING {}", calls(1_000));
     assert_eq!(rows(&client, &insert).await, ["7"]);
@@ -58,7 +62,7 @@ async fn the_columns_of_written_views_are_limited_by_their_nodes_alone() {
 
 #[tokio::test]
 async fn high_columns_of_written_views_have_subqueries_and_rows() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     let chain = " + 1".repeat(610);
     let create = format!(
@@ -78,7 +82,7 @@ async fn high_columns_of_written_views_have_subqueries_and_rows() {
 
 #[tokio::test]
 async fn calls_and_conditionals_nest_deeply() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     for (open, close) in [("abs(", ")"), ("CASE WHEN a = 0 THEN 0 ELSE ", " END")] {
@@ -89,7 +93,7 @@ async fn calls_and_conditionals_nest_deeply() {
 
 #[tokio::test]
 async fn a_view_with_a_long_chain_is_dumped_and_restored() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, TABLE).await;
     let half = " + a".repeat(300);
@@ -107,7 +111,7 @@ async fn a_view_with_a_long_chain_is_dumped_and_restored() {
 
 #[tokio::test]
 async fn expressions_of_tables_have_long_chains() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     let chain = " + 1".repeat(200);
     let create = format!(
@@ -125,7 +129,7 @@ async fn expressions_of_tables_have_long_chains() {
 
 #[tokio::test]
 async fn and_and_or_have_any_number_of_operands() {
-    let server = Server::open_fake().await;
+    let server = Server::open().await;
     let client = server.connect().await;
     rows(&client, "CREATE TABLE t AS SELECT true AS a").await;
     for part in [" OR a", " AND a"] {
@@ -136,8 +140,8 @@ async fn and_and_or_have_any_number_of_operands() {
 
 #[tokio::test]
 async fn definitions_suit_older_nodes_before_cluster_version_15() {
-    let server = Server::open_fake().await;
-    server.fake().set_cluster_version(14);
+    let [server] = Server::relayed().await;
+    server.relay().set_version(14);
     let client = server.connect().await;
     for (query, refusal) in [
         (format!("SELECT 1{}", " + 1".repeat(200)), "54001"),
@@ -158,14 +162,11 @@ async fn the_text_of_a_long_jsonpath_is_read_back_and_stored_from_cluster_versio
         " || @ == 1".repeat(100)
     );
     let insert = format!("INSERT INTO t VALUES ({path}) RETURNING '1'::jsonb @? p");
-    for version in [14, 15] {
-        let server = Server::open_fake().await;
-        server.fake().set_cluster_version(version);
-        let client = server.connect().await;
-        rows(&client, "CREATE TABLE t (p jsonpath)").await;
-        match version {
-            14 => assert_eq!(code(&client, &insert).await.code(), "0A000"),
-            _ => assert_eq!(rows(&client, &insert).await, ["t"]),
-        }
-    }
+    let [server] = Server::relayed().await;
+    server.relay().set_version(14);
+    let client = server.connect().await;
+    rows(&client, "CREATE TABLE t (p jsonpath)").await;
+    assert_eq!(code(&client, &insert).await.code(), "0A000");
+    server.relay().set_version(15);
+    assert_eq!(rows(&client, &insert).await, ["t"]);
 }

@@ -1,7 +1,5 @@
 //! Values that are compressed in the keys of B-trees.
 
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use tokio_postgres::Client;
 
 use crate::nodes::answer;
@@ -101,15 +99,14 @@ async fn other_types_and_texts_that_do_not_compress_are_taken() {
 
 #[tokio::test]
 async fn an_existing_index_takes_them_from_cluster_version_15() {
-    let cluster = FakeCluster::new();
-    cluster.set_cluster_version(14);
-    let server = Server::over(&cluster, Builder::default());
+    let [server] = Server::relayed().await;
+    server.relay().set_version(14);
     let client = server.connect().await;
     let before = "
         CREATE TABLE t (v text PRIMARY KEY); INSERT INTO t VALUES (repeat('x', 4000)), ('y')
         INSERT INTO t VALUES (LONG) => error 54000";
     run(&client, before).await;
-    cluster.set_cluster_version(15);
+    server.relay().set_version(15);
     let after = "
         INSERT INTO t VALUES (LONG)
         SELECT length(v) FROM t ORDER BY v => 4000 20000 1";

@@ -7,7 +7,6 @@ use futures::SinkExt;
 use meridian_sql_gateway::Options;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
-use tokio_util::sync::CancellationToken;
 
 use crate::nodes::{answer, code};
 use crate::progress::eventually;
@@ -90,7 +89,7 @@ async fn a_cancelled_deferred_trigger_commits_nothing() {
 #[tokio::test]
 async fn timeouts_need_no_other_thread() {
     // Only this kind of server runs on the single thread of the test.
-    let server = Server::open_fake().await;
+    let [server] = Server::relayed().await;
     rows(&server.connect().await, SCHEMA).await;
     let client = server.connect_with("options='-c statement_timeout=200'").await;
     assert_eq!(answer(&client, ENDLESS).await, "error 57014");
@@ -108,19 +107,8 @@ async fn timeouts_need_no_other_thread() {
 #[tokio::test]
 async fn memory_that_is_not_accounted_for_has_a_limit() {
     // Other tests fill this process too, so the setup runs without a limit.
-    let unlimited = Server::open_fake().await;
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let shutdown = CancellationToken::new();
-    let server = Server::at(
-        socket.local_addr().unwrap(),
-        unlimited.fake().clone(),
-        shutdown.clone(),
-    );
-    let store = server.store();
-    let options = Options::for_process(Some(128 << 20));
-    tokio::spawn(meridian_sql_gateway::serve(
-        options, socket, store, None, None, shutdown,
-    ));
+    let [unlimited] = Server::relayed().await;
+    let server = Server::beside(&unlimited.cluster, Options::for_process(Some(128 << 20)), None);
     // Each level keeps the error that it handles.
     let hog = "CREATE FUNCTION hog(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
         RAISE 'large' USING DETAIL = repeat(repeat('x', 1000), 5000);

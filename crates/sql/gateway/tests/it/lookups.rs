@@ -24,7 +24,7 @@ async fn texts(client: &Client, statement: &Statement, id: i32) -> Vec<String> {
 
 #[tokio::test]
 async fn lookups_give_the_results_of_a_transaction() {
-    let server = Server::open_fake().await;
+    let [server] = Server::relayed().await;
     let client = server.connect().await;
     rows(&client, TABLES).await;
     for query in [
@@ -46,12 +46,11 @@ async fn lookups_give_the_results_of_a_transaction() {
             expected.push(texts(&client, &statement, id).await);
         }
         rows(&client, "COMMIT").await;
-        let before = server.fake().counters().commits;
+        let before = server.relay().requests().reads;
         for (id, expected) in (0..).zip(expected) {
             assert_eq!(texts(&client, &statement, id).await, expected, "{query}, {id}");
         }
-        // The fake cluster counts a read without a transaction as a commit.
-        assert!(server.fake().counters().commits >= before + 30, "{query}");
+        assert!(server.relay().requests().reads >= before + 30, "{query}");
     }
 }
 

@@ -1,5 +1,4 @@
-//! Clients of SQL nodes. They use an embedded cluster, unless they need what only `FakeCluster`
-//! has: injected faults, counters, an older version, or control over time and order.
+//! Clients of SQL nodes, on an embedded cluster.
 #![allow(clippy::unwrap_used)]
 
 mod access;

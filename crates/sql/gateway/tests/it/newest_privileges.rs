@@ -71,7 +71,7 @@ async fn a_predefined_role_has_the_new_privileges_in_a_cluster_without_roles() {
 
 #[tokio::test]
 async fn a_node_that_misses_the_announcement_finds_the_change_itself() {
-    let pair = Pair::over_fake().await;
+    let pair = Pair::silenceable().await;
     let (admin, ann) = sessions(&pair).await;
     rows(&ann, "BEGIN; TABLE t").await;
     pair.silence("b", true);
@@ -88,7 +88,7 @@ async fn a_node_that_misses_the_announcement_finds_the_change_itself() {
 
 #[tokio::test]
 async fn an_imported_snapshot_has_no_privileges_of_its_time() {
-    let pair = Pair::over_fake().await;
+    let pair = Pair::silenceable().await;
     let (admin, ann) = sessions(&pair).await;
     pair.silence("b", true);
     let exporter = pair.a.connect().await;

@@ -195,7 +195,6 @@ async fn each_database_has_its_own_channels() {
 
 #[tokio::test]
 async fn a_listener_that_falls_far_behind_is_closed_and_delays_no_other() {
-    // The store is in memory, because the test commits 36 MB to fill one inbox.
     let cluster = Secured::open(&["me"]).await;
     let mut slow = Session::open(&cluster.config(0, "me")).await;
     let mut sender = Session::open(&cluster.config(1, "me")).await;

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::embedded::{Embedded, Layout};
-use crate::server::{Server, rows};
+use crate::server::rows;
 
 async fn error(client: &Client, text: &str) -> (SqlState, String, String) {
     let error = client.simple_query(text).await.unwrap_err();
@@ -96,29 +96,6 @@ async fn duplicates_and_cancelled_statements_leave_no_index() {
         client.batch_execute(statement).await.unwrap();
     }
     assert_eq!(rows(&client, INDEXES).await, ["t_a|t"]);
-}
-
-#[tokio::test]
-async fn an_index_can_be_dropped_while_it_is_built() {
-    // The build shares the thread of the test, so it cannot finish while the test is descheduled.
-    let server = Server::open_fake().await;
-    let client = server.connect().await;
-    client.batch_execute(TABLE).await.unwrap();
-    let job = rows(&client, "CREATE INDEX ASYNC t_b ON t (b)").await;
-    assert_eq!(rows(&client, INDEXES).await, ["t_b|f"]);
-    let plan = rows(&client, "EXPLAIN SELECT * FROM t WHERE b = 3")
-        .await
-        .join(" ");
-    assert!(!plan.contains("t_b"), "{plan}");
-    client.batch_execute("DROP INDEX t_b").await.unwrap();
-    let wait = format!("CALL sys.wait_for_job('{}')", job[0]);
-    assert_eq!(error(&client, &wait).await.0, SqlState::UNDEFINED_OBJECT);
-    let job = rows(&client, "CREATE INDEX ASYNC t_b ON t (b)").await;
-    let wait = format!("CALL sys.wait_for_job('{}')", job[0]);
-    client.batch_execute(&wait).await.unwrap();
-    let jobs = "SELECT status, object_name FROM sys.jobs ORDER BY job_id";
-    assert_eq!(rows(&client, jobs).await, ["cancelled|t_b", "completed|t_b"]);
-    assert_eq!(rows(&client, INDEXES).await, ["t_b|t"]);
 }
 
 #[tokio::test]

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
-use meridian_sql_gateway::{Entrance, Options, Peer, Peers, Responder, budget, serve};
+use meridian_sql_gateway::{Entrance, Options, Peer, Peers, Responder};
 use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
-use tokio_util::sync::CancellationToken;
 
+use crate::embedded::{Embedded, Layout};
 use crate::server::Server;
 
 #[derive(Debug)]
@@ -61,10 +59,10 @@ impl Pair {
         Self { a, b, network: None }
     }
 
-    /// The node `a` in the region `north`, and `b` in `south`, over one store in memory. A test can
+    /// The node `a` in the region `north`, and `b` in `south`, of an embedded cluster. A test can
     /// [silence](Self::silence) them without cutting them off from the store.
-    pub async fn over_fake() -> Self {
-        let cluster = FakeCluster::new();
+    pub async fn silenceable() -> Self {
+        let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
         let network = Arc::new(Network {
             responders: ["a", "b"].map(|name| (name, Responder::default())).into(),
             silent: Mutex::default(),
@@ -78,7 +76,7 @@ impl Pair {
 
     /// Whether the other node gets no answers from this one. It still serves its clients.
     pub fn silence(&self, name: &str, is_silent: bool) {
-        let network = self.network.as_ref().expect("use Pair::over_fake");
+        let network = self.network.as_ref().expect("use Pair::silenceable");
         let mut silent = network.silent.lock();
         match is_silent {
             true => silent.insert(name.to_owned()),
@@ -87,24 +85,14 @@ impl Pair {
     }
 }
 
-async fn start(name: &'static str, cluster: &FakeCluster, network: &Arc<Network>) -> Server {
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-    let client = cluster.client_with(Builder::default().changes_tables());
+async fn start(name: &'static str, cluster: &Arc<Embedded>, network: &Arc<Network>) -> Server {
     let peers = Arc::new(Node(name, network.clone()));
-    let options = Options::within(budget(None)).peers(peers, network.responders[name].clone());
+    let options = Options::default().peers(peers, network.responders[name].clone());
     let entrance = Entrance::default();
-    tokio::spawn(serve(
-        options.entrance(entrance.clone()),
-        socket,
-        client,
-        None,
-        None,
-        stop.clone(),
-    ));
+    let server = Server::beside(cluster, options.entrance(entrance.clone()), None);
     // It answers the other node once it has started.
     entrance.gate().await;
-    Server::at(address, cluster.clone(), stop)
+    server
 }
 
 /// The messages of the notices that a client has got.

@@ -223,7 +223,7 @@ async fn a_text_follows_the_role_and_the_search_path() {
 
 #[tokio::test]
 async fn a_text_sees_a_schema_change_that_its_node_has_not_heard_of() {
-    let servers = Server::two_over_fake();
+    let servers = Server::relayed::<2>().await;
     let (here, there) = (servers[0].connect().await, servers[1].connect().await);
     rows(
         &there,
@@ -291,7 +291,7 @@ async fn a_string_is_read_for_each_column_that_it_is_compared_with() {
 
 #[tokio::test]
 async fn a_literal_follows_a_type_that_the_earlier_ones_did_not_need() {
-    let servers = Server::two_over_fake();
+    let servers = Server::relayed::<2>().await;
     let (here, there) = (servers[0].connect().await, servers[1].connect().await);
     let setup = "CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE pair AS (m mood, n int);
         CREATE TABLE t (p pair)";
@@ -321,7 +321,8 @@ async fn deep_plans_and_large_values_are_not_shared() {
 
 #[tokio::test]
 async fn a_cached_point_query_decodes_each_scan_and_follows_its_types() {
-    let (server, client) = fill(Server::open_fake().await).await;
+    let [server] = Server::relayed().await;
+    let (server, client) = fill(server).await;
     let setup = "CREATE TYPE mood AS ENUM ('old'); CREATE TABLE m (id int PRIMARY KEY, mood mood);
         INSERT INTO m SELECT id, 'old'::mood FROM t";
     rows(&client, setup).await;
@@ -331,9 +332,9 @@ async fn a_cached_point_query_decodes_each_scan_and_follows_its_types() {
     let check = async |expected: &str| {
         let mut transactions = Vec::new();
         for _ in 0..30 {
-            let before = server.fake().counters().begun;
+            let before = server.relay().requests().begun;
             assert_eq!(rows(&client, query).await, [expected]);
-            transactions.push(server.fake().counters().begun - before);
+            transactions.push(server.relay().requests().begun - before);
         }
         // Planning and background jobs add transactions to some.
         assert!(transactions.contains(&0), "{transactions:?}");
@@ -345,7 +346,7 @@ async fn a_cached_point_query_decodes_each_scan_and_follows_its_types() {
 
 #[tokio::test]
 async fn a_text_point_query_needs_one_read_and_no_transaction() {
-    let server = Server::open_fake().await;
+    let [server] = Server::relayed().await;
     let client = server.connect().await;
     let setup = "CREATE TABLE t (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = false);
         INSERT INTO t SELECT g, -g FROM generate_series(1, 1000) g";
@@ -353,7 +354,7 @@ async fn a_text_point_query_needs_one_read_and_no_transaction() {
     for is_simple in [true, false] {
         let mut requests = Vec::new();
         for id in 1..=30_i32 {
-            let before = server.fake().counters();
+            let before = server.relay().requests();
             let found = if is_simple {
                 rows(&client, &format!("SELECT n FROM t WHERE id = {id}"))
                     .await
@@ -365,9 +366,8 @@ async fn a_text_point_query_needs_one_read_and_no_transaction() {
                 found.unwrap()[0].get::<_, i32>(0).to_string()
             };
             assert_eq!(found, format!("-{id}"));
-            // The fake cluster counts a read without a transaction as a commit.
-            let after = server.fake().counters();
-            requests.push((after.begun - before.begun, after.commits - before.commits));
+            let after = server.relay().requests();
+            requests.push((after.begun - before.begun, after.reads - before.reads));
         }
         // Background jobs add requests to some.
         assert_eq!(requests.iter().min(), Some(&(0, 1)), "{requests:?}");

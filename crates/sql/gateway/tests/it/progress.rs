@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::SinkExt;
 use meridian_client::KvError;
-use meridian_client::fake::Fault;
 use meridian_sql::engine::{Engine, Engines, Options};
 use meridian_sql::session::Session;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::{Client, NoTls};
 
+use crate::embedded::relay::Fault;
 use crate::nodes::{Nodes, answer};
 use crate::server::{Server, rows};
 
@@ -85,7 +85,7 @@ async fn a_function_that_does_not_yield_can_be_cancelled() {
 
 /// An engine over the store of a server, whose clock shows these seconds.
 fn engine(server: &Server, seconds: &Arc<AtomicI64>) -> Arc<Engine> {
-    let store = ClientStore::new(server.store());
+    let store = ClientStore::new(server.relay().client());
     let seconds = seconds.clone();
     let clock = move || seconds.load(Ordering::Relaxed) * 1_000_000;
     Engine::new(Arc::new(store), Arc::new(clock), Options::default())
@@ -131,7 +131,7 @@ async fn only_the_limits_of_dsql_end_an_old_transaction() {
 
 #[tokio::test]
 async fn temporary_tables_go_with_their_process() {
-    let server = Server::open_fake().await;
+    let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     let seconds = Arc::new(AtomicI64::new(0));
     let [owner, other] = [(); 2].map(|()| engine(&server, &seconds));
@@ -150,7 +150,7 @@ async fn temporary_tables_go_with_their_process() {
             owner.drop_abandoned().await.unwrap();
         }
         if minute == 7 {
-            server.fake().inject([Fault::Refuse(KvError::invalid("refused"))]);
+            server.relay().inject(Fault::Refuse(KvError::invalid("refused")));
             other.drop_abandoned().await.unwrap_err();
             owner.keep_sessions().await.unwrap();
             node.renew_liveness().await.unwrap();

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use meridian_client::fake::{FakeCluster, Fault};
-use meridian_client::{Builder, KvError};
+use meridian_client::KvError;
 use meridian_sql::catalog::{self, Catalog};
 use meridian_sql::engine::{Engine, EngineSession, Options};
 use meridian_sql::session::{Execution, Session};
@@ -19,6 +18,8 @@ use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
 use super::server::{Server, code, rows};
+use crate::embedded::relay::Fault;
+use crate::embedded::{Embedded, Layout};
 
 #[derive(Default)]
 struct Reads {
@@ -109,13 +110,9 @@ struct Database {
 }
 
 impl Database {
-    fn new() -> Self {
-        Self::on(&FakeCluster::new())
-    }
-
     /// A session on a new node of this cluster.
-    fn on(cluster: &FakeCluster) -> Self {
-        let client = cluster.client_with(Builder::default().changes_tables());
+    fn on(cluster: &Embedded) -> Self {
+        let client = cluster.relay.client();
         let reads = Arc::<Reads>::default();
         let store = Arc::new(Counting(ClientStore::new(client), reads.clone()));
         let engine = Engine::new(store, Arc::new(|| 0), Options::default());
@@ -146,6 +143,9 @@ const PARENT: &str = "CREATE TABLE parent (a int, b int, PRIMARY KEY (a, b));
 
 #[tokio::test]
 async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
+    database.run(PARENT).await;
     for index in [
         "(a, b)",
         "(b DESC, a)",
@@ -154,8 +154,6 @@ async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
         "(a, b) WHERE b IS NOT NULL",
     ] {
         for action in ["CASCADE", "NO ACTION"] {
-            let mut database = Database::new();
-            database.run(PARENT).await;
             let first = if action == "CASCADE" { 1 } else { 101 };
             let child = format!(
                 "CREATE TABLE child (id int PRIMARY KEY, a int, b int, FOREIGN KEY (a, b) REFERENCES parent ON DELETE {action});
@@ -168,13 +166,17 @@ async fn referring_rows_are_found_in_batches_through_any_index_that_helps() {
                 calls < 15 && keys < 500,
                 "{index}, {action}: {calls} calls, {keys} keys"
             );
+            database
+                .run("DROP TABLE child; INSERT INTO parent SELECT n, n FROM generate_series(1, 100) n")
+                .await;
         }
     }
 }
 
 #[tokio::test]
 async fn long_values_are_read_for_many_rows_at_once() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     let tables = "CREATE TABLE author (id int PRIMARY KEY, n int);
         CREATE TABLE post (id int PRIMARY KEY, n int, body text,
             author int DEFAULT 0 REFERENCES author ON DELETE CASCADE);
@@ -193,7 +195,6 @@ async fn long_values_are_read_for_many_rows_at_once() {
         "UPDATE author SET n = (SELECT length(body) FROM post WHERE post.id = author.id LIMIT 1)",
         "UPDATE post SET body = repeat('x', 5000)",
         "INSERT INTO post SELECT * FROM post ON CONFLICT (id) DO UPDATE SET body = excluded.body",
-        // One parent, because the fake store answers each range with a page of its own.
         "DELETE FROM author WHERE id = 0",
     ] {
         let (calls, _) = database.run(text).await;
@@ -203,7 +204,8 @@ async fn long_values_are_read_for_many_rows_at_once() {
 
 #[tokio::test]
 async fn foreign_keys_with_many_parents_read_concurrently() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     database.run(PARENT).await;
     let child = "CREATE TABLE child (a int, b int,
         FOREIGN KEY (a, b) REFERENCES parent, FOREIGN KEY (b, a) REFERENCES parent)";
@@ -217,7 +219,8 @@ async fn foreign_keys_with_many_parents_read_concurrently() {
 
 #[tokio::test]
 async fn referenced_rows_are_read_together() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     database.run(PARENT).await;
     database
         .run("CREATE TABLE child (a int, b int, FOREIGN KEY (a, b) REFERENCES parent)")
@@ -230,7 +233,8 @@ async fn referenced_rows_are_read_together() {
 
 #[tokio::test]
 async fn a_volatile_function_without_tables_lets_keys_be_read_together() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     let setup = "CREATE FUNCTION new_key() RETURNS text LANGUAGE plpgsql
             AS 'BEGIN RETURN extract(epoch FROM now()) || gen_random_uuid()::text; END';
         CREATE TABLE item (key text PRIMARY KEY DEFAULT new_key())";
@@ -264,7 +268,8 @@ async fn when_planned(database: &mut Database, text: &str) -> (usize, usize) {
 
 #[tokio::test]
 async fn a_short_range_needs_only_a_snapshot() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     let setup = "CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, n int);
         INSERT INTO t SELECT i, i, i FROM generate_series(1, 600) i;
         ANALYZE t";
@@ -285,7 +290,8 @@ async fn a_short_range_needs_only_a_snapshot() {
 
 #[tokio::test]
 async fn a_snapshot_is_taken_by_the_first_read_of_its_statement() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     database.run("CREATE TABLE t (id int PRIMARY KEY, n int)").await;
     assert_eq!(when_planned(&mut database, "SELECT $1::int").await, (1, 0));
     let insert = "INSERT INTO t VALUES ($1, 0)";
@@ -303,7 +309,8 @@ async fn a_snapshot_is_taken_by_the_first_read_of_its_statement() {
 
 #[tokio::test]
 async fn a_commit_reads_nothing() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     database.run(PARENT).await;
     database
         .run("CREATE TABLE child (a int, b int, FOREIGN KEY (a, b) REFERENCES parent)")
@@ -316,7 +323,8 @@ async fn a_commit_reads_nothing() {
 
 #[tokio::test]
 async fn a_load_does_not_ask_the_store_whether_its_keys_are_new() {
-    let mut database = Database::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let mut database = Database::on(&cluster);
     database
         .run("CREATE TABLE t (id int PRIMARY KEY, code text UNIQUE, n int)")
         .await;
@@ -354,7 +362,7 @@ async fn a_row_that_begins_to_refer_to_deleted_ones_stops_their_deletion() {
 
 #[tokio::test]
 async fn another_node_reads_a_temporary_table_once_and_only_if_it_lasts() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE old (a int)")
@@ -376,7 +384,7 @@ async fn another_node_reads_a_temporary_table_once_and_only_if_it_lasts() {
 
 #[tokio::test]
 async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_one() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let (mut here, mut there) = (Database::on(&cluster), Database::on(&cluster));
     there
         .run("CREATE TABLE t (id int PRIMARY KEY); CREATE TEMP TABLE x (a int)")
@@ -397,17 +405,18 @@ async fn another_node_reads_as_much_after_many_changes_in_one_commit_as_after_on
     there.run("INSERT INTO t (id, c) SELECT a, b FROM x").await;
 }
 
-async fn stored_catalog(cluster: &FakeCluster) -> Arc<Catalog> {
-    let store = ClientStore::new(cluster.client_with(Builder::default().changes_tables()));
+async fn stored_catalog(cluster: &Embedded) -> Arc<Catalog> {
+    let store = ClientStore::new(cluster.store());
     let txn = store.begin(Begin::default()).await.unwrap();
     catalog::load(&*txn, &Arc::default()).await.unwrap()
 }
 
 #[tokio::test]
 async fn ended_sessions_lose_their_tables_in_batches_or_after_a_failure_one_by_one() {
-    let failure = Fault::Refuse(KvError::invalid("refused"));
-    for (sessions, fault, commits) in [(3, Fault::None, 1), (130, Fault::None, 2), (3, failure, 3)] {
-        let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let failure = Some(Fault::Refuse(KvError::invalid("refused")));
+    for (sessions, fault, commits) in [(3, None, 1), (130, None, 2), (3, failure, 3)] {
+        cluster.clear().await;
         let mut node = Database::on(&cluster);
         // The last session stays open.
         for _ in 0..=sessions {
@@ -415,7 +424,9 @@ async fn ended_sessions_lose_their_tables_in_batches_or_after_a_failure_one_by_o
             node.run("CREATE TEMP TABLE x (a int)").await;
         }
         let before = stored_catalog(&cluster).await;
-        cluster.inject([fault]);
+        if let Some(fault) = fault {
+            cluster.relay.inject(fault);
+        }
         node.engine.collect_garbage().await.unwrap();
         let after = stored_catalog(&cluster).await;
         assert_eq!(after.version - before.version, commits, "{sessions} sessions");

@@ -1,5 +1,4 @@
-//! A cluster in memory with users, an audit log and two SQL nodes. The test decides when the nodes
-//! learn of changed users.
+//! Two SQL nodes with users and an audit log. The test decides when they learn of changed users.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -7,13 +6,14 @@ use std::time::Duration;
 
 use meridian_access::catalogue::{NewKey, RECORD_KEY};
 use meridian_access::{Access, Audit, Catalogue};
-use meridian_client::fake::FakeCluster;
 use meridian_client::proto::{Grant, NewPassword, NewUser, grant};
-use meridian_client::{AccessChange, Builder, password_verifier};
+use meridian_client::{AccessChange, password_verifier};
 use meridian_clock::{SharedClock, SystemClock};
 use parking_lot::Mutex;
 use tokio_postgres::{Client, NoTls};
-use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::embedded::{Embedded, Layout};
+use crate::server::Server;
 
 /// The password of all users.
 pub const PASSWORD: &str = "secret";
@@ -23,16 +23,16 @@ pub static VERIFIER: LazyLock<String> = LazyLock::new(|| password_verifier(PASSW
 pub struct Node {
     pub address: SocketAddr,
     pub access: Access,
+    _server: Server,
 }
 
 pub struct Secured {
-    pub store: FakeCluster,
+    pub store: meridian_client::Client,
     pub nodes: Vec<Node>,
     users: Mutex<Catalogue>,
     /// Their stored form.
     record: Mutex<bytes::Bytes>,
     dir: tempfile::TempDir,
-    _stops: DropGuard,
 }
 
 pub fn add_user(name: &str) -> AccessChange {
@@ -52,7 +52,7 @@ pub fn add_member(name: &str, role: &str) -> AccessChange {
 impl Secured {
     /// With `admin` and these ordinary users, who may create schemas, and tables in `public`.
     pub async fn open(users: &[&str]) -> Self {
-        let (store, stop) = (FakeCluster::new(), CancellationToken::new());
+        let embedded = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
         let dir = tempfile::tempdir().unwrap();
         let clock: SharedClock = Arc::new(SystemClock::new(
             Duration::from_millis(1),
@@ -67,27 +67,20 @@ impl Secured {
         .unwrap();
         let mut nodes = Vec::new();
         for name in ["sql-1", "sql-2"] {
-            let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = socket.local_addr().unwrap();
             let access = Access::new(name.into(), true, clock.clone(), audit.clone());
-            let client = store.client_with(Builder::default().changes_tables());
-            tokio::spawn(meridian_sql_gateway::serve(
-                Default::default(),
-                socket,
-                client,
-                Some(access.clone()),
-                None,
-                stop.clone(),
-            ));
-            nodes.push(Node { address, access });
+            let server = Server::beside(&embedded, Default::default(), Some(access.clone()));
+            nodes.push(Node {
+                address: server.address,
+                access,
+                _server: server,
+            });
         }
         let cluster = Self {
-            store,
+            store: embedded.store(),
             nodes,
             users: Mutex::default(),
             record: Mutex::default(),
             dir,
-            _stops: stop.drop_guard(),
         };
         cluster.change(AccessChange::SetPassword(NewPassword {
             user: "admin".to_owned(),
@@ -120,12 +113,12 @@ impl Secured {
     /// Stores the users, so that statements can change them.
     pub async fn store_users(&self) {
         let record = self.record.lock().clone();
-        self.store.client().put(RECORD_KEY, record).await.unwrap();
+        self.store.put(RECORD_KEY, record).await.unwrap();
     }
 
     /// Lets both nodes know what statements have made of the users.
     pub async fn load_users(&self) {
-        let users = Catalogue::decode(self.store.client().get(RECORD_KEY).await.unwrap()).unwrap();
+        let users = Catalogue::decode(self.store.get(RECORD_KEY).await.unwrap()).unwrap();
         self.nodes
             .iter()
             .for_each(|node| node.access.learn(users.clone()));

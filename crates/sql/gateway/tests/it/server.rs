@@ -3,51 +3,24 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
+use meridian_access::Access;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql_gateway::ClientStore;
+use tokio::net::TcpListener;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::embedded::relay::Relay;
 use crate::embedded::{Embedded, Layout};
 use crate::limits::OpenGate;
-
-/// Either kind of cluster, for the helpers that tests of both share.
-pub trait AnyCluster {
-    /// A key-value client. Its transactions may change tables.
-    fn sql_client(&self) -> meridian_client::Client;
-}
-
-impl AnyCluster for Embedded {
-    fn sql_client(&self) -> meridian_client::Client {
-        self.store()
-    }
-}
-
-impl AnyCluster for FakeCluster {
-    fn sql_client(&self) -> meridian_client::Client {
-        self.client_with(Builder::default().changes_tables())
-    }
-}
 
 /// A server with its own empty database.
 pub struct Server {
     pub address: SocketAddr,
-    cluster: Cluster,
-}
-
-enum Cluster {
-    Embedded(Arc<Embedded>),
-    OwnEngine {
-        cluster: Arc<Embedded>,
-        _stops: DropGuard,
-    },
-    Fake {
-        store: FakeCluster,
-        _stops: DropGuard,
-    },
+    pub cluster: Arc<Embedded>,
+    /// Ends a server that runs beside the cluster.
+    _stops: Option<DropGuard>,
 }
 
 impl Server {
@@ -76,100 +49,75 @@ impl Server {
         let cluster = Arc::new(Embedded::start(layout).await);
         std::array::from_fn(|node| Self {
             address: cluster.nodes[node],
-            cluster: Cluster::Embedded(cluster.clone()),
+            cluster: cluster.clone(),
+            _stops: None,
         })
     }
 
-    /// The only engine of a new embedded cluster. Its clock stands still, and it runs no jobs.
+    /// The only engine of a new embedded cluster. Its clock stands still, it runs no jobs, and it
+    /// uses the [`Relay`].
     pub async fn with_engine(options: Options) -> (Self, Arc<Engine>) {
         let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
-        let store = ClientStore::new(cluster.store());
+        let store = ClientStore::new(cluster.relay.client());
         let engine = Engine::new(Arc::new(store), Arc::new(|| 0), options);
         (Self::of_engine(cluster, engine.clone()).await, engine)
     }
 
     /// Serves an engine that uses this cluster.
     pub async fn of_engine(cluster: Arc<Embedded>, engine: Arc<Engine>) -> Self {
-        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-        let stop = CancellationToken::new();
+        let (server, socket, stop) = Self::bind(cluster);
         tokio::spawn(meridian_postgres::serve_and_drain(
             Default::default(),
             std::time::Duration::ZERO,
             socket,
             Arc::new(OpenGate(engine)),
             None,
-            stop.clone(),
+            stop,
         ));
-        Self::beside(cluster, address, stop)
+        server
     }
 
-    /// A server that runs already, and uses this cluster.
-    pub fn beside(cluster: Arc<Embedded>, address: SocketAddr, stop: CancellationToken) -> Self {
-        let cluster = Cluster::OwnEngine {
-            cluster,
-            _stops: stop.drop_guard(),
-        };
-        Self { address, cluster }
+    /// The only SQL nodes of a new embedded cluster, as by [`Self::beside`]. They do not hear from
+    /// each other.
+    pub async fn relayed<const N: usize>() -> [Self; N] {
+        let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
+        std::array::from_fn(|_| Self::beside(&cluster, Default::default(), None))
     }
 
-    /// A server over a new store in memory, for a test that needs [`Self::fake`].
-    pub async fn open_fake() -> Self {
-        Self::over(&FakeCluster::new(), Builder::default())
+    /// Starts a further SQL node on the current runtime. It uses the [`Relay`] of the cluster.
+    pub fn beside(
+        cluster: &Arc<Embedded>,
+        options: meridian_sql_gateway::Options,
+        access: Option<Access>,
+    ) -> Self {
+        let (server, socket, stop) = Self::bind(cluster.clone());
+        let options = options.settings([("meridian.pushdown".to_owned(), "always".to_owned())]);
+        let client = cluster.relay.client();
+        tokio::spawn(meridian_sql_gateway::serve(
+            options, socket, client, access, None, stop,
+        ));
+        server
     }
 
-    /// Two servers over one new store in memory.
-    pub fn two_over_fake() -> [Self; 2] {
-        let cluster = FakeCluster::new();
-        std::array::from_fn(|_| Self::over(&cluster, Builder::default()))
-    }
-
-    /// Starts a server on the current runtime, which uses a store in memory with these options.
-    pub fn over(cluster: &FakeCluster, builder: Builder) -> Self {
+    fn bind(cluster: Arc<Embedded>) -> (Self, TcpListener, CancellationToken) {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         socket.set_nonblocking(true).unwrap();
-        let socket = tokio::net::TcpListener::from_std(socket).unwrap();
-        let address = socket.local_addr().unwrap();
-        let shutdown = CancellationToken::new();
-        let client = cluster.client_with(builder.changes_tables());
-        tokio::spawn(meridian_sql_gateway::serve(
-            Default::default(),
-            socket,
-            client,
-            None,
-            None,
-            shutdown.clone(),
-        ));
-        Self::at(address, cluster.clone(), shutdown)
+        let stop = CancellationToken::new();
+        let server = Self {
+            address: socket.local_addr().unwrap(),
+            cluster,
+            _stops: Some(stop.clone().drop_guard()),
+        };
+        (server, TcpListener::from_std(socket).unwrap(), stop)
     }
 
-    /// A server that runs already.
-    pub fn at(address: SocketAddr, store: FakeCluster, shutdown: CancellationToken) -> Self {
-        Self {
-            address,
-            cluster: Cluster::Fake {
-                store,
-                _stops: shutdown.drop_guard(),
-            },
-        }
-    }
-
-    /// The store in memory, with its faults and counters.
-    pub fn fake(&self) -> &FakeCluster {
-        match &self.cluster {
-            Cluster::Embedded(_) | Cluster::OwnEngine { .. } => {
-                panic!("this cluster is real: use Server::open_fake")
-            }
-            Cluster::Fake { store, .. } => store,
-        }
+    pub fn relay(&self) -> &Relay {
+        &self.cluster.relay
     }
 
     /// A key-value client. Its transactions may change tables.
     pub fn store(&self) -> meridian_client::Client {
-        match &self.cluster {
-            Cluster::Embedded(cluster) | Cluster::OwnEngine { cluster, .. } => cluster.store(),
-            Cluster::Fake { store, .. } => store.sql_client(),
-        }
+        self.cluster.store()
     }
 
     /// How to connect to the first database.

@@ -4,8 +4,6 @@ mod positions;
 
 use std::sync::Arc;
 
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use meridian_postgres::client::Connection;
 use meridian_sql::Context;
 use meridian_sql::conninfo::Conninfo;
@@ -16,6 +14,7 @@ use meridian_sql::publisher::Publisher;
 use meridian_sql_gateway::ClientStore;
 use tokio_postgres::error::SqlState;
 
+use crate::embedded::{Embedded, Layout};
 use crate::peers::Pair;
 use crate::server::{Server, code, rows};
 use crate::waits::script::eventually;
@@ -33,11 +32,10 @@ async fn consumer(server: &Server) -> Connection {
         .unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
-    let cluster = FakeCluster::new();
-    let client = cluster.client_with(Builder::default().changes_tables());
-    let store = Arc::new(ClientStore::new(client));
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let store = Arc::new(ClientStore::new(cluster.store()));
     let liveness = Liveness::new(store.clone(), Arc::new(|| 0), || ());
     let [a, b] =
         [1, 2].map(|session| SessionLocks::new(store.clone(), liveness.clone(), session, Arc::default()));
@@ -54,20 +52,19 @@ async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
     let first = a.slots.acquire("s", 0).await.unwrap();
     assert_eq!(first.confirm(start + 20, anchor).await.unwrap(), start + 20);
 
-    cluster.forget_locks();
-    let second = b.slots.acquire("s", 0).await.unwrap();
+    let second = cluster.losing_locks(b.slots.acquire("s", 0)).await.unwrap();
     assert_eq!(first.confirm(start + 30, anchor).await.unwrap_err().code, "55006");
     assert_eq!(second.confirm(start + 15, anchor).await.unwrap(), start + 20);
 }
 
 #[tokio::test]
 async fn a_slot_whose_changes_are_trimmed_is_lost_instead_of_skipping_them() {
-    let server = Server::open_fake().await;
+    let [server] = Server::relayed().await;
     let sql = server.connect().await;
     for text in [SETUP, CREATE, "INSERT INTO t VALUES (1)"] {
         rows(&sql, text).await;
     }
-    server.fake().expire_snapshots();
+    server.relay().expire_snapshots().await;
     let first = consumer(&server).await;
     first.begin_copy(START).await.unwrap();
     let error = loop {

@@ -151,7 +151,7 @@ async fn alter_system_names_a_statement_that_works() {
 
 #[tokio::test]
 async fn the_entries_of_two_nodes_add_up_and_are_reset_together() {
-    let pair = Pair::over_fake().await;
+    let pair = Pair::silenceable().await;
     let (a, b) = (pair.a.connect().await, pair.b.connect().await);
     run(&a, &["SELECT pg_sleep(0)", "SELECT 1 AS one"]).await;
     run(

@@ -10,8 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_client::Builder;
-use meridian_client::fake::FakeCluster;
 use meridian_postgres::client::Connection;
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::keys;
@@ -25,7 +23,6 @@ use meridian_sql::transaction::{Clock, Thresholds};
 use meridian_sql_gateway::ClientStore;
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
-use tokio_util::sync::CancellationToken;
 
 use self::publisher::{LATER, PASSWORD, Publisher};
 use crate::embedded::{Embedded, Layout};
@@ -48,26 +45,11 @@ async fn eventually(client: &Client, query: &str, expected: &str) {
     assert_eq!(answer(client, query).await, expected, "{query}: {status}");
 }
 
-fn store(cluster: &FakeCluster) -> Arc<ClientStore> {
-    let client = cluster.client_with(Builder::default().changes_tables());
-    Arc::new(ClientStore::new(client))
-}
-
 /// A node that runs subscriptions without a key file, which an embedded cluster always has.
 async fn node_without_key() -> Server {
     let cluster = Arc::new(Embedded::start(Layout::WITHOUT_SQL).await);
-    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-    let options = meridian_sql_gateway::Options::within(meridian_sql_gateway::budget(None));
-    tokio::spawn(meridian_sql_gateway::serve(
-        options.subscriptions("one".to_owned(), None),
-        socket,
-        cluster.store(),
-        None,
-        None,
-        stop.clone(),
-    ));
-    Server::beside(cluster, address, stop)
+    let options = meridian_sql_gateway::Options::default().subscriptions("one".to_owned(), None);
+    Server::beside(&cluster, options, None)
 }
 
 #[tokio::test]
@@ -219,8 +201,8 @@ async fn a_routine_is_checked_without_running() {
 
 #[tokio::test]
 async fn an_infinite_interval_is_not_stored_beside_older_nodes() {
-    let server = Server::open_fake().await;
-    server.fake().disable_locks();
+    let [server] = Server::relayed().await;
+    server.relay().disable_locks();
     let client = server.connect().await;
     rows(
         &client,
@@ -269,11 +251,11 @@ impl Subscriber for Process {
 }
 
 /// An engine whose clock stands at this minute, so that the leases of earlier ones have expired.
-fn engine(cluster: &FakeCluster, id: &'static str, minute: i64) -> Arc<Engine> {
+fn engine(cluster: &Embedded, id: &'static str, minute: i64) -> Arc<Engine> {
     engine_with(cluster, id, Arc::new(move || minute * 60_000_000))
 }
 
-fn engine_with(cluster: &FakeCluster, id: &'static str, clock: Clock) -> Arc<Engine> {
+fn engine_with(cluster: &Embedded, id: &'static str, clock: Clock) -> Arc<Engine> {
     let options = Options {
         subscriber: Some(Arc::new(Process(id))),
         temp_space: Some(TempSpace::in_memory(16 << 20)),
@@ -285,7 +267,7 @@ fn engine_with(cluster: &FakeCluster, id: &'static str, clock: Clock) -> Arc<Eng
         load_rows: 2,
         ..Options::default()
     };
-    Engine::new(store(cluster), clock, options)
+    Engine::new(Arc::new(ClientStore::new(cluster.store())), clock, options)
 }
 
 async fn run(engine: &Arc<Engine>, text: &str) {
@@ -340,7 +322,7 @@ async fn the_second_creator_of_a_name_waits_for_the_first() {
 
 #[tokio::test]
 async fn the_commit_of_a_block_wakes_the_job_that_starts_workers() {
-    let cluster = FakeCluster::new();
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let create = "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1' PUBLICATION p WITH (connect = false)";
     run(&engine(&cluster, "one", 0), create).await;
     let own = engine(&cluster, "one", 0);
@@ -354,8 +336,9 @@ async fn the_commit_of_a_block_wakes_the_job_that_starts_workers() {
 
 #[tokio::test]
 async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
-    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
-    let (cluster, client) = (server.fake(), server.connect().await);
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    let (cluster, client) = (&*server.cluster, server.connect().await);
     rows(&client, TABLES).await;
     let minute = Arc::new(AtomicI64::new(0));
     let shown = minute.clone();
@@ -382,8 +365,9 @@ async fn the_lease_of_its_node_keeps_a_worker_until_that_is_dropped() {
 
 #[tokio::test]
 async fn a_large_transaction_is_applied_once_despite_a_crash_and_two_workers() {
-    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
-    let (cluster, client) = (server.fake(), server.connect().await);
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    let (cluster, client) = (&*server.cluster, server.connect().await);
     rows(&client, TABLES).await;
     run(&engine(cluster, "one", 0), &publisher.subscription("copy_data")).await;
     let first = worker(engine(cluster, "one", 0)).await.unwrap();
@@ -420,8 +404,9 @@ async fn a_large_transaction_is_applied_once_despite_a_crash_and_two_workers() {
 
 #[tokio::test]
 async fn a_restored_cluster_leaves_the_slot_to_the_original() {
-    let (server, publisher) = (Server::open_fake().await, Publisher::start().await);
-    let (cluster, client) = (server.fake(), server.connect().await);
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let publisher = Publisher::start().await;
+    let (cluster, client) = (&*server.cluster, server.connect().await);
     rows(&client, TABLES).await;
     let (original, restored) = (engine(cluster, "one", 0), engine(cluster, "two", 0));
     run(&original, &publisher.subscription("copy_data = false")).await;

@@ -16,8 +16,8 @@ mod server {
 
     impl Server {
         pub async fn open() -> Self {
-            let server = crate::server::Server::open_fake().await;
-            server.fake().disable_locks();
+            let [server] = crate::server::Server::relayed().await;
+            server.relay().disable_locks();
             Self(server)
         }
 

@@ -5,15 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use meridian_client::fake::FakeCluster;
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::keys;
 use meridian_sql::store::{Begin, CommitOptions, Locker, Store, Transaction, last_key};
 use meridian_sql_gateway::ClientStore;
 use meridian_types::LockerId;
 
-use super::{engine, run};
-use crate::server::AnyCluster;
+use super::{empty, engine, run};
+use crate::embedded::{Embedded, Layout};
 
 /// Writes a key again, as it is, right after the snapshots of the next transactions.
 struct Overtaken {
@@ -52,9 +51,9 @@ impl Store for Overtaken {
 
 #[tokio::test]
 async fn conflicts_on_a_new_index_or_a_version_make_no_writer_lock_its_table() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for is_version in [false, true] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.sql_client());
+        let store = empty(&cluster).await;
         let plain = engine(store(), 0);
         let mut user = plain.session("me", &[]).unwrap();
         for text in [

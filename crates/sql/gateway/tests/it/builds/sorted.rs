@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures::channel::{mpsc, oneshot};
 use futures::future::BoxFuture;
-use meridian_client::fake::FakeCluster;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::execute::TempSpace;
@@ -16,8 +15,9 @@ use meridian_sql_gateway::ClientStore;
 use meridian_types::LockerId;
 
 use super::watched::{self, Held, Moment};
-use super::{engine, run};
-use crate::server::AnyCluster;
+use super::{empty, engine, run};
+use crate::embedded::{Embedded, Layout};
+use crate::server::{Server, code, rows};
 
 const SCHEMA: &str = "CREATE TYPE era AS ENUM ('old');
     CREATE FUNCTION letters(era) RETURNS int LANGUAGE sql IMMUTABLE RETURN length($1::text);
@@ -117,10 +117,9 @@ enum Event {
     Rival,
 }
 
-async fn build_beside_writer(kind: &str, columns: &str, moment: Moment, event: Event) {
+async fn build_beside_writer(cluster: &Embedded, kind: &str, columns: &str, moment: Moment, event: Event) {
     let case = format!("{kind} {columns} {moment:?} {event:?}");
-    let cluster = FakeCluster::new();
-    let store = || ClientStore::new(cluster.sql_client());
+    let store = empty(cluster).await;
     let plain = engine(store(), 0);
     let mut user = plain.session("me", &[]).unwrap();
     run(&mut user, SCHEMA).await.unwrap();
@@ -163,6 +162,7 @@ async fn build_beside_writer(kind: &str, columns: &str, moment: Moment, event: E
 
 #[tokio::test]
 async fn a_pass_writes_no_entry_that_writers_have_outdated_since_its_snapshot() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (kind, columns, event) in [
         ("", "(a)", Event::Nothing),
         ("", "(id, b)", Event::Nothing),
@@ -174,7 +174,7 @@ async fn a_pass_writes_no_entry_that_writers_have_outdated_since_its_snapshot() 
         ("", "(a)", Event::Rival),
     ] {
         for moment in [Moment::Before, Moment::After] {
-            build_beside_writer(kind, columns, moment, event).await;
+            build_beside_writer(&cluster, kind, columns, moment, event).await;
         }
     }
 }
@@ -182,13 +182,49 @@ async fn a_pass_writes_no_entry_that_writers_have_outdated_since_its_snapshot() 
 /// Both labels give the same entry, so the writer leaves it to the builder.
 #[tokio::test]
 async fn a_pass_keeps_the_entry_of_a_row_with_a_newer_enum_label() {
-    build_beside_writer("", "(a, letters(c))", Moment::Before, Event::Layer).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    build_beside_writer(&cluster, "", "(a, letters(c))", Moment::Before, Event::Layer).await;
+}
+
+#[tokio::test]
+async fn an_index_can_be_dropped_while_it_is_built() {
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let client = server.connect().await;
+    rows(&client, SCHEMA).await;
+    let indexes = "SELECT indexrelid::regclass, indisvalid FROM pg_index WHERE indrelid = 't'::regclass AND NOT indisprimary";
+    let job = rows(&client, "CREATE INDEX ASYNC t_a ON t (a)").await;
+    let (sender, mut held) = mpsc::unbounded();
+    let chunks = HeldChunks(ClientStore::new(server.store()), Moment::Before, sender);
+    let (builder, mut is_dropped) = (sorting_engine(chunks, 1), false);
+    let on_held = async |_: Moment| {
+        if !std::mem::replace(&mut is_dropped, true) {
+            assert_eq!(rows(&client, indexes).await, ["t_a|f"]);
+            let plan = rows(&client, "EXPLAIN SELECT * FROM t WHERE a = 3")
+                .await
+                .concat();
+            assert!(!plan.contains("t_a"), "{plan}");
+            rows(&client, "DROP INDEX t_a").await;
+        }
+        true
+    };
+    let built = watched::run(builder.continue_building(), &mut held, on_held).await;
+    built.unwrap().unwrap();
+    let wait = |job: &[String]| format!("CALL sys.wait_for_job('{}')", job[0]);
+    assert_eq!(code(&client, &wait(&job)).await.code(), "42704");
+
+    let node = Server::beside(&server.cluster, Default::default(), None);
+    let client = node.connect().await;
+    let job = rows(&client, "CREATE INDEX ASYNC t_a ON t (a)").await;
+    rows(&client, &wait(&job)).await;
+    let jobs = "SELECT status, object_name FROM sys.jobs ORDER BY job_id";
+    assert_eq!(rows(&client, jobs).await, ["cancelled|t_a", "completed|t_a"]);
+    assert_eq!(rows(&client, indexes).await, ["t_a|t"]);
 }
 
 #[tokio::test]
 async fn duplicates_are_found_within_a_chunk_and_across_chunks() {
-    let cluster = FakeCluster::new();
-    let sorting = sorting_engine(ClientStore::new(cluster.sql_client()), 0);
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let sorting = sorting_engine(ClientStore::new(cluster.store()), 0);
     let mut user = sorting.session("me", &[]).unwrap();
     let table = "CREATE TABLE t AS SELECT n AS id, (306 + n * 37) % 307 AS a FROM generate_series(0, 307) n";
     run(&mut user, table).await.unwrap();
@@ -234,9 +270,9 @@ impl Store for Pauses {
 
 #[tokio::test]
 async fn a_pass_gives_way_to_writers_of_other_nodes_that_leave_its_entries_alone() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (text, gives_way) in [("SELECT 1", false), ("UPDATE t SET b = b + 1 WHERE id = 1", true)] {
-        let cluster = FakeCluster::new();
-        let store = || ClientStore::new(cluster.sql_client());
+        let store = empty(&cluster).await;
         let plain = engine(store(), 0);
         let mut user = plain.session("me", &[]).unwrap();
         // A round has 160 entries.

@@ -230,7 +230,7 @@ async fn a_rewritten_table_keeps_its_rows() {
 
 #[tokio::test]
 async fn a_silent_node_is_left_out_with_a_warning() {
-    let sessions = Sessions::on(Pair::over_fake().await).await;
+    let sessions = Sessions::on(Pair::silenceable().await).await;
     let script = "\na: SELECT sum(other) FROM t\nb: SELECT sum(other) FROM t";
     sessions.run(&format!("{FILLED}{script}")).await;
     let (client, notices) = connect_with_notices(&sessions.pair().a).await;

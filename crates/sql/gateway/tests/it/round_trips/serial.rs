@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use meridian_client::fake::{FakeCluster, Fault};
-use meridian_client::{Builder, KvError};
+use meridian_client::KvError;
 use meridian_sql::SqlResult;
 use meridian_sql::engine::{Engine, Options};
 use meridian_sql::session::Session;
@@ -15,6 +14,8 @@ use meridian_sql_gateway::ClientStore;
 use parking_lot::Mutex;
 
 use super::{Counting, Database, Reads};
+use crate::embedded::relay::Fault;
+use crate::embedded::{Embedded, Layout};
 
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY, n int)";
 const WITH_PARENT: &str = "CREATE TABLE parent (n int PRIMARY KEY); INSERT INTO parent VALUES (1);
@@ -49,8 +50,8 @@ struct Node {
 }
 
 impl Node {
-    fn on(cluster: &FakeCluster) -> Self {
-        let client = cluster.client_with(Builder::default().changes_tables());
+    fn on(cluster: &Embedded) -> Self {
+        let client = cluster.relay.client();
         let (reads, seconds) = (Arc::<Reads>::default(), Arc::<AtomicI64>::default());
         let store = Arc::new(Delaying {
             inner: Counting(ClientStore::new(client), reads.clone()),
@@ -103,15 +104,16 @@ impl Node {
     }
 }
 
-async fn two_nodes(schema: &str) -> (FakeCluster, Node, Node) {
-    let cluster = FakeCluster::new();
-    let (mut a, b) = (Node::on(&cluster), Node::on(&cluster));
+async fn two_nodes(cluster: &Embedded, schema: &str) -> (Node, Node) {
+    cluster.clear().await;
+    let (mut a, b) = (Node::on(cluster), Node::on(cluster));
     a.run(schema).await;
-    (cluster, a, b)
+    (a, b)
 }
 
 #[tokio::test]
 async fn a_thousand_rows_need_one_reservation() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let list = |item: &str| vec![item; 1_000].join(",");
     for rows in [
         format!("(n) VALUES {}", list("(1)")),
@@ -120,48 +122,51 @@ async fn a_thousand_rows_need_one_reservation() {
         "(n) SELECT n FROM generate_series(1, 1000) n".to_owned(),
         "(n) SELECT random() FROM generate_series(1, 1000)".to_owned(),
     ] {
-        let (cluster, mut a, _) = two_nodes(TABLE).await;
-        let before = cluster.counters().commits;
+        let (mut a, _) = two_nodes(&cluster, TABLE).await;
+        let before = cluster.relay.requests().commits;
         a.run(&format!("INSERT INTO t {rows}")).await;
         a.finish_background().await;
-        assert_eq!(cluster.counters().commits - before, 2, "{rows:.40}");
+        assert_eq!(cluster.relay.requests().commits - before, 2, "{rows:.40}");
         a.assert("max(id) = 1000 AND count(*) = 1000 FROM t").await;
     }
 }
 
 #[tokio::test]
 async fn a_copy_of_a_thousand_rows_needs_one_reservation() {
-    let (cluster, mut a, _) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, _) = two_nodes(&cluster, TABLE).await;
     a.run("INSERT INTO t VALUES (0, 0)").await;
-    let (before, session) = (cluster.counters().commits, &mut a.database.session);
+    let (before, session) = (cluster.relay.requests().commits, &mut a.database.session);
     let statements = session.parse("COPY t (n) FROM STDIN").unwrap();
     let prepared = session.prepare(&statements[0], &[]).await.unwrap();
     session.execute(prepared, Vec::new()).await.unwrap();
     session.copy_in("1\n".repeat(1_000).into()).await.unwrap();
     session.copy_end(None).await.unwrap();
     session.sync().await.unwrap();
-    assert_eq!(cluster.counters().commits - before, 2);
+    assert_eq!(cluster.relay.requests().commits - before, 2);
 }
 
 #[tokio::test]
 async fn ten_thousand_values_need_one_more_in_the_background() {
-    let (cluster, mut a, _) = two_nodes(TABLE).await;
-    let before = cluster.counters().commits;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, _) = two_nodes(&cluster, TABLE).await;
+    let before = cluster.relay.requests().commits;
     a.assert("max(n) = 10000 FROM (SELECT nextval('t_id_seq') n FROM generate_series(1, 10000)) s")
         .await;
     assert_eq!(a.finish_background().await, 1);
-    assert_eq!(cluster.counters().commits - before, 2);
+    assert_eq!(cluster.relay.requests().commits - before, 2);
 }
 
 #[tokio::test]
 async fn steady_inserts_wait_for_no_reservation() {
-    let (cluster, mut a, mut b) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, mut b) = two_nodes(&cluster, TABLE).await;
     a.run(INSERT).await;
     for row in 2..=140 {
         a.seconds.store(row / 10, Relaxed);
-        let before = cluster.counters().commits;
+        let before = cluster.relay.requests().commits;
         a.run(INSERT).await;
-        assert_eq!(cluster.counters().commits - before, 1, "row {row}");
+        assert_eq!(cluster.relay.requests().commits - before, 1, "row {row}");
         a.finish_background().await;
     }
     a.assert("max(id) = 140 FROM t").await;
@@ -170,6 +175,7 @@ async fn steady_inserts_wait_for_no_reservation() {
 
 #[tokio::test]
 async fn a_change_voids_the_block_that_is_reserved_ahead() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for (change, next) in [
         ("DO $$ BEGIN PERFORM setval('t_id_seq', 64); END $$", 65),
         ("DO $$ BEGIN PERFORM setval('t_id_seq', 5, false); END $$", 5),
@@ -177,7 +183,7 @@ async fn a_change_voids_the_block_that_is_reserved_ahead() {
         ("ALTER SEQUENCE t_id_seq INCREMENT 10", 50),
     ] {
         for (is_local, is_in_flight) in [(true, true), (true, false), (false, true), (false, false)] {
-            let (_cluster, mut a, mut b) = two_nodes(TABLE).await;
+            let (mut a, mut b) = two_nodes(&cluster, TABLE).await;
             a.takes(1, 40).await;
             if !is_in_flight {
                 assert_eq!(a.finish_background().await, 1);
@@ -193,10 +199,13 @@ async fn a_change_voids_the_block_that_is_reserved_ahead() {
 
 #[tokio::test]
 async fn a_delayed_or_refused_reservation_leaves_no_gap() {
-    for fault in [Fault::None, Fault::Refuse(KvError::invalid("refused"))] {
-        let (cluster, mut a, _) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    for is_refused in [false, true] {
+        let (mut a, _) = two_nodes(&cluster, TABLE).await;
         a.takes(1, 40).await;
-        cluster.inject([fault]);
+        if is_refused {
+            cluster.relay.inject(Fault::Refuse(KvError::invalid("refused")));
+        }
         a.assert("last_value = 40 FROM t_id_seq").await;
         assert_eq!(a.finish_background().await, 1);
         a.takes(41, 100).await;
@@ -205,7 +214,8 @@ async fn a_delayed_or_refused_reservation_leaves_no_gap() {
 
 #[tokio::test]
 async fn a_trickle_gives_a_large_block_back() {
-    let (_cluster, mut a, mut b) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, mut b) = two_nodes(&cluster, TABLE).await;
     a.run("INSERT INTO t (n) SELECT generate_series(1, 300)").await;
     b.assert("last_value > 1000 FROM t_id_seq").await;
     for value in 301..380 {
@@ -218,7 +228,8 @@ async fn a_trickle_gives_a_large_block_back() {
 
 #[tokio::test]
 async fn a_short_sequence_is_not_reserved_ahead() {
-    let (_cluster, mut a, mut b) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, mut b) = two_nodes(&cluster, TABLE).await;
     a.run("ALTER SEQUENCE t_id_seq MAXVALUE 1000").await;
     a.takes(1, 100).await;
     assert_eq!(a.finish_background().await, 0);
@@ -227,8 +238,9 @@ async fn a_short_sequence_is_not_reserved_ahead() {
 
 #[tokio::test]
 async fn an_insert_reads_its_key_its_parent_and_its_epoch_together() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for begin in ["", READ_COMMITTED] {
-        let (_cluster, mut a, _) = two_nodes(WITH_PARENT).await;
+        let (mut a, _) = two_nodes(&cluster, WITH_PARENT).await;
         a.run(&format!("{begin} {INSERT}")).await;
         let for_keys_alone = a.run("INSERT INTO parent VALUES (2), (3)").await;
         assert_eq!(a.run(INSERT).await, for_keys_alone, "{begin}");
@@ -237,7 +249,8 @@ async fn an_insert_reads_its_key_its_parent_and_its_epoch_together() {
 
 #[tokio::test]
 async fn a_first_insert_from_a_query_needs_no_read_for_its_epoch() {
-    let (_cluster, mut a, _) = two_nodes(TABLE).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, _) = two_nodes(&cluster, TABLE).await;
     a.run(INSERT).await;
     let with_given_keys = a.run("INSERT INTO t (id) SELECT generate_series(8, 9)").await;
     let with_serial_keys = a.run("INSERT INTO t (n) SELECT generate_series(8, 9)").await;
@@ -246,9 +259,10 @@ async fn a_first_insert_from_a_query_needs_no_read_for_its_epoch() {
 
 #[tokio::test]
 async fn a_void_value_causes_no_error_and_no_gap_in_another_sequence() {
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     for check in ["", "CHECK (id <> 2)"] {
         let table = format!("CREATE TABLE t (id serial PRIMARY KEY {check}, other serial, n int)");
-        let (_cluster, mut a, mut b) = two_nodes(&table).await;
+        let (mut a, mut b) = two_nodes(&cluster, &table).await;
         a.run(&format!("{READ_COMMITTED} {INSERT}")).await;
         b.run("INSERT INTO t VALUES (3, 0, 0)").await;
         b.assert("setval('t_id_seq', 10) = 10").await;
@@ -260,7 +274,8 @@ async fn a_void_value_causes_no_error_and_no_gap_in_another_sequence() {
 
 #[tokio::test]
 async fn a_loop_reads_no_key_for_each_row_and_still_finds_duplicates() {
-    let (_cluster, mut a, _) = two_nodes(WITH_PARENT).await;
+    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let (mut a, _) = two_nodes(&cluster, WITH_PARENT).await;
     a.run("INSERT INTO t VALUES (100, NULL)").await;
     let body = format!(
         "DO $$ BEGIN

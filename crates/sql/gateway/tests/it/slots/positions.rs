@@ -1,9 +1,9 @@
 //! The positions of changes: each has its own, which counts bytes and never changes.
 
-use bytes::Bytes;
 use futures::{StreamExt, stream};
 use meridian_client::Key;
 use meridian_sql::catalog::keys;
+use meridian_sql::engine::Options;
 use meridian_sql::execute::slots::{Anchor, Listing, Trail, WalReader, advance_head};
 use meridian_sql::publisher::Publisher;
 use meridian_sql::store::Committed::{self, Events, Head, Through};
@@ -12,6 +12,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::{CREATE, SETUP, START, consumer};
+use crate::embedded::overwrite;
 use crate::server::{Server, code, rows};
 
 const OPTIONS: &str = "'proto_version', '1', 'publication_names', 'p'";
@@ -26,10 +27,6 @@ fn lsn(position: u64) -> String {
 
 async fn number(sql: &Client, text: &str) -> u64 {
     rows(sql, text).await[0].parse().unwrap()
-}
-
-fn store(server: &Server) -> meridian_client::Client {
-    server.store()
 }
 
 /// The messages of `peek` or `get`, without descriptions.
@@ -68,10 +65,7 @@ async fn resumed(server: &Server, from: u64) -> Messages {
 /// Writes the record of the slot `s` as 0.1.15 does.
 async fn store_old_slot(server: &Server, confirmed: u64) {
     let record = [&b"\x01\0\0\0\0"[..], &confirmed.to_be_bytes(), &[0; 17]].concat();
-    store(server)
-        .put(Key(keys::slot("s")), Bytes::from(record))
-        .await
-        .unwrap();
+    overwrite(&server.store(), &Key(keys::slot("s")), &record).await;
 }
 
 #[tokio::test]
@@ -144,7 +138,7 @@ async fn the_lag_is_the_size_of_the_unconfirmed_events_in_every_database() {
 
 #[tokio::test]
 async fn positions_from_before_the_counting_stay_valid() {
-    let server = Server::open_fake().await;
+    let (server, _) = Server::with_engine(Options::default()).await;
     let sql = server.connect().await;
     rows(&sql, SETUP).await;
     store_old_slot(&server, number(&sql, CURRENT).await).await;
@@ -153,7 +147,7 @@ async fn positions_from_before_the_counting_stay_valid() {
     rows(&sql, "INSERT INTO t VALUES (3), (4)").await;
     let timed = polled(&sql, "peek", "NULL, NULL").await;
 
-    advance_head(&ClientStore::new(store(&server))).await.unwrap();
+    advance_head(&ClientStore::new(server.store())).await.unwrap();
     rows(&sql, "INSERT INTO t VALUES (5)").await;
     let all = polled(&sql, "peek", "NULL, NULL").await;
     assert!(all.len() == 11 && all.is_sorted_by(|a, b| a.1 < b.1), "{all:?}");
@@ -163,7 +157,7 @@ async fn positions_from_before_the_counting_stay_valid() {
     assert_eq!(resumed(&server, all[3].1 - 1).await, all[..4]);
 
     assert_eq!(polled(&sql, "get", "NULL, 1").await, all[..4]);
-    let record = store(&server).get(Key(keys::slot("s"))).await.unwrap().unwrap();
+    let record = server.store().get(Key(keys::slot("s"))).await.unwrap().unwrap();
     assert_eq!(record[0], 1, "0.1.15 can read it");
     // As if an earlier commit had ended at the position of a change.
     store_old_slot(&server, all[5].1).await;
@@ -174,13 +168,13 @@ async fn positions_from_before_the_counting_stay_valid() {
 
 #[tokio::test]
 async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
-    let server = Server::open_fake().await;
-    let client = store(&server);
+    let (server, _) = Server::with_engine(Options::default()).await;
+    let client = server.store();
     let anchor = b"\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\x01\0";
     let slot = [&b"\x02\0\0\0\0\0\0\0\0\0\0\x01\0"[..], &[0; 17], anchor].concat();
     let head = [&b"\x01"[..], anchor].concat();
     for (key, value) in [(keys::slot("s"), slot), (keys::wal_head(), head)] {
-        client.put(Key(key), Bytes::from(value)).await.unwrap();
+        overwrite(&client, &Key(key), &value).await;
     }
     let store = ClientStore::new(client);
     let before = Listing::records(&store).await.unwrap().unwrap();
@@ -199,12 +193,12 @@ async fn the_records_of_version_9_are_read_and_an_idle_slot_follows_the_head() {
 
 #[tokio::test]
 async fn a_new_slot_works_beside_one_whose_loss_was_not_noticed() {
-    let server = Server::open_fake().await;
+    let [server] = Server::relayed().await;
     let sql = server.connect().await;
     for text in [SETUP, &CREATE.replace("'s'", "'old'"), "INSERT INTO t VALUES (1)"] {
         rows(&sql, text).await;
     }
-    server.fake().expire_snapshots();
+    server.relay().expire_snapshots().await;
     rows(&sql, CREATE).await;
     let status = "SELECT wal_status FROM pg_replication_slots ORDER BY slot_name";
     assert_eq!(rows(&sql, status).await, ["lost", "reserved"]);

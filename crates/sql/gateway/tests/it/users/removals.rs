@@ -7,7 +7,7 @@ use meridian_client::{AccessChange, password_verifier};
 use tokio_postgres::Client;
 
 use super::{expect, run};
-use crate::embedded::Embedded;
+use crate::embedded::{Embedded, overwrite};
 use crate::secured::{Secured, add_member, add_user};
 
 fn replace_user(cluster: &Secured, name: &str) {
@@ -164,7 +164,7 @@ async fn a_removal_that_cannot_be_applied_holds_up_only_the_new_user() {
     let bob = cluster.connect(0, "bob").await;
     expect(&[(&bob, "CREATE TABLE t (n int); GRANT SELECT ON t TO dan", "")]).await;
     let damaged = meridian_client::Key(meridian_sql::catalog::keys::database("damaged"));
-    cluster.store.client().put(damaged, "no record").await.unwrap();
+    overwrite(&cluster.store, &damaged, b"no record").await;
     replace_user(&cluster, "dan");
     expect(&[(&bob, "INSERT INTO t VALUES (1); SELECT * FROM t", "1")]).await;
     let refused = cluster.connect_with(0, "dan", "").await.unwrap_err();

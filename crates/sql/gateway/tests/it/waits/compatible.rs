@@ -568,24 +568,24 @@ async fn a_write_after_a_new_index_waits_for_a_second_index() {
 
 #[tokio::test]
 async fn a_writer_that_began_beside_older_nodes_passes_no_version() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::relayed().await;
     for (first, last, expected) in [(11, 11, "error 40001"), (11, 12, "error 40001"), (12, 12, "")] {
-        sessions.fake().set_cluster_version(first);
+        sessions.cluster().relay.set_version(first);
         let script = format!(
             "
             a: {BEGIN}; INSERT INTO t VALUES (5)
             b: ALTER TABLE t ADD more_{first}_{last} int"
         );
         sessions.run(&script).await;
-        sessions.fake().set_cluster_version(last);
+        sessions.cluster().relay.set_version(last);
         sessions.run(&format!("a: COMMIT => {expected}")).await;
     }
 }
 
 #[tokio::test]
 async fn beside_older_nodes_a_schema_change_waits_for_the_holders_of_rows() {
-    let mut sessions = Sessions::over_fake().await;
-    sessions.fake().set_cluster_version(11);
+    let mut sessions = Sessions::relayed().await;
+    sessions.cluster().relay.set_version(11);
     for change in [
         "COMMENT ON TABLE t IS 'new'",
         "BEGIN; CREATE INDEX ON t (n); COMMIT",

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_client::fake::Fault;
 use meridian_client::{Key, KeyRange, ScanOptions};
 use meridian_sql::catalog::keys;
 use tokio::time::sleep;
 
 use super::script::Sessions;
+use crate::embedded::relay::Fault;
 use crate::nodes::answer;
 use crate::server::error;
 
@@ -92,44 +91,36 @@ const UPDATE: &str = "UPDATE t SET n = 99 WHERE id = 1";
 const OTHER: &str = "INSERT INTO t VALUES (9)";
 
 /// Returns the holder's last answer.
-async fn lose_locks(first: &str, meanwhile: &str, then: &str) -> String {
-    let sessions = after_lost_locks(first, meanwhile).await;
+async fn lose_locks(sessions: &mut Sessions, first: &str, meanwhile: &str, then: &str) -> String {
+    commit_meanwhile(sessions, first, meanwhile).await;
     answer(sessions.client("a"), &format!("{then}; COMMIT")).await
 }
 
-/// The transaction of the holder `a` is still open.
-async fn after_lost_locks(first: &str, meanwhile: &str) -> Sessions {
-    let mut sessions = Sessions::over_fake().await;
+/// The transaction of the holder `a` stays open.
+async fn commit_meanwhile(sessions: &mut Sessions, first: &str, meanwhile: &str) {
     sessions
         .run("a: SET meridian.read_committed = on\nb: SET meridian.read_committed = on")
         .await;
     let (holder, other) = (sessions.client("a"), sessions.client("b"));
     holder.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
-    // Again and again, because each renewal restores them.
-    let lose = async {
-        loop {
-            sessions.fake().forget_locks();
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
     let meanwhile = format!("BEGIN; {meanwhile}; COMMIT");
-    tokio::select! {
-        committed = other.batch_execute(&meanwhile) => committed.unwrap(),
-        () = lose => {}
-    }
-    sessions
+    let committing = other.batch_execute(&meanwhile);
+    sessions.cluster().losing_locks(committing).await.unwrap();
 }
 
 #[tokio::test]
 async fn the_holder_does_not_commit_after_a_transaction_that_it_should_have_excluded() {
-    let answers = join_all(CASES.map(|(first, meanwhile, then)| lose_locks(first, meanwhile, then))).await;
-    let is_refused = |answer: &str| answer == "error 40001" || answer.starts_with("error 23");
-    let wrong: Vec<_> = CASES
-        .iter()
-        .zip(answers)
-        .filter(|(_, answer)| !is_refused(answer))
-        .collect();
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let mut sessions = Sessions::by_default().await;
+    let restore = "
+        a: ROLLBACK
+        c: ALTER TABLE t DROP CONSTRAINT IF EXISTS t_n_check; DELETE FROM child; DELETE FROM t
+        c: INSERT INTO t SELECT g, 10 * g, g FROM generate_series(1, 4) g";
+    for (first, meanwhile, then) in CASES {
+        let answer = lose_locks(&mut sessions, first, meanwhile, then).await;
+        let is_refused = answer == "error 40001" || answer.starts_with("error 23");
+        assert!(is_refused, "{first} | {meanwhile} | {then}: {answer}");
+        sessions.run(restore).await;
+    }
 }
 
 #[tokio::test]
@@ -143,7 +134,7 @@ async fn a_packed_lock_for_update_conflicts_with_a_key_share() {
         );
         let meanwhile = "SELECT FROM t WHERE id = 1 FOR KEY SHARE; INSERT INTO child VALUES (1)";
         assert_eq!(
-            lose_locks(&first, meanwhile, OTHER).await,
+            lose_locks(&mut Sessions::by_default().await, &first, meanwhile, OTHER).await,
             "error 40001",
             "{count}"
         );
@@ -162,7 +153,7 @@ async fn a_key_change_among_many_updates_conflicts_with_a_key_share() {
         );
         let meanwhile = "SELECT FROM many WHERE id = 150 FOR KEY SHARE; INSERT INTO child VALUES (1)";
         assert_eq!(
-            lose_locks(&first, meanwhile, OTHER).await,
+            lose_locks(&mut Sessions::by_default().await, &first, meanwhile, OTHER).await,
             "error 40001",
             "{count}"
         );
@@ -175,7 +166,8 @@ async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id()
     let first = "SAVEPOINT s; ROLLBACK TO s; REINDEX TABLE t; REINDEX TABLE t";
     // At this level it takes the next id even if a renewal has just restored the reservation.
     let meanwhile = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; CREATE INDEX ON t (n)";
-    let sessions = after_lost_locks(first, meanwhile).await;
+    let mut sessions = Sessions::by_default().await;
+    commit_meanwhile(&mut sessions, first, meanwhile).await;
     let holder = sessions.client("a");
     // The catalogs merge here, so only the commit's look at the dropped ids is left to refuse.
     let indexes = "SELECT count(*) FROM pg_index WHERE indrelid = 't'::regclass";
@@ -188,21 +180,14 @@ async fn the_holder_does_not_drop_the_entries_of_an_index_with_its_reserved_id()
 
 #[tokio::test]
 async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::by_default().await;
     let script = "
         a: SET meridian.read_committed = on
         b: SET meridian.read_committed = on
         a: BEGIN; UPDATE t SET n = 11 WHERE id = 1";
     sessions.run(script).await;
-    // Again and again, because each renewal restores the lock.
-    loop {
-        sessions.fake().forget_locks();
-        let take = "BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE NOWAIT";
-        if answer(sessions.client("b"), take).await == "10" {
-            break;
-        }
-        sessions.run("b: ROLLBACK").await;
-    }
+    let take = "b: BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE => 10";
+    sessions.cluster().losing_locks(sessions.run(take)).await;
     let script = "
         a: UPDATE t SET n = 21 WHERE id = 2
         b: UPDATE t SET n = 22 WHERE id = 2 => waits
@@ -215,13 +200,13 @@ async fn a_commit_waits_for_a_lost_lock_so_that_a_deadlock_is_found() {
 
 #[tokio::test]
 async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::by_default().await;
     let work = "BEGIN; SELECT pg_advisory_xact_lock(1); INSERT INTO child VALUES";
     sessions.run(&format!("a: {work} (1)")).await;
-    sessions.fake().forget_locks();
+    let take = format!("b: {work} (2)");
+    sessions.cluster().losing_locks(sessions.run(&take)).await;
     let script = format!(
         "
-        b: {work} (2)
         a: COMMIT => error 40001
         b: COMMIT; SELECT id FROM child => 2
         a: ROLLBACK; {work} (1); COMMIT"
@@ -231,19 +216,20 @@ async fn a_transaction_that_has_lost_a_requested_lock_is_not_replayed() {
 
 #[tokio::test]
 async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::relayed().await;
+    let cluster = sessions.cluster();
     sessions.run("c: SELECT pg_advisory_lock(2)").await;
     // The commit that releases the lock of the ended session gets no answer.
-    sessions.fake().inject([Fault::Silence]);
-    let commits = sessions.fake().counters().commits;
+    cluster.relay.inject(Fault::Silence);
+    let commits = cluster.relay.requests().commits;
     sessions.disconnect("c");
-    while sessions.fake().counters().commits == commits {
+    while cluster.relay.requests().commits == commits {
         sleep(Duration::from_millis(10)).await;
     }
     sessions.run("a: SELECT pg_advisory_lock(1)").await;
     let (start, end) = keys::liveness_leases();
     let range = KeyRange::new(Key(start), Key(end));
-    let client = sessions.fake().client();
+    let client = cluster.store();
     let leases = async || client.scan(range.clone(), ScanOptions::default()).await.unwrap();
     // The lease is written, and then renewed.
     for _ in 0..2 {

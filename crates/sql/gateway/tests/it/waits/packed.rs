@@ -70,8 +70,8 @@ async fn a_writer_of_many_rows_commits_after_the_sharers_that_it_has_passed_or_a
 
 #[tokio::test]
 async fn many_row_locks_escalate_below_version_14() {
-    let mut sessions = Sessions::over_fake().await;
-    sessions.fake().set_cluster_version(13);
+    let mut sessions = Sessions::relayed().await;
+    sessions.cluster().relay.set_version(13);
     let script = "
         a: BEGIN; SELECT count(*) FROM (SELECT FROM many WHERE id > 1 FOR UPDATE) s => 9099
         b: BEGIN; SELECT id FROM many WHERE id = 1 FOR UPDATE => waits
@@ -107,14 +107,14 @@ async fn the_write_back_of_locked_rows_waits_within_lock_timeout() {
 
 #[tokio::test]
 async fn the_holder_of_a_lost_packed_lock_does_not_commit_after_a_writer_of_its_row() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::by_default().await;
     let script = "
         a: SET meridian.read_committed = on
         a: BEGIN; SELECT count(*) FROM (SELECT FROM many ORDER BY id FOR UPDATE) s => 9100";
     sessions.run(&format!("{MANY}{script}")).await;
-    sessions.fake().forget_locks();
+    let update = "b: UPDATE many SET n = 1 WHERE id = 9099";
+    sessions.cluster().losing_locks(sessions.run(update)).await;
     let script = "
-        b: UPDATE many SET n = 1 WHERE id = 9099
         a: COMMIT => error 40001
         b: SELECT sum(n) FROM many => 1";
     sessions.run(script).await;

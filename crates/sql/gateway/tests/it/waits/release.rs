@@ -1,7 +1,5 @@
 //! How locks and waits end.
 
-use meridian_client::Builder;
-
 use super::script::{Sessions, eventually, read_committed};
 use crate::nodes::answer;
 use crate::server::Server;
@@ -124,7 +122,7 @@ async fn a_waiting_statement_can_be_cancelled() {
 
 #[tokio::test]
 async fn the_locks_of_a_dead_node_end_and_those_of_an_idle_session_stay() {
-    let mut sessions = Sessions::over_fake().await;
+    let mut sessions = Sessions::by_default().await;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -132,7 +130,7 @@ async fn the_locks_of_a_dead_node_end_and_those_of_an_idle_session_stay() {
         .unwrap();
     let node = {
         let _within = runtime.enter();
-        Server::over(sessions.fake(), Builder::default())
+        Server::beside(&sessions.cluster(), Default::default(), None)
     };
     sessions.run("a: SELECT pg_advisory_lock(2)").await;
     let doomed = node.connect().await;

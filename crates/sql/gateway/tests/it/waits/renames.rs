@@ -160,8 +160,8 @@ async fn a_policy_keeps_its_function_in_an_older_snapshot() {
 
 #[tokio::test]
 async fn a_rename_waits_for_writers_below_cluster_version_13() {
-    let mut sessions = Sessions::over_fake().await;
-    sessions.fake().set_cluster_version(12);
+    let mut sessions = Sessions::relayed().await;
+    sessions.cluster().relay.set_version(12);
     let script = format!(
         "
         c: CREATE SCHEMA s; {OBJECTS}

@@ -15,12 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_client::fake::FakeCluster;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
-use crate::embedded::Layout;
+use crate::embedded::{Embedded, Layout};
 use crate::nodes::answer;
 use crate::server::Server;
 
@@ -104,13 +103,13 @@ impl Sessions {
         Self::open(Server::open_two().await, None, "").await
     }
 
-    /// Like [`Self::by_default`], for a test that needs [`Self::fake`].
-    pub async fn over_fake() -> Self {
-        Self::open(Server::two_over_fake(), None, "").await
+    /// Like [`Self::by_default`], on nodes that use the relay of the cluster.
+    pub async fn relayed() -> Self {
+        Self::open(Server::relayed().await, None, "").await
     }
 
-    pub fn fake(&self) -> &FakeCluster {
-        self.servers[0].fake()
+    pub fn cluster(&self) -> Arc<Embedded> {
+        self.servers[0].cluster.clone()
     }
 
     pub async fn read_committed() -> Self {

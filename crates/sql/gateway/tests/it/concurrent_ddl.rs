@@ -245,8 +245,8 @@ async fn changes_that_do_not_commute_conflict() {
     if std::env::var("POSTGRES").is_ok() {
         return;
     }
+    let nodes = Nodes::open().await;
     for (later, earlier) in both_orders.chain(later_only) {
-        let nodes = Nodes::open().await;
         assert_eq!(answer(&nodes.a, setup).await, "");
         nodes.run(&format!("a: {BEGIN}; {later}\nb: {earlier}")).await;
         assert_eq!(
@@ -254,6 +254,9 @@ async fn changes_that_do_not_commute_conflict() {
             "error 40001",
             "{later} after {earlier}"
         );
+        nodes
+            .run("a: DROP SCHEMA IF EXISTS public, s, empty, x CASCADE; CREATE SCHEMA public")
+            .await;
     }
 }
 

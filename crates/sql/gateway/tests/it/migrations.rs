@@ -142,6 +142,7 @@ async fn no_replay_discards_rows_that_were_written_meanwhile() {
 /// With its token asked for, a transaction is not replayed, so every conflict shows.
 #[tokio::test]
 async fn writers_do_not_disturb_what_does_not_exclude_them() {
+    let (_server, a, b) = two_sessions().await;
     for harmless in [
         "ALTER TABLE t ADD b int DEFAULT 1; INSERT INTO kept SELECT 1, count(*) FROM kept",
         "LOCK t IN ACCESS SHARE MODE; INSERT INTO kept SELECT * FROM t",
@@ -150,11 +151,15 @@ async fn writers_do_not_disturb_what_does_not_exclude_them() {
         "SAVEPOINT s; TRUNCATE t; ROLLBACK TO s; INSERT INTO kept SELECT * FROM t",
         "SET TRANSACTION READ ONLY; LOCK t IN ROW SHARE MODE; SELECT * FROM t",
     ] {
-        let (_server, a, b) = two_sessions().await;
         rows(&a, &format!("BEGIN; {harmless}; SHOW meridian.commit_token")).await;
         rows(&b, "INSERT INTO t VALUES (2, 20)").await;
         rows(&a, "COMMIT").await;
         assert_eq!(rows(&b, "SELECT count(*) FROM t").await, ["2"], "{harmless}");
+        rows(
+            &b,
+            "DELETE FROM t WHERE id = 2; ALTER TABLE t DROP IF EXISTS b; DELETE FROM kept",
+        )
+        .await;
     }
 }
 
@@ -162,6 +167,7 @@ async fn writers_do_not_disturb_what_does_not_exclude_them() {
 /// compatible.
 #[tokio::test]
 async fn holders_of_table_locks_conflict_by_their_modes() {
+    let (_server, a, b) = two_sessions().await;
     for (first, second, are_compatible) in [
         ("ACCESS EXCLUSIVE", "ACCESS EXCLUSIVE", false),
         ("SHARE ROW EXCLUSIVE", "EXCLUSIVE", false),
@@ -172,7 +178,6 @@ async fn holders_of_table_locks_conflict_by_their_modes() {
         ("ROW EXCLUSIVE", "ROW EXCLUSIVE", true),
         ("ROW EXCLUSIVE", "SHARE UPDATE EXCLUSIVE", true),
     ] {
-        let (_server, a, b) = two_sessions().await;
         let texts = [first, second]
             .map(|mode| format!("BEGIN; LOCK t IN {mode} MODE; INSERT INTO kept SELECT count(*) FROM kept"));
         rows(&a, &texts[0]).await;
@@ -184,6 +189,7 @@ async fn holders_of_table_locks_conflict_by_their_modes() {
         let expected = if are_compatible { ["0", "0"] } else { ["0", "1"] };
         let found = rows(&a, "SELECT id FROM kept ORDER BY 1").await;
         assert_eq!(found, expected, "{first}, {second}");
+        rows(&a, "DELETE FROM kept").await;
     }
 }
 

@@ -8,6 +8,9 @@ const PARENT: &str = "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES 
 
 #[tokio::test]
 async fn a_new_foreign_key_and_a_deletion_of_its_parent_do_not_both_commit() {
+    let server = Server::open().await;
+    let (a, b) = (server.connect().await, server.connect().await);
+    rows(&a, PARENT).await;
     for create in [
         "CREATE TABLE c (p int REFERENCES p); INSERT INTO c VALUES (1)",
         "CREATE TABLE c (p int, FOREIGN KEY (p) REFERENCES p DEFERRABLE INITIALLY DEFERRED);
@@ -18,9 +21,6 @@ async fn a_new_foreign_key_and_a_deletion_of_its_parent_do_not_both_commit() {
     ] {
         for remove in ["DELETE FROM p WHERE id = 1", "UPDATE p SET id = 3 WHERE id = 1"] {
             for (open, meanwhile) in [(remove, create), (create, remove)] {
-                let server = Server::open().await;
-                let (a, b) = (server.connect().await, server.connect().await);
-                rows(&a, PARENT).await;
                 rows(&b, &format!("BEGIN; {open}")).await;
                 rows(&a, meanwhile).await;
                 let failed = code(&b, "COMMIT").await;
@@ -29,6 +29,11 @@ async fn a_new_foreign_key_and_a_deletion_of_its_parent_do_not_both_commit() {
                     SqlState::FOREIGN_KEY_VIOLATION,
                 ];
                 assert!(expected.contains(&failed), "{meanwhile} during {open}");
+                rows(
+                    &a,
+                    "DROP TABLE IF EXISTS c; DELETE FROM p; INSERT INTO p VALUES (1), (2)",
+                )
+                .await;
             }
         }
     }

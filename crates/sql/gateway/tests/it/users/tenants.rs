@@ -216,10 +216,10 @@ async fn sorts_and_writes_spill_near_the_limit_within_that_for_files() {
     )
     .await;
     let (ann, bob) = (cluster.connect(0, "ann").await, cluster.connect(0, "bob").await);
-    // Rows that compress well would stay in memory.
+    // Rows that compress well would stay in memory. With OFFSET, the noise is cast only once.
     let write = "BEGIN; INSERT INTO t SELECT g, substr(noise, g % 64 * 2000 + 1, 2000)
         FROM generate_series(1, 6000) g,
-        (SELECT string_agg(md5(n::text), '')::bytea FROM generate_series(1, 4000) n) AS one (noise)";
+        (SELECT string_agg(md5(n::text), '')::bytea FROM generate_series(1, 4000) n OFFSET 0) AS one (noise)";
     expect(&[
         (&bob, SORT, "53400"),
         (&bob, write, "53400"),

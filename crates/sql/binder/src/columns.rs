@@ -95,7 +95,11 @@ impl Binder<'_> {
             !self.is_lenient() && types.is_some_and(|types| types.eq(values.iter().map(|value| value.ty.oid)))
         });
         let row = Expr::new(Kind::NamedRow(values, names.into()), ty.unwrap_or(Oid::RECORD));
-        self.unless_missing(range, row)
+        let row = self.unless_missing(range, row);
+        if range.marker.is_some() {
+            self.exprs.nullable_rows.push(row.clone());
+        }
+        row
     }
 
     /// The value, or NULL if an outer join has found no row of the range.

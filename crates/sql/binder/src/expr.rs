@@ -41,6 +41,9 @@ pub(crate) struct State {
     literals: Vec<(Arc<str>, Location)>,
     /// The properties of those columns that have more than an implicit collation.
     pub(crate) columns: BTreeMap<ColumnId, Properties>,
+    /// The whole-row references to the nullable sides of outer joins. Where one is NULL, so are all
+    /// of its columns.
+    pub(crate) nullable_rows: Vec<Expr>,
     /// The collations in the row of a table that is referred to by position.
     pub(crate) row_collations: Vec<Option<Collation>>,
     /// The properties of the value that [`Kind::Operand`] stands for at present.

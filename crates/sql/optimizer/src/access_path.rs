@@ -135,6 +135,7 @@ pub(crate) fn choose_lookup(
     let paths = planner.paths().into_iter().chain(planner.unions());
     let mut best = paths
         .filter(|path| path.is_lookup && estimator.is_optimizing)
+        .map(|path| planner.with_calls(path))
         .min_by(|a, b| {
             a.repeated(cost::LOOKUP_BATCH)
                 .total_cmp(&b.repeated(cost::LOOKUP_BATCH))
@@ -189,8 +190,27 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Adds the work of the conditions that run a routine or a subquery for each row, as many
+    /// policies do. Only the rows that pass the other conditions reach them.
+    fn with_calls(&self, mut path: Path) -> Path {
+        let Request { scan, conditions, .. } = *self.request;
+        let is_local = |id| scan.columns.contains(&id);
+        let mut is_call = |node: &Expr| match &node.kind {
+            Kind::Routine { .. } => restriction::uses(node, &is_local),
+            Kind::Subquery(subquery) => subquery.query.plan.free_columns().into_iter().any(is_local),
+            _ => false,
+        };
+        if conditions.iter().any(|condition| condition.any(&mut is_call)) {
+            let mut others = conditions.to_vec();
+            others.retain(|condition| !condition.any(&mut is_call));
+            path.work += path.scan.entries.min(self.estimator.filtered_rows(scan, &others)) * cost::CALL;
+        }
+        path
+    }
+
     /// Completes the estimate of a path of which so many rows pass all conditions.
-    fn ranked(&self, mut path: Path, rows: f64) -> Path {
+    fn ranked(&self, path: Path, rows: f64) -> Path {
+        let mut path = self.with_calls(path);
         let Wanted {
             order,
             accepts_prefix,

@@ -20,6 +20,8 @@ pub(crate) const BUILD: f64 = 0.1;
 pub(crate) const PROBE: f64 = 0.04;
 /// Testing a document, an array or a text for some of its parts.
 pub(crate) const MATCH: f64 = 1.0;
+/// Running a routine or a subquery for a row.
+pub(crate) const CALL: f64 = 20.0;
 /// Emitting a row.
 pub(crate) const OUTPUT: f64 = 0.05;
 /// How many left rows of a join share the round trips of their lookups.

@@ -2,34 +2,12 @@
 //! them.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::function::Descriptor;
 use meridian_sql_ir::logical::{ColumnId, Plan};
-use meridian_sql_types::Oid;
 use meridian_sql_types::stack::with_stack;
 
 use crate::properties::{is_volatile, widened};
 use crate::restriction::{self, IsLocal, Restriction, Test, uses};
-
-/// Types whose comparisons cannot fail.
-const COMPARABLE: [Oid; 17] = [
-    Oid::OID,
-    Oid::NAME,
-    Oid::CHAR,
-    Oid::BOOL,
-    Oid::INT2,
-    Oid::INT4,
-    Oid::INT8,
-    Oid::FLOAT4,
-    Oid::FLOAT8,
-    Oid::NUMERIC,
-    Oid::TEXT,
-    Oid::BPCHAR,
-    Oid::BYTEA,
-    Oid::UUID,
-    Oid::DATE,
-    Oid::TIMESTAMP,
-    Oid::TIMESTAMPTZ,
-];
+use crate::rewrite::conditions::is_total_comparison;
 
 /// Whether no row can make an expression fail or have an effect. Parts without columns must be so,
 /// too: whether they are reached tells something about the row.
@@ -45,7 +23,7 @@ pub(crate) fn is_leakproof_with(expr: &Expr, is_given: &dyn Fn(&Expr) -> bool) -
         Kind::And(operands) | Kind::Or(operands) => operands.iter().all(is_leakproof),
         Kind::Not(input) | Kind::IsNull(input) | Kind::Is(input, _) => is_leakproof(input),
         Kind::Cast { .. } => widened(expr).is_some_and(is_leakproof),
-        Kind::Call { function, args } => is_safe_comparison(function) && args.iter().all(is_leakproof),
+        Kind::Call { function, args } => is_total_comparison(function) && args.iter().all(is_leakproof),
         Kind::Quantified {
             left,
             array,
@@ -59,7 +37,7 @@ pub(crate) fn is_leakproof_with(expr: &Expr, is_given: &dyn Fn(&Expr) -> bool) -
                     .all(|value| value.ty.oid != array.ty.oid && is_leakproof(value)),
                 _ => is_leakproof(array),
             };
-            is_plain && is_safe_comparison(function) && is_leakproof(left)
+            is_plain && is_total_comparison(function) && is_leakproof(left)
         }
         _ => false,
     })
@@ -77,13 +55,16 @@ pub(crate) fn may_bound(condition: &Expr, columns: &[ColumnId]) -> bool {
     if is_leakproof_with(condition, &|part| is_value(part, &is_local)) {
         return uses(condition, &is_local);
     }
-    // Comparisons of rows, and those that cast their column, as `day < now()` does.
+    // Prefixes, comparisons of rows, and those that cast their column, as `day < now()` does.
     let is_plain = |key: &Expr| {
-        matches!(key.kind, Kind::Var(_)) && (COMPARABLE.contains(&key.ty.oid) || key.ty.oid == Oid::VARCHAR)
+        matches!(key.kind, Kind::Var(_)) && !key.ty.oid.is_row() && key.ty.oid.element().is_none()
     };
-    let is_range = |found: &Restriction| {
-        is_plain(&found.key)
-            && matches!(&found.test, Test::From(bound) | Test::To(bound) if bound.more.iter().all(|(key, _)| is_plain(key)))
+    let is_range = |found: &Restriction| match &found.test {
+        Test::From(bound) | Test::To(bound) => {
+            is_plain(&found.key) && bound.more.iter().all(|(key, _)| is_plain(key))
+        }
+        Test::StartsWith(_) => is_plain(&found.key),
+        _ => false,
     };
     let all = restriction::all(&[condition], &is_local);
     !all.is_empty() && all.iter().all(is_range)
@@ -111,8 +92,4 @@ pub(crate) fn lookup_target<'p, 'e>(
         }
     }
     (plan, joining.collect())
-}
-
-fn is_safe_comparison(function: &Descriptor) -> bool {
-    function.comparison.is_some() && function.args.iter().all(|ty| COMPARABLE.contains(ty))
 }

@@ -134,8 +134,9 @@ pub fn optimize(
     planning(|| {
         let mut relation = Relation::from(query);
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
+        rewrite::flatten(&mut relation)?;
         let facts = match is_optimizing {
-            true => parameters::decide(&mut relation.plan, env),
+            true => parameters::decide(&mut relation.plan, env, metadata),
             false => Facts::default(),
         };
         let constants = Env::new(env.context.clone(), env.catalog.clone());

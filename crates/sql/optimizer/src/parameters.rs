@@ -3,14 +3,17 @@
 //! In `$1 IS NULL OR id = $1`, only the first operand becomes a constant. The plan notes that as
 //! one of its [`Facts`], and serves all values for which that is so.
 
+use std::mem::discriminant;
+
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
-use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns};
+use meridian_sql_ir::logical::{ColumnId, ColumnSet, JoinKind, Plan, free_columns};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
 
-use crate::estimate::{Facts, Question};
-use crate::{fold, planning};
+use crate::estimate::{Estimator, Facts, Question};
+use crate::restriction::unwidened;
+use crate::{Metadata, fold, planning};
 
 pub(crate) fn has_parameter(expr: &Expr) -> bool {
     expr.any(&mut |node| matches!(node.kind, Kind::Param(_)))
@@ -66,9 +69,10 @@ pub fn is_instance(mut instance: Plan, mut template: Plan, env: &Env) -> SqlResu
 }
 
 /// Chooses among the alternatives in conditions and sort keys. Constant folding drops the others.
-pub(crate) fn decide(plan: &mut Plan, env: &Env) -> Facts {
+pub(crate) fn decide(plan: &mut Plan, env: &Env, metadata: &dyn Metadata) -> Facts {
     let mut decider = Decider {
         env,
+        keys: Vec::new(),
         facts: Facts::default(),
     };
     if env.params.is_empty() {
@@ -76,14 +80,35 @@ pub(crate) fn decide(plan: &mut Plan, env: &Env) -> Facts {
     }
     let (mut has_scan, mut sorted) = (false, ColumnSet::new());
     plan.visit(&mut |operator| match operator {
-        Plan::Scan(..) | Plan::System(..) => has_scan = true,
+        Plan::Scan(table, columns) => {
+            has_scan = true;
+            if table
+                .indexes
+                .iter()
+                .any(|index| index.expressions().next().is_some())
+            {
+                let estimator = Estimator::new(&[operator], env, metadata, true);
+                let indexes = estimator.scan(columns).map(|scan| estimator.all_indexes(scan));
+                let keys = indexes.into_iter().flatten().flat_map(|index| &index.keys);
+                decider.keys.extend(keys.filter_map(|key| key.expr.clone()));
+            }
+        }
+        Plan::System(..) => has_scan = true,
         Plan::Sort(_, keys) => sorted.extend(keys.iter().flat_map(|key| free_columns(&key.expr))),
         _ => {}
     });
     if has_scan {
         plan.transform(&mut |operator| match operator {
             Plan::Filter(..) | Plan::Join(_) | Plan::Sort(..) => {
-                operator.exprs_mut(&mut |expr| decider.conjuncts(expr));
+                let mut named = Vec::new();
+                operator.for_each_input(&mut |input| named_parameters(input, &mut named));
+                operator.exprs_mut(&mut |expr| {
+                    for (id, value) in &named {
+                        let is_name = |node: &Expr| matches!(node.kind, Kind::Var(used) if used == *id);
+                        expr.replace(&mut |node| is_name(node).then(|| value.clone()));
+                    }
+                    decider.conjuncts(expr);
+                });
             }
             Plan::Project(_, columns) => {
                 for (_, expr) in columns.iter_mut().filter(|(id, _)| sorted.contains(id)) {
@@ -96,8 +121,34 @@ pub(crate) fn decide(plan: &mut Plan, env: &Env) -> Facts {
     decider.facts
 }
 
+/// Finds the columns that equal a parameter in all rows, as after `JOIN (SELECT $1 AS id) given`.
+fn named_parameters(plan: &Plan, found: &mut Vec<(ColumnId, Expr)>) {
+    with_stack(|| match plan {
+        Plan::Project(input, columns) if **input == Plan::one_row() => {
+            let is_parameter = |value: &Expr| matches!(unwidened(value).kind, Kind::Param(_));
+            found.extend(columns.iter().filter(|(_, value)| is_parameter(value)).cloned());
+        }
+        Plan::Join(join) if join.kind == JoinKind::Inner => {
+            named_parameters(&join.left, found);
+            named_parameters(&join.right, found);
+        }
+        Plan::Join(join) if join.kind == JoinKind::Left => named_parameters(&join.left, found),
+        _ => {}
+    });
+}
+
+/// An expression with NULL for its constants and for all that only parameters determine.
+fn shape(expr: &Expr) -> Expr {
+    let is_value = |node: &Expr| node.as_constant().is_some() || depends_only_on_parameters(node);
+    let mut shape = expr.clone();
+    shape.replace(&mut |node| is_value(node).then(|| Expr::null(node.ty)));
+    shape
+}
+
 struct Decider<'a> {
     env: &'a Env,
+    /// The keys of the tables that have an index on an expression.
+    keys: Vec<Expr>,
     facts: Facts,
 }
 
@@ -111,7 +162,7 @@ impl Decider<'_> {
     }
 
     fn within(&mut self, expr: &mut Expr) {
-        if depends_only_on_parameters(expr) {
+        if depends_only_on_parameters(expr) || self.match_key(expr) {
             return;
         }
         inline_operand(expr);
@@ -134,6 +185,21 @@ impl Decider<'_> {
             Kind::Coalesce(args) => self.coalesce(args),
             _ => expr.for_each_child_mut(&mut |child| self.within(child)),
         });
+    }
+
+    /// Turns `data ->> $1` into the key `data ->> 'kind'` of an index, if the values make it that.
+    fn match_key(&mut self, expr: &mut Expr) -> bool {
+        let found = self.keys.iter().find(|key| {
+            key.ty.oid == expr.ty.oid
+                && discriminant(&key.kind) == discriminant(&expr.kind)
+                && has_parameter(expr)
+                && shape(key) == shape(expr)
+                && self
+                    .facts
+                    .ask(Question::IsKey(expr.clone(), Expr::clone(key)), self.env)
+                    == Some(1)
+        });
+        found.inspect(|key| expr.clone_from(key)).is_some()
     }
 
     /// Folds a condition if the parameters decide it, and then tells whether it is true.

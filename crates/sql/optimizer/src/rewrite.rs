@@ -51,16 +51,21 @@ const MAX_IMPLYING_ROUNDS: usize = 3;
 /// Projection pull-up can stack all projections of a plan, which is dropped by recursion.
 const MAX_LIFTED_PROJECTIONS: usize = 2_000;
 
-/// Rewrites a statement. `env` has no parameters.
+/// The first passes, after which conditions name the columns behind CTEs and views.
+pub(crate) fn flatten(relation: &mut Relation) -> SqlResult<()> {
+    lateral::add_anchors(&mut relation.plan);
+    ctes::inline(&mut relation.plan)?;
+    aliases::remove(relation);
+    Ok(())
+}
+
+/// The passes after [`flatten`]. `env` has no parameters.
 pub(crate) fn rewrite(
     relation: &mut Relation,
     env: &Env,
     metadata: &dyn Metadata,
     is_optimizing: bool,
 ) -> SqlResult<()> {
-    lateral::add_anchors(&mut relation.plan);
-    ctes::inline(&mut relation.plan)?;
-    aliases::remove(relation);
     if !is_optimizing {
         return basic_passes(relation, env);
     }
@@ -74,7 +79,8 @@ pub(crate) fn rewrite(
 
 /// Fails if planning a query would, because of a constant expression. `env` has no parameters.
 pub fn check_constants(query: Query, env: &Env) -> SqlResult<()> {
-    crate::planning(|| rewrite(&mut Relation::from(query), env, &(), false))
+    let mut relation = Relation::from(query);
+    crate::planning(|| flatten(&mut relation).and_then(|()| basic_passes(&mut relation, env)))
 }
 
 /// Rewrites an expression that belongs to no query, and its subqueries.

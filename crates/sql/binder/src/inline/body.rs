@@ -118,6 +118,7 @@ impl Inliner<'_, '_> {
         let body = binder.function_body(callee, query);
         caller.columns = std::mem::take(&mut binder.columns);
         caller.next_cte = binder.next_cte;
+        caller.exprs.nullable_rows.append(&mut binder.exprs.nullable_rows);
         body
     }
 }

@@ -25,9 +25,11 @@ impl Inliner<'_, '_> {
             && !self.indexed.contains(&callee.routine.oid)
             && let Some(mut body) = self.expression(callee)
             && body.ty.oid == node.ty.oid
+            && (!callee.routine.is_strict || is_strict(&body, args))
         {
-            let args = select_fields(&mut body, args);
-            if !inlined_size(&body, &args, callee.routine.is_strict).is_some_and(|nodes| self.admit(nodes)) {
+            let mut args = Cow::Borrowed(args.as_slice());
+            body.transform(&mut |part| self.select_field(part, &mut args));
+            if !inlined_size(&body, &args).is_some_and(|nodes| self.admit(nodes)) {
                 return;
             }
             if !self.binder.uses.contains(&callee.routine.oid) {
@@ -36,6 +38,15 @@ impl Inliner<'_, '_> {
             body.transform(&mut |part| substitute(part, &args));
             drop(args);
             *node = body;
+        }
+    }
+
+    /// Makes a further argument of a field that a body selects from a row constructor or a whole-row
+    /// reference. So `$1.a` becomes a column, however wide its table is.
+    pub(super) fn select_field(&self, node: &mut Expr, args: &mut Cow<'_, [Expr]>) {
+        if let Some(field) = selected_field(node, args, &self.binder.exprs.nullable_rows).cloned() {
+            node.kind = Kind::Param(args.len());
+            args.to_mut().push(field);
         }
     }
 
@@ -73,25 +84,16 @@ fn only_value(mut body: Body) -> Option<Expr> {
     (*plan == Plan::one_row() && !has_subquery(&value) && count_nodes(&value) <= MAX_NODES).then_some(value)
 }
 
-/// Makes further arguments of the fields that a body selects from row constructors and whole-row
-/// references, and returns all arguments. So `$1.a` becomes a column, however wide its table is.
-fn select_fields<'e>(body: &mut Expr, args: &'e [Expr]) -> Cow<'e, [Expr]> {
-    let mut args = Cow::Borrowed(args);
-    body.transform(&mut |node| {
-        if let Some(field) = selected_field(node, &args).cloned() {
-            node.kind = Kind::Param(args.len());
-            args.to_mut().push(field);
-        }
-    });
-    args
-}
-
 /// The part of an argument that a node selects, if it may be copied.
-fn selected_field<'e>(node: &Expr, args: &'e [Expr]) -> Option<&'e Expr> {
+fn selected_field<'e>(node: &Expr, args: &'e [Expr], nullable_rows: &[Expr]) -> Option<&'e Expr> {
     let Kind::Field(record, index) = &node.kind else {
         return None;
     };
     let row = argument(record, args).filter(|row| row.ty.oid == record.ty.oid)?;
+    let row = match &row.kind {
+        Kind::Case(_, present) if nullable_rows.contains(row) => &**present,
+        _ => row,
+    };
     let Kind::NamedRow(fields, _) = &row.kind else {
         return None;
     };
@@ -105,9 +107,8 @@ fn is_cheap(arg: &Expr) -> bool {
 
 /// The size of a body with these arguments. `None`: it would mean something else than the call, or
 /// cost more.
-fn inlined_size(body: &Expr, args: &[Expr], is_strict: bool) -> Option<usize> {
-    let is_mistyped = body.any(&mut |node| argument(node, args).is_some_and(|arg| arg.ty.oid != node.ty.oid));
-    if is_mistyped || is_strict && body.any(&mut |node| !passes_nulls(node)) {
+fn inlined_size(body: &Expr, args: &[Expr]) -> Option<usize> {
+    if body.any(&mut |node| argument(node, args).is_some_and(|arg| arg.ty.oid != node.ty.oid)) {
         return None;
     }
     let has_loop = body.any(&mut |node| matches!(node.kind, Kind::Each { .. }));
@@ -116,12 +117,7 @@ fn inlined_size(body: &Expr, args: &[Expr], is_strict: bool) -> Option<usize> {
     for (slot, arg) in args.iter().enumerate() {
         let (mut uses, size) = (0_usize, count_nodes(arg));
         body.walk(&mut |node| uses += usize::from(matches!(node.kind, Kind::Param(used) if used == slot)));
-        let is_allowed = match uses {
-            // A constructed row is never NULL.
-            0 => !is_strict || matches!(arg.kind, Kind::NamedRow(..)),
-            1 if !has_loop => true,
-            _ => is_cheap(arg),
-        };
+        let is_allowed = uses == 0 || uses == 1 && !has_loop || is_cheap(arg);
         let is_captured = has_own_operand && has_free_operand(arg);
         if !is_allowed || is_captured || is_volatile(arg) {
             return None;
@@ -146,6 +142,14 @@ fn has_free_operand(arg: &Expr) -> bool {
         }
     }
     false
+}
+
+/// Whether a body is NULL if one of these arguments is. A constructed row never is.
+fn is_strict(body: &Expr, args: &[Expr]) -> bool {
+    let is_used = |slot| body.any(&mut |node| matches!(node.kind, Kind::Param(used) if used == slot));
+    let mut args = args.iter().enumerate();
+    !body.any(&mut |node| !passes_nulls(node))
+        && args.all(|(slot, arg)| is_used(slot) || matches!(arg.kind, Kind::NamedRow(..)))
 }
 
 /// Whether a node is NULL if one of its children is.

@@ -1,5 +1,7 @@
 //! Inlines set-returning functions in FROM, which become subqueries.
 
+use std::borrow::Cow;
+
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::function::Volatility;
 use meridian_sql_ir::logical::{FunctionCall, Plan, has_subquery, is_volatile};
@@ -59,21 +61,23 @@ impl Inliner<'_, '_> {
         let known = self.sets.get(&id).cloned();
         let body = known.unwrap_or_else(|| self.body(callee));
         self.sets.insert(id, body.clone());
-        let mut body = body?;
+        let (mut body, mut args) = (body?, Cow::Borrowed(args.as_slice()));
+        body.plan
+            .visit_exprs_mut(&mut |node| self.select_field(node, &mut args));
         let (mut nodes, mut is_refused) = (0, false);
         body.plan.visit(&mut |operator| {
             nodes += 1;
             is_refused |= matches!(operator, Plan::Lock(..) | Plan::Modify(_));
         });
         body.plan.visit_exprs(&mut |node| {
-            let arg = argument(node, args);
+            let arg = argument(node, &args);
             nodes += arg.map_or(1, count_nodes);
             is_refused |= arg.is_some_and(|arg| arg.ty.oid != node.ty.oid);
         });
         if is_refused || nodes > MAX_NODES || !self.admit(nodes) {
             return None;
         }
-        body.plan.visit_exprs_mut(&mut |node| substitute(node, args));
+        body.plan.visit_exprs_mut(&mut |node| substitute(node, &args));
         self.binder.uses.append(&mut body.uses);
         Some(body)
     }

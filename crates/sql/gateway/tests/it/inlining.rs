@@ -58,6 +58,8 @@ async fn conditions_reach_indexes_through_functions() {
         CREATE FUNCTION owned(doc) RETURNS bool STRICT LANGUAGE sql AS 'SELECT $1.owner = 7';
         CREATE FUNCTION sent(d doc) RETURNS bool LANGUAGE sql AS 'SELECT d.mail = ''m7'' AND d.is_open';
         CREATE FUNCTION kept(d doc) RETURNS bool LANGUAGE sql AS 'SELECT owned(d)';
+        CREATE FUNCTION key(doc) RETURNS int STRICT RETURN $1.id;
+        CREATE FUNCTION replies(doc) RETURNS SETOF doc STABLE LANGUAGE sql AS 'SELECT * FROM doc WHERE owner = $1.id';
         CREATE VIEW own AS SELECT id FROM doc WHERE mine(owner);
         ALTER TABLE doc ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON doc USING (mine(owner))";
     let client = client_with(&server, setup).await;
@@ -75,6 +77,12 @@ async fn conditions_reach_indexes_through_functions() {
         "docs(0) WHERE loud(mail) = 'M7' AND odd(id)",
     ] {
         finds_seven(&client, &format!("SELECT id FROM {from}")).await;
+    }
+    for from in [
+        "doc a LEFT JOIN doc b ON b.owner = a.id WHERE key(b) = 7",
+        "doc a, replies(a) b WHERE b.id = 7",
+    ] {
+        finds_seven(&client, &format!("SELECT a.id FROM {from}")).await;
     }
     rows(&client, "SET ROLE inline_reader").await;
     finds_seven(&client, "SELECT id FROM doc").await;
@@ -141,6 +149,59 @@ async fn policies_and_barriers_keep_indexes_and_hide_their_rows() {
             assert_eq!(outcomes[0], outcomes[1], "{relation}: {test}");
         }
     }
+}
+
+#[tokio::test]
+async fn policies_keep_the_indexes_of_any_type_and_of_joins() {
+    let server = Server::open().await;
+    let setup = "
+        CREATE TYPE state AS ENUM ('new', 'done');
+        CREATE TABLE task (id int PRIMARY KEY, state state, took interval, name text, part int);
+        INSERT INTO task SELECT id, CASE id WHEN 7 THEN 'new' ELSE 'done' END::state,
+            id * interval '1 s', id || '.', id / 10 FROM doc;
+        CREATE INDEX ON task (state); CREATE INDEX ON task (took); CREATE INDEX ON task (name);
+        CREATE INDEX ON task (part); ANALYZE task; GRANT SELECT ON task TO inline_reader;
+        CREATE FUNCTION may_see(id int) RETURNS bool STABLE SECURITY DEFINER RETURN id > 6;
+        ALTER TABLE task ENABLE ROW LEVEL SECURITY; CREATE POLICY seen ON task USING (may_see(id));
+        SET ROLE inline_reader";
+    let client = client_with(&server, setup).await;
+    for from in [
+        "task WHERE state = 'new'",
+        "task WHERE took = '7 s'",
+        "task WHERE starts_with(name, '7.')",
+        "task WHERE name LIKE '7.%'",
+        "doc LEFT JOIN task ON task.id = doc.owner WHERE doc.id < 8 ORDER BY 1 LIMIT 1",
+    ] {
+        finds_seven(&client, &format!("SELECT task.id FROM {from}")).await;
+    }
+    let exists =
+        "EXPLAIN SELECT EXISTS (SELECT FROM task WHERE part = doc.id AND name > '') FROM doc WHERE id < 4";
+    let plan = rows(&client, exists).await.join("\n");
+    assert!(plan.contains("task_part_idx"), "{plan}");
+    let first = "SELECT doc.id FROM task JOIN doc ON doc.owner = task.id ORDER BY took LIMIT 1";
+    let plan = rows(&client, &format!("EXPLAIN {first}")).await.join("\n");
+    assert!(!plan.contains("Sort"), "{plan}");
+    assert_eq!(rows(&client, first).await, ["7"]);
+}
+
+#[tokio::test]
+async fn parameters_reach_indexes_on_expressions_and_through_their_names() {
+    let server = Server::open().await;
+    let setup = "
+        CREATE INDEX ON doc (ltrim(mail, 'm')); ANALYZE doc;
+        PREPARE trimmed AS SELECT id FROM doc WHERE ltrim(mail, $1) = $2;
+        PREPARE named AS WITH given AS (SELECT $1::int AS id)
+            SELECT doc.id FROM doc, given WHERE given.id IS NULL OR doc.id = given.id;
+        PREPARE missing AS SELECT doc.id FROM doc LEFT JOIN (SELECT $1::int AS id) given ON doc.id <> 7
+            WHERE given.id IS NULL";
+    let client = client_with(&server, setup).await;
+    for _ in 0..2 {
+        assert_eq!(rows(&client, "EXECUTE trimmed('x', 'm8')").await, ["8"]);
+        finds_seven(&client, "EXECUTE trimmed('m', '7')").await;
+        assert_eq!(rows(&client, "EXECUTE named(NULL)").await.len(), 2000);
+        finds_seven(&client, "EXECUTE named(7)").await;
+    }
+    assert_eq!(rows(&client, "EXECUTE missing(1)").await, ["7"]);
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use meridian_sql_ir::logical::free_columns;
 use meridian_sql_types::Datum;
 
 use super::Estimator;
+use crate::fold;
 use crate::parameters::{depends_only_on_parameters, has_parameter, substitute};
 
 /// A list of IN with so many values is searched through a hash table.
@@ -20,6 +21,8 @@ pub(crate) enum Question {
     IsNull(Expr),
     /// Whether the first condition implies the second, for a partial index.
     Implies(Expr, Expr),
+    /// Whether the first expression is the second, which an index has as a key.
+    IsKey(Expr, Expr),
     /// The logarithm of a number of rows, to the base 8.
     Magnitude(Expr),
     /// The length of an array, rounded up to a power of two.
@@ -46,6 +49,12 @@ impl Question {
                     condition
                 });
                 usize::from(implies(&given, &wanted, &env.context))
+            }
+            Self::IsKey(given, key) => {
+                let mut given = given.clone();
+                given.transform(&mut |node| substitute(node, &env.params));
+                fold::expression(&mut given, env).ok()?;
+                usize::from(given == *key)
             }
             Self::Magnitude(expr) => value(expr)?.as_int()?.max(1).ilog(8) as usize,
             Self::Length(expr) => length(expr)?.next_power_of_two(),

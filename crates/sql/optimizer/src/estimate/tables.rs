@@ -162,7 +162,7 @@ impl Estimator<'_> {
     }
 
     /// Both kinds, in this order.
-    fn all_indexes<'s>(&self, scan: &'s ScanInfo) -> &'s [IndexInfo] {
+    pub(crate) fn all_indexes<'s>(&self, scan: &'s ScanInfo) -> &'s [IndexInfo] {
         scan.indexes.get_or_init(|| {
             let table = &scan.table;
             let has_expressions = |index: &Index| index.expressions().next().is_some();

@@ -277,6 +277,23 @@ impl Edge<'_> {
     }
 }
 
+/// The table of an input with its conditions, unless a barrier keeps one from the indexes.
+pub(super) fn table_of<'e, 'p>(
+    estimator: &'e Estimator<'_>,
+    plan: &'p Plan,
+) -> Option<(&'e ScanInfo, Vec<&'p Expr>)> {
+    let (input, above) = match plan {
+        Plan::Filter(input, condition) => (&**input, Some(condition)),
+        other => (other, None),
+    };
+    let Plan::Barrier(secured) = input else {
+        return estimator.filtered_scan(plan);
+    };
+    let ((scan, below), above) = (estimator.filtered_scan(secured)?, conjuncts_of(above));
+    let are_offered = above.iter().all(|condition| may_bound(condition, &scan.columns));
+    are_offered.then(|| (scan, [below, above].concat()))
+}
+
 fn is_sequence(mut plan: &Plan) -> bool {
     loop {
         plan = match plan {
@@ -320,20 +337,6 @@ impl Builder<'_> {
         owners.fold(0, |set, position| set | 1 << position)
     }
 
-    /// The table of an input with its conditions, unless a barrier keeps one from the indexes.
-    fn table<'p>(&self, plan: &'p Plan) -> Option<(&ScanInfo, Vec<&'p Expr>)> {
-        let (input, above) = match plan {
-            Plan::Filter(input, condition) => (&**input, Some(condition)),
-            other => (other, None),
-        };
-        let Plan::Barrier(secured) = input else {
-            return self.estimator.filtered_scan(plan);
-        };
-        let ((scan, below), above) = (self.estimator.filtered_scan(secured)?, conjuncts_of(above));
-        let are_offered = above.iter().all(|condition| may_bound(condition, &scan.columns));
-        are_offered.then(|| (scan, [below, above].concat()))
-    }
-
     fn input<'p>(&self, position: usize, Part { plan, kind, on }: Part<'p>) -> Input<'p> {
         let estimator = self.estimator;
         let on: Option<Vec<_>> = on.map(|on| {
@@ -346,7 +349,7 @@ impl Builder<'_> {
             .iter()
             .flatten()
             .fold(lateral, |set, condition| set | condition.uses);
-        let (estimate, all_rows) = match self.table(plan) {
+        let (estimate, all_rows) = match table_of(estimator, plan) {
             Some((scan, conditions)) => {
                 let (is_needed, wanted) = (|id| self.needed.contains(&id), Wanted::default());
                 let path =
@@ -375,7 +378,7 @@ impl Builder<'_> {
     /// to the other side of an equality, and must not count twice.
     fn remaining(&self, key: &Expr, inputs: Inputs) -> f64 {
         let plan = members(inputs).next().and_then(|input| self.plans.get(input));
-        let Some((scan, conditions)) = plan.and_then(|plan| self.table(plan)) else {
+        let Some((scan, conditions)) = plan.and_then(|plan| table_of(self.estimator, plan)) else {
             return 1.0;
         };
         let all = restriction::all(&conditions, &|id| scan.columns.contains(&id));

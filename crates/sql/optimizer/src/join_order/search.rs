@@ -7,7 +7,7 @@ use std::rc::Rc;
 use meridian_sql_ir::logical::{JoinKind, Plan, free_columns};
 use meridian_sql_ir::plan::Estimate;
 
-use super::graph::{Edge, Graph, Input, Inputs, members};
+use super::graph::{Edge, Graph, Input, Inputs, members, table_of};
 use crate::access_path::{self, Path, Request};
 use crate::cost;
 use crate::estimate::Estimator;
@@ -155,7 +155,7 @@ impl<'a> Search<'a> {
             rows: Some((input.estimate.rows * fraction).max(1.0)),
             limit: Vec::new(),
         };
-        let (cost, ordered) = match self.estimator.filtered_scan(input.plan) {
+        let (cost, ordered) = match table_of(self.estimator, input.plan) {
             Some((scan, conditions)) => {
                 let is_needed = |id| self.graph.needed.contains(&id);
                 let path = access_path::choose(

@@ -14,6 +14,7 @@ use crate::cost;
 use crate::leakproof::is_leakproof;
 use crate::ordering::Wanted;
 use crate::properties::{comparison, has_effects, hash_key, is_row_independent, is_volatile};
+use crate::restriction::uses;
 use crate::rewrite::conditions::is_repeatable;
 use crate::rewrite::lateral::is_anchor;
 
@@ -99,6 +100,17 @@ impl Lowering<'_> {
             .chain(offered.map(|offer| &offer.condition))
             .collect();
         let is_needed = |id| needed.contains(&id);
+        // Without an index, an equality with an enclosing row hashes the whole table, however few
+        // rows are wanted.
+        let is_hashed = |condition: &&Expr| {
+            matches!(comparison(condition), Some((Comparison::Equal, ..)))
+                && uses(condition, &|id| !columns.contains(&id))
+        };
+        let wanted = match wanted.rows.is_some() && wanted.order.is_empty() && borrowed.iter().any(is_hashed)
+        {
+            true => &Wanted::default(),
+            false => wanted,
+        };
         let path = access_path::choose(estimator, &Request::new(table, &borrowed, &is_needed, wanted));
         let has_alternative = table.table.indexes.len() > 1 || self.join_depth > 0;
         if has_alternative && !path.is_single_row() {

@@ -81,7 +81,7 @@ pub(crate) fn can_fail(expr: &Expr) -> bool {
 }
 
 /// Records and arrays may hold values that cannot be compared.
-fn is_total_comparison(function: &Descriptor) -> bool {
+pub(crate) fn is_total_comparison(function: &Descriptor) -> bool {
     function.comparison.is_some() && !matches!(function.args, [Oid::RECORD | Oid::ANYARRAY, _])
 }
 

@@ -41,8 +41,8 @@ impl Inliner<'_, '_> {
         }
     }
 
-    /// Makes a further argument of a field that a body selects from a row constructor or a whole-row
-    /// reference. So `$1.a` becomes a column, however wide its table is.
+    /// Makes a further argument of a field that a body selects from a row constructor or a
+    /// whole-row reference. So `$1.a` becomes a column, however wide its table is.
     pub(super) fn select_field(&self, node: &mut Expr, args: &mut Cow<'_, [Expr]>) {
         if let Some(field) = selected_field(node, args, &self.binder.exprs.nullable_rows).cloned() {
             node.kind = Kind::Param(args.len());

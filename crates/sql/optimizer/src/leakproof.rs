@@ -1,7 +1,9 @@
 //! Leakproof predicates, which may be pushed below a security barrier, so that an index can serve
 //! them.
 
+use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Expr, Kind};
+use meridian_sql_ir::inverted::ItemKind;
 use meridian_sql_ir::logical::{ColumnId, Plan};
 use meridian_sql_types::stack::with_stack;
 
@@ -50,7 +52,7 @@ pub(crate) fn is_value(expr: &Expr, is_local: IsLocal<'_>) -> bool {
 
 /// Whether a scan with these columns may make bounds of a condition above its barrier. They must
 /// select no other rows than leakproof comparisons could, because EXPLAIN ANALYZE counts them.
-pub(crate) fn may_bound(condition: &Expr, columns: &[ColumnId]) -> bool {
+pub(crate) fn may_bound(condition: &Expr, table: &Table, columns: &[ColumnId]) -> bool {
     let is_local = |id: ColumnId| columns.contains(&id);
     if is_leakproof_with(condition, &|part| is_value(part, &is_local)) {
         return uses(condition, &is_local);
@@ -63,7 +65,11 @@ pub(crate) fn may_bound(condition: &Expr, columns: &[ColumnId]) -> bool {
         Test::From(bound) | Test::To(bound) => {
             is_plain(&found.key) && bound.more.iter().all(|(key, _)| is_plain(key))
         }
-        Test::StartsWith(_) => is_plain(&found.key),
+        // An index of trigrams would search the hidden rows for the rest of the pattern, too.
+        Test::StartsWith(_) => {
+            let mut indexed = table.indexes.iter().flat_map(|index| &index.columns);
+            is_plain(&found.key) && indexed.all(|column| column.items != Some(ItemKind::Trigrams))
+        }
         _ => false,
     };
     let all = restriction::all(&[condition], &is_local);
@@ -82,11 +88,11 @@ pub(crate) fn lookup_target<'p, 'e>(
             Plan::Filter(input, condition) if !condition.can_wait() => &**input,
             other => other,
         };
-        if let Plan::Scan(_, columns) = rows {
+        if let Plan::Scan(table, columns) = rows {
             return (
                 &**secured,
                 joining
-                    .filter(|condition| may_bound(condition, columns))
+                    .filter(|condition| may_bound(condition, table, columns))
                     .collect(),
             );
         }

@@ -182,6 +182,14 @@ async fn policies_keep_the_indexes_of_any_type_and_of_joins() {
     let plan = rows(&client, &format!("EXPLAIN {first}")).await.join("\n");
     assert!(!plan.contains("Sort"), "{plan}");
     assert_eq!(rows(&client, first).await, ["7"]);
+    // EXPLAIN ANALYZE would count the hidden rows that contain a text.
+    let trigrams = "
+        RESET ROLE; CREATE EXTENSION pg_trgm; CREATE INDEX parts ON task USING gin (name gin_trgm_ops);
+        DROP INDEX task_name_idx; SET ROLE inline_reader";
+    client.batch_execute(trigrams).await.unwrap();
+    let search = "EXPLAIN SELECT id FROM task WHERE name LIKE (SELECT '%123%')";
+    let plan = rows(&client, search).await.join("\n");
+    assert!(!plan.contains("parts"), "{plan}");
 }
 
 #[tokio::test]

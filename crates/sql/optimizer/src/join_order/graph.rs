@@ -290,7 +290,9 @@ pub(super) fn table_of<'e, 'p>(
         return estimator.filtered_scan(plan);
     };
     let ((scan, below), above) = (estimator.filtered_scan(secured)?, conjuncts_of(above));
-    let are_offered = above.iter().all(|condition| may_bound(condition, &scan.columns));
+    let are_offered = above
+        .iter()
+        .all(|condition| may_bound(condition, &scan.table, &scan.columns));
     are_offered.then(|| (scan, [below, above].concat()))
 }
 

@@ -7,6 +7,9 @@
 //! - Over more, even the start of a scan can depend on hidden rows. The value becomes a column of
 //!   an enclosing row, which makes the condition leakproof.
 
+use std::sync::Arc;
+
+use meridian_sql_ir::catalog::Table;
 use meridian_sql_ir::expr::{Expr, Kind};
 use meridian_sql_ir::logical::{ColumnId, Plan as Logical};
 use meridian_sql_ir::plan::{Join, JoinKind, Plan};
@@ -40,8 +43,8 @@ impl Lowering<'_> {
             let wanted = self.wanted_below(&input, conditions.iter(), wanted);
             return self.wanted(input, &wanted);
         }
-        match only_scan(&input).map(<[ColumnId]>::to_vec) {
-            Some(scan) => self.with_offers(input, &scan, conditions, wanted),
+        match only_scan(&input) {
+            Some((table, scan)) => self.with_offers(input, &table, &scan, conditions, wanted),
             None => self.with_values(input, conditions, wanted),
         }
     }
@@ -60,6 +63,7 @@ impl Lowering<'_> {
     fn with_offers(
         &mut self,
         barrier: Logical,
+        table: &Table,
         scan: &[ColumnId],
         conditions: &mut Vec<Expr>,
         wanted: &Wanted,
@@ -68,7 +72,7 @@ impl Lowering<'_> {
         let is_computed = |id: ColumnId| columns.contains(&id) && !scan.contains(&id);
         let (mut positions, mut others) = (Vec::new(), Vec::new());
         for (position, condition) in conditions.iter().enumerate() {
-            if may_bound(condition, scan) && !uses(condition, &is_computed) {
+            if may_bound(condition, table, scan) && !uses(condition, &is_computed) {
                 positions.push(position);
                 self.offers.push(Offer {
                     scan: scan.first().copied(),
@@ -142,12 +146,12 @@ impl Lowering<'_> {
     }
 }
 
-/// The columns of the table whose rows a plan merely filters and extends.
-fn only_scan(mut plan: &Logical) -> Option<&[ColumnId]> {
+/// The table whose rows a plan merely filters and extends, with its columns.
+fn only_scan(mut plan: &Logical) -> Option<(Arc<Table>, Vec<ColumnId>)> {
     loop {
         plan = match plan {
             Logical::Barrier(input) | Logical::Filter(input, _) | Logical::Project(input, _) => input,
-            Logical::Scan(_, columns) => return Some(columns),
+            Logical::Scan(table, columns) => return Some((table.clone(), columns.clone())),
             _ => return None,
         };
     }

@@ -54,7 +54,7 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
         .map(|(_, call)| extreme(call))
         .collect::<Option<_>>()?;
     let (scan, outer, conditions) = below_filters(&aggregate.input);
-    let Plan::Scan(_, ids) = scan else { return None };
+    let Plan::Scan(table, ids) = scan else { return None };
     if calls.is_empty()
         || !aggregate.keys.is_empty()
         || aggregate.sets.len() != 1
@@ -64,7 +64,9 @@ fn ordered_calls<'a>(aggregate: &'a Aggregate, rewriter: &Rewriter<'_>) -> Optio
     {
         return None;
     }
-    let bounds = outer.into_iter().filter(|condition| may_bound(condition, ids));
+    let bounds = outer
+        .into_iter()
+        .filter(|condition| may_bound(condition, table, ids));
     let pairs = bounds.chain(conditions).flat_map(equalities);
     let fixed = pairs.filter(|(_, value)| !free_columns(value).iter().any(|id| ids.contains(id)));
     let fixed: Vec<&Expr> = fixed.map(|(operand, _)| operand).collect();

@@ -24,6 +24,11 @@ use crate::embedded::{Embedded, Layout};
 
 /// All keys of the rows and entries of SQL begin with these bytes.
 const ENTRIES: &[u8] = &[0xff, b'S', b't'];
+/// Ranges that would cut further tables only cost time.
+const ONE_TABLE: Layout = Layout {
+    cut_objects: 1,
+    ..Layout::WITHOUT_SQL
+};
 
 fn engine(store: impl Store + 'static, minute: i64) -> Arc<Engine> {
     let options = Options {
@@ -209,7 +214,7 @@ async fn build(cluster: &Embedded, seed: u64, kind: &str, columns: &str, keeps_u
 
 #[tokio::test]
 async fn an_index_has_all_entries_though_others_write_and_builders_die() {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let cluster = Embedded::start(ONE_TABLE).await;
     for seed in 0..6 {
         for columns in [
             "(a)",
@@ -400,7 +405,7 @@ async fn a_writer_leaves_no_entry_of_an_index_that_was_collected() {
 
 #[tokio::test]
 async fn a_unique_index_is_complete_or_removed() {
-    let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
+    let cluster = Embedded::start(ONE_TABLE).await;
     let mut removed = 0;
     for seed in 0..10 {
         assert!(build(&cluster, seed, "UNIQUE", "(a)", true).await, "seed {seed}");

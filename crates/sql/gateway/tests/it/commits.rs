@@ -8,7 +8,8 @@ use meridian_sql::engine::Options;
 use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
-use crate::embedded::relay::{DEADLINE, Fault};
+use crate::embedded::DEADLINE;
+use crate::embedded::relay::Fault;
 use crate::nodes::answer;
 use crate::server::{Server, code, error, rows};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use meridian::embedded::{Cluster, Options};
 use meridian_client::proto::NewPassword;
 use meridian_client::{AccessChange, Builder, Error, Key, KeyRange, KvError, ScanOptions};
-use meridian_types::{TABLES_PREFIX, TableKey};
+use meridian_types::{TABLES_PREFIX, TableKey, limits};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
@@ -26,6 +26,8 @@ const FIRST_OID: u32 = 16_384;
 const CUT: u8 = 0x14;
 /// An owner that loses its lease on a busy machine would lose the locks of the test too.
 const LEASE_MS: u64 = 30_000;
+/// The deadline of the tests' key-value clients, and their patience. No busy machine is that slow.
+pub const DEADLINE: Duration = limits::MAX_DEADLINE;
 
 /// The shape of a cluster.
 #[derive(Clone, Copy)]
@@ -115,6 +117,12 @@ impl Layout {
         };
         options.split_at(self.cuts().map(escaped))
     }
+}
+
+/// What the key-value clients of all tests have in common.
+fn builder() -> Builder {
+    let builder = Builder::default().deadline(DEADLINE).patience(DEADLINE);
+    builder.changes_tables()
 }
 
 pub struct Embedded {
@@ -214,14 +222,14 @@ impl Embedded {
 
     /// A key-value client. Its transactions may change tables: see [`overwrite`].
     pub fn store(&self) -> meridian_client::Client {
-        let mut builder = Builder::default().endpoint(self.cluster.address().unwrap().to_string());
+        let mut builder = builder().endpoint(self.cluster.address().unwrap().to_string());
         if let Some(directory) = self.cluster.certificates() {
             builder = builder.tls(directory.join("ca.crt")).certificate(
                 directory.join("users/admin.crt"),
                 directory.join("users/admin.key"),
             );
         }
-        builder.changes_tables().connect_lazy().unwrap()
+        builder.connect_lazy().unwrap()
     }
 
     /// Deletes all data and locks of SQL, so that the next case of a test needs no new cluster. The

@@ -3,6 +3,7 @@
 mod ranges;
 
 use futures::future::join;
+use meridian_sql::engine::Options;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
@@ -24,7 +25,8 @@ async fn texts(client: &Client, statement: &Statement, id: i32) -> Vec<String> {
 
 #[tokio::test]
 async fn lookups_give_the_results_of_a_transaction() {
-    let [server] = Server::relayed().await;
+    // A job would add reads, and new statistics would replace a plan within a transaction.
+    let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     rows(&client, TABLES).await;
     for query in [

@@ -1,4 +1,4 @@
-//! Sessions over a store in memory, through the protocol, as drivers and tools use them.
+//! Sessions through the protocol, as drivers and tools use them.
 
 use futures::{SinkExt, StreamExt, pin_mut};
 use tokio_postgres::error::SqlState;

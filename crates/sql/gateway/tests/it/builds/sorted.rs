@@ -191,7 +191,8 @@ async fn an_index_can_be_dropped_while_it_is_built() {
     let (server, _) = Server::with_engine(Options::default()).await;
     let client = server.connect().await;
     rows(&client, SCHEMA).await;
-    let indexes = "SELECT indexrelid::regclass, indisvalid FROM pg_index WHERE indrelid = 't'::regclass AND NOT indisprimary";
+    let indexes = "SELECT indexrelid::regclass, indisvalid FROM pg_index
+        WHERE indrelid = 't'::regclass AND NOT indisprimary";
     let job = rows(&client, "CREATE INDEX ASYNC t_a ON t (a)").await;
     let (sender, mut held) = mpsc::unbounded();
     let chunks = HeldChunks(ClientStore::new(server.store()), Moment::Before, sender);

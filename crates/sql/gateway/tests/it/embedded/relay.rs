@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
@@ -17,7 +16,7 @@ use meridian_client::proto::{
     SessionOp, SessionReply, SessionRequest, SessionResponse, Snapshot, WatchRequest, WatchResponse,
     WatchUpdate,
 };
-use meridian_client::{Builder, Client, KvError, Timestamp};
+use meridian_client::{Client, KvError, Timestamp};
 use meridian_rpc::direct::{self, Messages};
 use meridian_types::{ClusterVersion, limits};
 use parking_lot::Mutex;
@@ -30,15 +29,14 @@ use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower::{ServiceExt, service_fn};
 
-/// The deadline of its clients, and their patience. No busy machine is that slow.
-pub const DEADLINE: Duration = limits::MAX_DEADLINE;
+use super::builder;
 
 /// What goes wrong with a commit.
 pub enum Fault {
     /// It succeeds, and its session breaks before the answer.
     LoseReply,
-    /// It succeeds, and is never answered.
-    Silence,
+    /// It succeeds, and is never answered. This fault waits for a commit that deletes such a key.
+    Silence(fn(&[u8]) -> bool),
     /// It is rolled back, and fails with this error.
     Refuse(KvError),
 }
@@ -96,9 +94,7 @@ impl Relay {
     pub fn client(&self) -> Client {
         let (relay, router) = (self.clone(), self.channel());
         let transport = service_fn(move |call| relay.clone().forward(router.clone(), call));
-        let builder = Builder::default().transport("relay", transport);
-        let builder = builder.deadline(DEADLINE).patience(DEADLINE);
-        builder.changes_tables().connect_lazy().unwrap()
+        builder().transport("relay", transport).connect_lazy().unwrap()
     }
 
     pub fn requests(&self) -> Requests {
@@ -108,6 +104,11 @@ impl Relay {
     /// The next commit has this fault. No job should run that could take it.
     pub fn inject(&self, fault: Fault) {
         self.state.lock().fault = Some(fault);
+    }
+
+    /// Whether the injected fault still waits for its commit.
+    pub fn has_fault(&self) -> bool {
+        self.state.lock().fault.is_some()
     }
 
     /// Whether questions for outcomes fail.
@@ -248,6 +249,8 @@ fn passed<T: Send + 'static>(
 struct Session {
     /// By the ids of their operations.
     faults: BTreeMap<u64, Fault>,
+    /// The transactions that have deleted a key of [`Fault::Silence`].
+    silenced: BTreeSet<u64>,
     /// The transactions that read the past.
     past: BTreeSet<u64>,
     /// The operations of other transactions in a cluster without locks, which names no snapshots.
@@ -264,12 +267,18 @@ impl Session {
                 }
                 self.past.extend((begin.at != 0).then_some(op.txn));
             }
+            Some(Op::Delete(delete)) => {
+                let is_meant = matches!(state.fault, Some(Fault::Silence(means)) if means(&delete.key));
+                self.silenced.extend(is_meant.then_some(op.txn));
+            }
             Some(Op::Commit(_)) => {
                 state.requests.commits += 1;
                 if let Some(Fault::Refuse(_)) = state.fault {
                     op.op = Some(Op::Rollback(Default::default()));
                 }
-                self.faults.extend(state.fault.take().map(|fault| (op.id, fault)));
+                if !matches!(state.fault, Some(Fault::Silence(_))) || self.silenced.contains(&op.txn) {
+                    self.faults.extend(state.fault.take().map(|fault| (op.id, fault)));
+                }
             }
             Some(Op::Execute(_)) => state.requests.reads += 1,
             Some(Op::Outcome(_)) => {
@@ -320,7 +329,7 @@ impl Session {
             Some(Reply::Committing(_) | Reply::Turn(_)) => {}
             _ => match self.faults.remove(&reply.id) {
                 Some(Fault::LoseReply) => return Err(Status::unavailable("the relay has lost a reply")),
-                Some(Fault::Silence) => return Ok(None),
+                Some(Fault::Silence(_)) => return Ok(None),
                 Some(Fault::Refuse(error)) => reply.reply = refusal(error),
                 None => {}
             },

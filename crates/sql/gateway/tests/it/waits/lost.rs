@@ -220,10 +220,10 @@ async fn an_advisory_lock_is_renewed_while_other_background_work_hangs() {
     let cluster = sessions.cluster();
     sessions.run("c: SELECT pg_advisory_lock(2)").await;
     // The commit that releases the lock of the ended session gets no answer.
-    cluster.relay.inject(Fault::Silence);
-    let commits = cluster.relay.requests().commits;
+    let release = Fault::Silence(|key| keys::advisory_lock(key).is_some());
+    cluster.relay.inject(release);
     sessions.disconnect("c");
-    while cluster.relay.requests().commits == commits {
+    while cluster.relay.has_fault() {
         sleep(Duration::from_millis(10)).await;
     }
     sessions.run("a: SELECT pg_advisory_lock(1)").await;

@@ -116,6 +116,54 @@ async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
     sessions.verify().await;
 }
 
+/// `b` changes row 2 while the body waits at a gate, which changes nothing that it locks.
+#[tokio::test]
+async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
+    let mut sessions = Sessions::read_committed().await;
+    let routine = "
+        a: CREATE FUNCTION n_of(k int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN \
+            RETURN (SELECT n FROM t WHERE id = k); END $$";
+    sessions.run(routine).await;
+    for (change, read) in [
+        ("", "SELECT n INTO x FROM t WHERE id = 2"),
+        ("", "x := n_of(2)"),
+        ("", "FOR x IN SELECT n FROM t WHERE id = 2 LOOP END LOOP"),
+        ("", "OPEN c FOR SELECT n FROM t WHERE id = 2; FETCH c INTO x"),
+        ("", "EXECUTE 'SELECT n FROM t WHERE id = 2' INTO x"),
+        (
+            "",
+            "UPDATE t SET n = (SELECT n FROM t WHERE id = 2) WHERE id = 3 RETURNING n INTO x",
+        ),
+        ("", "BEGIN x := n_of(2); EXCEPTION WHEN no_data_found THEN END"),
+        ("; CREATE TABLE other ()", "x := n_of(2)"),
+    ] {
+        let script = format!(
+            "
+            b: UPDATE t SET n = 0
+            c: BEGIN; LOCK TABLE child IN ACCESS EXCLUSIVE MODE
+            a: DO $$ DECLARE x int; c refcursor; BEGIN COMMIT; LOCK TABLE child IN ACCESS SHARE MODE; \
+                {read}; UPDATE t SET n = x + 1 WHERE id = 2; END $$ => waits
+            b: UPDATE t SET n = 100 WHERE id = 2{change}
+            c: ROLLBACK
+            a resumes
+            a: SELECT n FROM t WHERE id = 2 => 101"
+        );
+        sessions.run(&script).await;
+    }
+    // An exception block cannot follow a schema change, so its old value must not be written back.
+    let script = "
+        b: UPDATE t SET n = 0
+        c: BEGIN; LOCK TABLE child IN ACCESS EXCLUSIVE MODE
+        a: DO $$ DECLARE x int; BEGIN COMMIT; LOCK TABLE child IN ACCESS SHARE MODE; \
+            BEGIN x := n_of(2); EXCEPTION WHEN no_data_found THEN END; \
+            UPDATE t SET n = x + 1 WHERE id = 2; END $$ => waits
+        b: UPDATE t SET n = 100 WHERE id = 2; DROP TABLE other
+        c: ROLLBACK
+        a resumes => error 40001
+        a: SELECT n FROM t WHERE id = 2 => 100";
+    sessions.run(script).await;
+}
+
 #[tokio::test]
 async fn a_schema_change_obeys_the_lock_timeout_and_the_handlers_of_its_routine() {
     let script = "

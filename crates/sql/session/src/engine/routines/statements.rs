@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::Rows;
+use meridian_sql_executor::{Effects, Rows};
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
@@ -197,9 +197,13 @@ impl Spi {
                 false => Box::pin(self.complete(statement, None, variables, reading)).await,
             };
         };
-        let (planned, frame) = self.planned(statement, body, variables).await?;
+        let (mut planned, mut frame) = self.planned(statement, body, variables).await?;
         if self.restarts_alone(&planned.statement) {
             return Box::pin(self.restarting(statement, Some(body), variables, reading)).await;
+        }
+        if self.needs_snapshot(&planned.statement) {
+            Box::pin(self.take_snapshot(Effects::default(), 0)).await?;
+            (planned, frame) = Box::pin(self.planned(statement, body, variables)).await?;
         }
         let opened = self.start(statement, &planned, &frame, reading).await?;
         Ok((opened, Some(planned)))

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Until the first transaction has ended, the statement can run again after a conflict. Later, the
-//! conflict is its error. So under READ COMMITTED, each further statement of the body locks what it
-//! writes, and restarts alone, like one of a transaction block.
+//! conflict is its error. So under READ COMMITTED, each further statement of the body takes a
+//! snapshot, locks what it writes, and restarts alone, like one of a transaction block.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(super) struct Control {
 enum Request {
     /// COMMIT or ROLLBACK.
     End { is_commit: bool, is_chained: bool },
-    /// A frame for a run of a statement. Each further attempt gets a newer snapshot.
+    /// A frame with a new snapshot, for a run of a statement.
     Start {
         earlier: Effects,
         attempt: usize,
@@ -129,6 +129,25 @@ impl Spi {
             && (self.subtransactions.load(Ordering::Relaxed) > 0 || !is_exempt())
     }
 
+    /// Whether a statement that does not restart alone needs [`Self::take_snapshot`]. A value from
+    /// an older snapshot could be written back by a statement that restarts, and undo updates.
+    pub(super) fn needs_snapshot(&self, planned: &StatementPlan) -> bool {
+        let properties = &planned.properties;
+        properties.uses_user_objects && !properties.writes && self.locks_by_statement()
+    }
+
+    /// Moves to a new frame and snapshot, for this attempt of a statement.
+    pub(super) async fn take_snapshot(&self, earlier: Effects, attempt: usize) -> SqlResult<()> {
+        let keeps_catalog =
+            self.subtransactions.load(Ordering::Relaxed) > 0 || self.level().host.pending.lock().has_changed;
+        self.ask(Request::Start {
+            earlier,
+            attempt,
+            keeps_catalog,
+        })
+        .await
+    }
+
     /// Runs a statement to its end and takes its locks, again while it is outdated.
     pub(super) async fn restarting(
         &self,
@@ -139,16 +158,9 @@ impl Spi {
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
         let level = self.level();
         let held = &level.run.transaction.held;
-        let keeps_catalog =
-            self.subtransactions.load(Ordering::Relaxed) > 0 || level.host.pending.lock().has_changed;
         let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
         loop {
-            self.ask(Request::Start {
-                earlier,
-                attempt,
-                keeps_catalog,
-            })
-            .await?;
+            self.take_snapshot(earlier, attempt).await?;
             let frame = self.frame_for(&statement.prepared, self.present()?);
             let start = self.begin_subtransaction().await?;
             let opened = self.complete(statement, body, variables, reading).await;
@@ -204,6 +216,9 @@ impl EngineSession {
         });
         frame.run.control.get_or_init(|| control.clone());
         let mut running = pin!(frame.start(plan));
+        // A statement has had to run in the snapshot of an earlier one. That snapshot then stays
+        // until the transaction ends, so that writing an old value back is a conflict.
+        let mut has_old_reads = false;
         loop {
             let (request, done) = match select(running.as_mut(), wanted.next()).await {
                 Either::Left((result, _)) if control.present.lock().is_some() => {
@@ -222,6 +237,7 @@ impl EngineSession {
                     if !self.next_transaction(is_commit, is_chained, contender).await? {
                         return Ok(Progress::Refused);
                     }
+                    has_old_reads = false;
                     (Effects::default(), 0)
                 }
                 Request::Start {
@@ -230,7 +246,12 @@ impl EngineSession {
                     keeps_catalog,
                 } => {
                     if attempt > 0 {
-                        self.restart_in_body(keeps_catalog).await?;
+                        self.cursors.undo(0, &self.context.objects)?;
+                        self.contention.restarts();
+                    }
+                    has_old_reads = has_old_reads || !self.refresh_in_body(keeps_catalog).await?;
+                    if attempt > 0 && has_old_reads {
+                        return Err(cannot_restart());
                     }
                     (earlier, attempt)
                 }
@@ -284,15 +305,20 @@ impl EngineSession {
         Ok(true)
     }
 
-    /// Takes the snapshot in which an outdated statement of a body runs again.
-    async fn restart_in_body(&mut self, keeps_catalog: bool) -> SqlResult<()> {
-        self.cursors.undo(0, &self.context.objects)?;
-        self.contention.restarts();
-        let version = self.transaction().await?.before.version;
-        let is_fresh = Box::pin(self.refresh()).await?;
-        match is_fresh && (!keeps_catalog || self.transaction().await?.before.version == version) {
-            true => Ok(()),
-            false => Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint())),
+    /// Takes the snapshot of a statement of a body. Returns `false` if the old one stays.
+    async fn refresh_in_body(&mut self, keeps_catalog: bool) -> SqlResult<bool> {
+        let before = self.transaction().await?.before.clone();
+        if keeps_catalog && self.engine.latest_catalog(&before).await?.0.version != before.version {
+            return Ok(false);
         }
+        let is_fresh = Box::pin(self.refresh()).await?;
+        if keeps_catalog && self.transaction().await?.before.version != before.version {
+            return Err(cannot_restart());
+        }
+        Ok(is_fresh)
     }
+}
+
+fn cannot_restart() -> SqlError {
+    Refusal::Outdated.error().hint(AFTER_ENDING.hint())
 }

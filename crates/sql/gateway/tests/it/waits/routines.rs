@@ -122,7 +122,9 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
     let mut sessions = Sessions::read_committed().await;
     let routine = "
         a: CREATE FUNCTION n_of(k int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN \
-            RETURN (SELECT n FROM t WHERE id = k); END $$";
+            RETURN (SELECT n FROM t WHERE id = k); END $$
+        a: CREATE PROCEDURE pass(n int, INOUT result int) LANGUAGE plpgsql AS $$ BEGIN result := n; END $$
+        a: PREPARE second AS SELECT n FROM t WHERE id = 2";
     sessions.run(routine).await;
     for (change, read) in [
         ("", "SELECT n INTO x FROM t WHERE id = 2"),
@@ -134,7 +136,8 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
             "",
             "UPDATE t SET n = (SELECT n FROM t WHERE id = 2) WHERE id = 3 RETURNING n INTO x",
         ),
-        ("", "BEGIN x := n_of(2); EXCEPTION WHEN no_data_found THEN END"),
+        ("", "EXECUTE 'EXECUTE second' INTO x"),
+        ("", "CALL pass(n_of(2), x)"),
         ("; CREATE TABLE other ()", "x := n_of(2)"),
     ] {
         let script = format!(
@@ -150,7 +153,7 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
         );
         sessions.run(&script).await;
     }
-    // An exception block cannot follow a schema change, so its old value must not be written back.
+    // An exception block keeps the snapshot, so its old value must not be written back.
     let script = "
         b: UPDATE t SET n = 0
         c: BEGIN; LOCK TABLE child IN ACCESS EXCLUSIVE MODE

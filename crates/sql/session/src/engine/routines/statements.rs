@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::{Effects, Rows};
+use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
@@ -191,18 +191,22 @@ impl Spi {
         pace(STATEMENT_ROWS).await;
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
-            let takes_tables = matches!(statement.tree(), Some(Tree::Ddl(_) | Tree::Lock(_)));
-            return match takes_tables && self.locks_by_statement() {
-                true => Box::pin(self.restarting(statement, None, variables, reading)).await,
-                false => Box::pin(self.complete(statement, None, variables, reading)).await,
-            };
+            match statement.tree().filter(|_| self.locks_by_statement()) {
+                Some(Tree::Ddl(_) | Tree::Lock(_)) => {
+                    return Box::pin(self.restarting(statement, None, variables, reading, false)).await;
+                }
+                Some(Tree::Execute(_) | Tree::Declare(_)) => Box::pin(self.take_snapshot()).await?,
+                _ => {}
+            }
+            return Box::pin(self.complete(statement, None, variables, reading)).await;
         };
         let (mut planned, mut frame) = self.planned(statement, body, variables).await?;
         if self.restarts_alone(&planned.statement) {
-            return Box::pin(self.restarting(statement, Some(body), variables, reading)).await;
+            let has_result = planned.columns.is_some();
+            return Box::pin(self.restarting(statement, Some(body), variables, reading, has_result)).await;
         }
         if self.needs_snapshot(&planned.statement) {
-            Box::pin(self.take_snapshot(Effects::default(), 0)).await?;
+            Box::pin(self.take_snapshot()).await?;
             (planned, frame) = Box::pin(self.planned(statement, body, variables)).await?;
         }
         let opened = self.start(statement, &planned, &frame, reading).await?;

@@ -57,9 +57,22 @@ enum Request {
         attempt: usize,
         /// The body has changed the catalog, or may roll back to it, so it cannot follow another.
         keeps_catalog: bool,
+        /// The body learns values from the statement.
+        has_result: bool,
     },
     /// The locks of a run that has ended, perhaps with this error.
     Lock(Frame, Option<SqlError>),
+}
+
+/// The snapshots from which a body has learned values in its present transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Results {
+    /// Each was taken for its statement.
+    Fresh,
+    /// The last statement has run in an older one, which a restart would make up for.
+    LastIsOld,
+    /// An earlier statement has. The snapshot stays, so that writing its value back is a conflict.
+    Old,
 }
 
 /// How far CALL or DO has come.
@@ -133,17 +146,24 @@ impl Spi {
     /// an older snapshot could be written back by a statement that restarts, and undo updates.
     pub(super) fn needs_snapshot(&self, planned: &StatementPlan) -> bool {
         let properties = &planned.properties;
-        properties.uses_user_objects && !properties.writes && self.locks_by_statement()
+        properties.uses_user_objects
+            && (!properties.writes || properties.may_commit)
+            && self.locks_by_statement()
     }
 
-    /// Moves to a new frame and snapshot, for this attempt of a statement.
-    pub(super) async fn take_snapshot(&self, earlier: Effects, attempt: usize) -> SqlResult<()> {
+    /// Moves to a new frame and snapshot, for a statement that runs only once.
+    pub(super) async fn take_snapshot(&self) -> SqlResult<()> {
+        self.begin_attempt(Effects::default(), 0, true).await
+    }
+
+    async fn begin_attempt(&self, earlier: Effects, attempt: usize, has_result: bool) -> SqlResult<()> {
         let keeps_catalog =
             self.subtransactions.load(Ordering::Relaxed) > 0 || self.level().host.pending.lock().has_changed;
         self.ask(Request::Start {
             earlier,
             attempt,
             keeps_catalog,
+            has_result,
         })
         .await
     }
@@ -155,12 +175,13 @@ impl Spi {
         body: Option<Plannable<'_>>,
         variables: &dyn Variables,
         reading: Reading,
+        has_result: bool,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
         let level = self.level();
         let held = &level.run.transaction.held;
         let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
         loop {
-            self.take_snapshot(earlier, attempt).await?;
+            self.begin_attempt(earlier, attempt, has_result).await?;
             let frame = self.frame_for(&statement.prepared, self.present()?);
             let start = self.begin_subtransaction().await?;
             let opened = self.complete(statement, body, variables, reading).await;
@@ -216,9 +237,7 @@ impl EngineSession {
         });
         frame.run.control.get_or_init(|| control.clone());
         let mut running = pin!(frame.start(plan));
-        // A statement has had to run in the snapshot of an earlier one. That snapshot then stays
-        // until the transaction ends, so that writing an old value back is a conflict.
-        let mut has_old_reads = false;
+        let mut results = Results::Fresh;
         loop {
             let (request, done) = match select(running.as_mut(), wanted.next()).await {
                 Either::Left((result, _)) if control.present.lock().is_some() => {
@@ -237,22 +256,29 @@ impl EngineSession {
                     if !self.next_transaction(is_commit, is_chained, contender).await? {
                         return Ok(Progress::Refused);
                     }
-                    has_old_reads = false;
+                    results = Results::Fresh;
                     (Effects::default(), 0)
                 }
                 Request::Start {
                     earlier,
                     attempt,
                     keeps_catalog,
+                    has_result,
                 } => {
-                    if attempt > 0 {
-                        self.cursors.undo(0, &self.context.objects)?;
-                        self.contention.restarts();
-                    }
-                    has_old_reads = has_old_reads || !self.refresh_in_body(keeps_catalog).await?;
-                    if attempt > 0 && has_old_reads {
-                        return Err(cannot_restart());
-                    }
+                    results = if attempt > 0 {
+                        self.restart_in_body(results, keeps_catalog).await?;
+                        Results::Fresh
+                    } else if results != Results::Fresh {
+                        Results::Old
+                    } else {
+                        // A new snapshot could have another catalog.
+                        let is_fresh = !keeps_catalog && Box::pin(self.refresh()).await?;
+                        if has_result && !is_fresh {
+                            Results::LastIsOld
+                        } else {
+                            Results::Fresh
+                        }
+                    };
                     (earlier, attempt)
                 }
                 Request::Lock(own, failure) => {
@@ -305,20 +331,15 @@ impl EngineSession {
         Ok(true)
     }
 
-    /// Takes the snapshot of a statement of a body. Returns `false` if the old one stays.
-    async fn refresh_in_body(&mut self, keeps_catalog: bool) -> SqlResult<bool> {
-        let before = self.transaction().await?.before.clone();
-        if keeps_catalog && self.engine.latest_catalog(&before).await?.0.version != before.version {
-            return Ok(false);
+    /// Takes the snapshot in which an outdated statement of a body runs again.
+    async fn restart_in_body(&mut self, results: Results, keeps_catalog: bool) -> SqlResult<()> {
+        self.cursors.undo(0, &self.context.objects)?;
+        self.contention.restarts();
+        let version = self.transaction().await?.before.version;
+        let is_fresh = results != Results::Old && Box::pin(self.refresh()).await?;
+        if is_fresh && (!keeps_catalog || self.transaction().await?.before.version == version) {
+            return Ok(());
         }
-        let is_fresh = Box::pin(self.refresh()).await?;
-        if keeps_catalog && self.transaction().await?.before.version != before.version {
-            return Err(cannot_restart());
-        }
-        Ok(is_fresh)
+        Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint()))
     }
-}
-
-fn cannot_restart() -> SqlError {
-    Refusal::Outdated.error().hint(AFTER_ENDING.hint())
 }

@@ -33,7 +33,7 @@ pub use self::runner::{JobRecord, Runner, is_vacant};
 use crate::catalog::keys;
 use crate::features::Feature;
 use crate::records::try_commit;
-use crate::store::{Begin, KeyValue, Store, Transaction, read_range};
+use crate::store::{Attempts, Begin, KeyValue, Store, Transaction, read_range};
 
 /// How often a claim is renewed within its term.
 const RENEWALS_PER_TERM: i64 = 5;
@@ -178,19 +178,19 @@ impl Liveness {
     }
 
     async fn renew_lease(&self) -> SqlResult<()> {
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::unlimited();
         loop {
             let renewed_at = (self.clock)();
             let Some(numbers) = self.state.lock().due_numbers(renewed_at) else {
                 return Ok(());
             };
             let lease = Lease { renewed_at, numbers };
-            let txn = self.store.begin(begin).await?;
+            let txn = self.store.begin(attempts.begin).await?;
             let found = Lease::load(&*txn, self.node).await?;
             lease.store(&*txn, self.node).await?;
             self.state.lock().is_in_doubt = true;
             match txn.commit().await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
                 committed => {
                     // Also after an error: the commit may have listed the revoked claims again.
                     self.state.lock().note_revocations(&found);

@@ -1,5 +1,6 @@
 //! What the engine needs of a store: transactions over ordered keys.
 
+mod attempts;
 mod observer;
 
 use std::any::Any;
@@ -19,6 +20,7 @@ use meridian_types::{
 };
 pub use tokio::task::yield_now;
 
+pub use self::attempts::Attempts;
 pub use self::observer::{LockWatch, Observer, Wait, likeliest_key};
 
 /// Names a transaction in questions about its outcome.

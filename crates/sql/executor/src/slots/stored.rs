@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::features::Feature;
-use meridian_sql_ir::store::{Begin, Store, Transaction, read_range};
+use meridian_sql_ir::store::{Attempts, Begin, Store, Transaction, read_range};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult, random};
 use meridian_types::LockEntry;
@@ -43,11 +43,10 @@ pub(super) async fn change_key(
     key: Bytes,
     decide: Decide<'_, Bytes>,
 ) -> SqlResult<Option<Bytes>> {
-    let mut attempts = 1;
-    let mut begin = Begin::default();
+    let mut attempts = Attempts::at_most(ATTEMPTS);
     loop {
         // Dropping it rolls it back.
-        let txn = store.begin(begin).await?;
+        let txn = store.begin(attempts.begin).await?;
         let old = txn.get(vec![key.clone()], false).await?.pop().flatten();
         let new = decide(old.clone())?;
         match new.clone() {
@@ -56,10 +55,7 @@ pub(super) async fn change_key(
             None => txn.delete(key.clone()).await?,
         }
         match txn.commit().await {
-            Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
-                attempts += 1;
-                begin = Begin::after(&error);
-            }
+            Err(error) if attempts.retry_after(&error) => {}
             result => return result.map(|()| new),
         }
     }
@@ -84,19 +80,15 @@ pub(super) async fn insert(
     name: &str,
     decide: &(dyn Fn(Option<&Slot>, Anchor) -> SqlResult<Slot> + Sync),
 ) -> SqlResult<Slot> {
-    let mut attempts = 1;
-    let mut begin = Begin::default();
+    let mut attempts = Attempts::at_most(ATTEMPTS);
     loop {
-        let txn = store.begin(begin).await?;
+        let txn = store.begin(attempts.begin).await?;
         let listing = Listing::read(&*txn).await?;
         let anchor = listing.admit(&*txn).await?;
         let slot = decide(listing.slots.iter().find(|slot| slot.name == name), anchor)?;
         txn.put(keys::slot(name), slot.encode()).await?;
         match txn.commit().await {
-            Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
-                attempts += 1;
-                begin = Begin::after(&error);
-            }
+            Err(error) if attempts.retry_after(&error) => {}
             result => return result.map(|()| slot),
         }
     }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use meridian_sql_types::SqlResult;
 
 use super::{Claim, Liveness, Renewal};
-use crate::store::{Begin, KeyValue, Store};
+use crate::store::{Attempts, KeyValue, Store};
 
 /// How many records one transaction renews.
 const CHUNK: usize = 1_000;
@@ -91,9 +91,9 @@ impl Liveness {
             keys.push(record.key.clone());
             keys.extend(record.holder.clone().map(|(key, _)| key));
         }
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::unlimited();
         loop {
-            let txn = chunk[0].record.store.begin(begin).await?;
+            let txn = chunk[0].record.store.begin(attempts.begin).await?;
             // Whoever takes a record over writes its stamp, and so conflicts with this.
             let mut found = txn.get(keys.clone(), false).await?.into_iter();
             let now = (self.clock)();
@@ -116,7 +116,7 @@ impl Liveness {
                 outcomes.push((*number, !is_own));
             }
             match txn.commit().await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
                 committed => {
                     committed?;
                     for (number, is_revoked) in outcomes {

@@ -11,7 +11,7 @@ use meridian_sql_ir::catalog::role_settings::{ALL_ROLES, RoleSettings};
 use meridian_sql_ir::catalog::{Database, keys};
 use meridian_sql_ir::liveness::{Claim, OldRecord, Stamp};
 use meridian_sql_ir::privileges::{Privilege, Protected};
-use meridian_sql_ir::store::{Begin, Scan, Transaction, read_all};
+use meridian_sql_ir::store::{Attempts, Begin, Scan, Transaction, read_all};
 use meridian_sql_types::error::state;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -168,14 +168,13 @@ impl Engine {
         if own > limit.into() {
             return Ok(false);
         }
-        let mut attempts = 1;
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::at_most(ATTEMPTS);
         loop {
-            match self.count_once(begin, published, prefix, own, limit).await {
-                Err(error) if error.is_refusal() && attempts < ATTEMPTS => {
-                    attempts += 1;
-                    begin = Begin::after(&error);
-                }
+            match self
+                .count_once(attempts.begin, published, prefix, own, limit)
+                .await
+            {
+                Err(error) if attempts.retry_after(&error) => {}
                 result => return result,
             }
         }

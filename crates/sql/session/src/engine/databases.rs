@@ -12,7 +12,7 @@ use meridian_sql_ddl::{check_template, new_database, require_createdb};
 use meridian_sql_ir::catalog::databases::{FIRST, MAINTENANCE, unknown};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::privileges::{Protected, require_member};
-use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_ir::store::{Attempts, Begin, Transaction};
 use meridian_sql_parser::ast;
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::state;
@@ -265,11 +265,9 @@ impl Engine {
         context: &Context,
         statement: &Statement,
     ) -> SqlResult<bool> {
-        let mut attempts = 0;
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::at_most(ATTEMPTS);
         loop {
-            attempts += 1;
-            let txn = self.store.begin(begin).await?;
+            let txn = self.store.begin(attempts.begin).await?;
             let applied = change.apply(&*txn).await;
             if !matches!(applied, Ok(true)) {
                 txn.rollback().await;
@@ -277,7 +275,7 @@ impl Engine {
             }
             Removals::check(&*txn, &*txn, context, 0, |_| false).await?;
             match recorded(context, &[redacted(statement)], txn.commit()).await {
-                Err(error) if error.is_refusal() && attempts < ATTEMPTS => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
                 result => return result.map(|()| true),
             }
         }

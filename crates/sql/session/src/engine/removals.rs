@@ -22,7 +22,7 @@ use meridian_sql_ddl::applied_removals;
 use meridian_sql_ir::catalog::databases::FIRST;
 use meridian_sql_ir::catalog::owned::{Owned, REMOVED_SUFFIX};
 use meridian_sql_ir::catalog::{self, Database, Object, keys};
-use meridian_sql_ir::store::{Begin, Store, Transaction};
+use meridian_sql_ir::store::{Attempts, Begin, Store, Transaction};
 use meridian_sql_transaction::logged;
 use meridian_sql_types::error::Refusal;
 use meridian_sql_types::roles::Roles;
@@ -92,16 +92,12 @@ impl Removals {
     }
 
     async fn apply(&self, roles: &Roles) -> SqlResult<()> {
-        let mut conflicts = 0;
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::at_most(CONFLICTS + 1);
         while roles.last_removal() > self.applied() {
-            match self.apply_some(begin, roles).await {
-                Err(error) if error.is_refusal() && conflicts < CONFLICTS => {
-                    conflicts += 1;
-                    begin = Begin::after(&error);
-                }
+            match self.apply_some(attempts.begin, roles).await {
+                Err(error) if attempts.retry_after(&error) => {}
                 Err(error) => return Err(error),
-                Ok(()) => begin.backs_off = false,
+                Ok(()) => attempts.begin.backs_off = false,
             }
         }
         Ok(())

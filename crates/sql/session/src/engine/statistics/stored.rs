@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_sql_ir::catalog::{self, Catalog, Table, keys};
 use meridian_sql_ir::statistics::{Changes, TableStatistics};
-use meridian_sql_ir::store::{Begin, CommitOptions, Transaction};
+use meridian_sql_ir::store::{Attempts, CommitOptions, Transaction};
 use meridian_sql_types::SqlResult;
 
 use super::Statistics;
@@ -103,9 +103,9 @@ impl Statistics {
         statistics: Option<&TableStatistics>,
         change: &(dyn Fn(Option<Summary>) -> Option<Summary> + Sync),
     ) -> SqlResult<Option<Summary>> {
-        let mut begin = Begin::default();
-        for _ in 0..ATTEMPTS {
-            let txn = self.store.begin(begin).await?;
+        let mut attempts = Attempts::at_most(ATTEMPTS);
+        loop {
+            let txn = self.store.begin(attempts.begin).await?;
             let now = catalog::load(&*txn, &self.catalog()).await?;
             let exists = now
                 .table(table.oid)
@@ -115,7 +115,8 @@ impl Statistics {
                 break;
             };
             match commit(&*txn, table, &summary, statistics).await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
+                Err(error) if error.is_refusal() => break,
                 result => return result.map(|()| Some(summary)),
             }
         }

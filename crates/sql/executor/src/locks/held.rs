@@ -353,6 +353,11 @@ impl HeldLocks {
         state.outdated = state.outdated.max(Some(newest));
     }
 
+    /// Whether [`Self::take_outdated`] would return a timestamp.
+    pub fn is_outdated(&self) -> bool {
+        self.state.lock().outdated.is_some()
+    }
+
     /// The timestamp that a snapshot needs in order to show what was locked since the last call.
     pub fn take_outdated(&self) -> Option<u64> {
         self.state.lock().outdated.take()

@@ -1,4 +1,4 @@
-//! Fires deferred triggers as a statement of their own.
+//! Runs deferred triggers and checks as statements of their own.
 
 use meridian_sql_executor::{ConstraintModes, Effects};
 use meridian_sql_types::SqlResult;
@@ -6,6 +6,7 @@ use meridian_sql_types::SqlResult;
 use super::client::EngineSession;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::removers::MAX_REPETITIONS;
+use super::transaction::no_transaction;
 use crate::syntax;
 
 impl EngineSession {
@@ -77,6 +78,31 @@ impl EngineSession {
             held.release_spare().await;
         }
         self.apply_requested_settings()
+    }
+
+    /// READ COMMITTED: runs the checks that these modes no longer defer, and again if a row that
+    /// they lock is outdated. After too many repetitions, the commit finds the violation.
+    pub(super) async fn check_deferred_with_locks(&mut self, modes: &ConstraintModes) -> SqlResult<()> {
+        let mut repetitions = 0;
+        loop {
+            let start = self.statement_start().await?;
+            let open = self.open.as_ref().ok_or_else(no_transaction)?;
+            let checks = open.scope.deferred.lock().clone();
+            let result = self
+                .engine
+                .check_deferred(open, Some(modes), &self.context, &self.sequences)
+                .await;
+            if !open.scope.held.is_outdated()
+                || repetitions == MAX_REPETITIONS
+                || result.as_ref().is_err_and(has_ended_wait)
+            {
+                return self.forget_start(start).and(result);
+            }
+            // A restart only shortens the queue, which has lost the checks that have passed.
+            *open.scope.deferred.lock() = checks;
+            self.restarts(start).await?;
+            repetitions += 1;
+        }
     }
 
     /// [`Self::before_commit`] for an autocommit statement with deferred triggers. Returns whether

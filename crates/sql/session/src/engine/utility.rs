@@ -345,6 +345,10 @@ impl EngineSession {
         is_deferred: bool,
     ) -> SqlResult<&'static str> {
         self.wants_block("SET CONSTRAINTS");
+        if !is_deferred && self.may_have_deferred_duplicates() {
+            // The checks must see what was committed since the last statement.
+            Box::pin(self.refresh()).await?;
+        }
         let catalog = self.transaction().await?.catalog.clone();
         set_modes(
             &mut self.block.constraints,
@@ -368,8 +372,8 @@ impl EngineSession {
         if !is_deferred && self.may_have_deferred_duplicates() {
             let modes = self.block.constraints.clone();
             Box::pin(self.await_deferred_duplicates(Some(&modes))).await?;
-        }
-        if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
+            Box::pin(self.check_deferred_with_locks(&modes)).await?;
+        } else if let Some(open) = self.open.as_ref().filter(|_| !is_deferred) {
             self.engine
                 .check_deferred(
                     open,

@@ -5,7 +5,9 @@
 //! | `held` | the locks at the owners of their keys, which make others wait, and may be lost |
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
+//! | `demand` | how many rows it locks at a time |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
+//! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
 //! | `unawaited` | those of them that a statement need not await |
 //! | `group` | one request for those of several statements |
 //! | `removers` | the wait for those who remove the cause of a violation |
@@ -13,12 +15,14 @@
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
+mod demand;
 mod enforced;
 pub(crate) mod exports;
 mod group;
 mod held;
 mod removers;
 mod rows;
+mod speculative;
 mod tentative;
 mod unawaited;
 pub(crate) mod view;
@@ -35,6 +39,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
+pub use self::demand::Demand;
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub use self::group::NeededLocks;
 pub(crate) use self::held::lock_timeout;
@@ -200,7 +205,10 @@ impl ExecutionContext {
         }
         let _shown = env.context.backend.show_wait(wait_event(&locks));
         if waiting.tenure == Tenure::Promised {
-            self.prepend_write_locks(&mut locks, &mut watched, env);
+            let rows = self.prepend_write_locks(&mut locks, &mut watched, env);
+            if !rows.is_empty() {
+                return Box::pin(self.take_speculative(&rows, locks, watched, waiting)).await;
+            }
         }
         self.take(locks, watched, waiting, true).await.map(drop)
     }
@@ -251,18 +259,19 @@ impl ExecutionContext {
         }
         watch_fences(locks.iter(), &mut watched);
         let (held, key) = (&self.transaction.held, likeliest_key(&locks));
-        // A packed lock never yields or expires.
-        let packs = waiting.tenure >= Tenure::Firm
-            && self
-                .locking
-                .packs_beyond
-                .is_some_and(|limit| held.count() + locks.len() > limit);
+        let packs = self.packs(locks.len(), waiting);
         let grant = match is_awaited {
             true if packs => Box::pin(held.take_packed(locks, watched, waiting)).await?,
             true => held.take(locks, watched, waiting).await?,
             false => held.take_unawaited(locks, watched, waiting).await?,
         };
         Ok(grant.inspect(|grant| self.note_grant(grant, key)))
+    }
+
+    /// Whether a request packs its locks, which are so many. A packed lock never yields or expires.
+    fn packs(&self, count: usize, waiting: Waiting) -> bool {
+        let is_beyond = |limit| self.transaction.held.count() + count > limit;
+        waiting.tenure >= Tenure::Firm && self.locking.packs_beyond.is_some_and(is_beyond)
     }
 
     /// Notes whether a grant makes the statement outdated. `key`: the likeliest cause.

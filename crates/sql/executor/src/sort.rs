@@ -15,7 +15,7 @@ pub(crate) use self::order::Order;
 use self::order::SortColumn;
 pub(crate) use self::sorter::Sorter;
 use super::tables::{eval_into, hash_key, is_same_key};
-use super::{ExecutionContext, Rows, produce};
+use super::{Demand, ExecutionContext, Rows, produce};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row};
 use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::error::state;
@@ -151,7 +151,11 @@ impl ExecutionContext {
                     let with_ties = ties.is_some();
                     self.top_rows(input, Top { rows, with_ties }, env)
                 }
-                _ => self.rows(input, env),
+                Some(rows) => {
+                    self.note_demand(input, Demand::First(rows));
+                    self.rows(input, env)
+                }
+                None => self.rows(input, env),
             }
         })
     }

@@ -16,7 +16,7 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 use crate::batches::collect;
 use crate::eval::Evaluator;
 use crate::tables::{KeyTable, hash_key};
-use crate::{BATCH, Rows, pace, pause};
+use crate::{BATCH, Demand, Rows, pace, pause};
 
 impl<'a> Evaluator<'a> {
     pub(crate) async fn subquery(self, subplan: &'a SubPlan, ty: Type) -> SqlResult<Datum> {
@@ -59,6 +59,9 @@ impl<'a> Evaluator<'a> {
 
     async fn start(self, subplan: &'a SubPlan) -> Rows<'a> {
         pace(STATEMENT_ROWS).await;
+        if matches!(subplan.kind, SubPlanKind::Plain(SubqueryKind::Exists)) {
+            self.run.note_demand(&subplan.plan, Demand::First(1));
+        }
         self.run.rows(&subplan.plan, self.inside())
     }
 

@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use meridian_sql_executor::Rows;
 use meridian_sql_ir::expr::Row;
 use meridian_sql_parser::ast::Direction;
-use meridian_sql_parser::plpgsql::{Iteration, Slot, Sql, Target};
+use meridian_sql_parser::plpgsql::{Instruction, Iteration, Op, Slot, Sql, Target};
 use meridian_sql_types::value::Array;
 use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -57,7 +57,12 @@ enum Items {
 }
 
 impl Loop {
-    pub(super) async fn begin(locals: &mut Locals<'_, impl Spi>, iteration: &Iteration) -> SqlResult<Self> {
+    /// `start`: the address of its [`Op::Next`].
+    pub(super) async fn begin(
+        locals: &mut Locals<'_, impl Spi>,
+        iteration: &Iteration,
+        start: usize,
+    ) -> SqlResult<Self> {
         let items = match iteration {
             Iteration::Integers {
                 first,
@@ -74,7 +79,8 @@ impl Loop {
                 return Self::counting([next, last, step], *is_reverse);
             }
             Iteration::Rows(source) => {
-                let (columns, rest) = locals.open(source).await?;
+                let may_stop = has_exit(&locals.body.program.code, start);
+                let (columns, rest) = locals.open(source, may_stop).await?;
                 let batch = Vec::new().into_iter();
                 Items::Rows { batch, rest, columns }
             }
@@ -241,6 +247,19 @@ impl Loop {
         }
         locals.set_found(self.is_found)
     }
+}
+
+/// Whether the body of the loop at this address can leave it without an error.
+fn has_exit(code: &[Instruction], start: usize) -> bool {
+    let Some(Op::Next { to: end, .. }) = code.get(start).map(|first| &first.op) else {
+        return true;
+    };
+    let inside = start..*end;
+    let body = code.get(inside.clone()).unwrap_or_default();
+    body.iter().any(|instruction| match &instruction.op {
+        Op::Jump { to, .. } => !inside.contains(to),
+        op => matches!(op, Op::Return(_)),
+    })
 }
 
 fn is_record(declared: &Shape) -> bool {

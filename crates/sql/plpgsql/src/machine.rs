@@ -194,7 +194,7 @@ impl<'a, S: Spi> Machine<'a, S> {
                 return Ok(());
             }
             Op::Loop(iteration) => {
-                let begun = Box::pin(Loop::begin(locals, iteration)).await?;
+                let begun = Box::pin(Loop::begin(locals, iteration, self.next)).await?;
                 self.controls.push(Control::Loop(begun));
                 return Ok(());
             }

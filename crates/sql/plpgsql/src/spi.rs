@@ -84,11 +84,13 @@ pub trait Spi: Sized + Sync + 'static {
         variables: &dyn Variables,
     ) -> impl Future<Output = SqlResult<u64>> + Send;
 
-    /// Begins a statement whose rows show no later writes, whenever they are read.
+    /// Begins a statement whose rows show no later writes, whenever they are read. `may_stop`: a
+    /// loop reads them, and may end before the last one.
     fn open(
         &self,
         statement: &Self::Statement,
         variables: &dyn Variables,
+        may_stop: bool,
     ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
 
     /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an

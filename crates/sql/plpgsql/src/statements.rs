@@ -128,11 +128,11 @@ impl<S: Spi> Locals<'_, S> {
         Ok(Ready::Dynamic(statements, Using(values)))
     }
 
-    /// Begins a statement whose rows are read one by one.
-    pub(super) async fn open(&self, source: &Source) -> SqlResult<(Fields, Rows<'static>)> {
+    /// Begins a statement whose rows are read one by one, with `may_stop` perhaps not all.
+    pub(super) async fn open(&self, source: &Source, may_stop: bool) -> SqlResult<(Fields, Rows<'static>)> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let opened = self.spi.open(query, variables).await;
+        let opened = self.spi.open(query, variables, may_stop).await;
         opened.map_err(|error| in_statement(error, query.text()))
     }
 

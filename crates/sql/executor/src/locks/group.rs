@@ -7,6 +7,7 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::{MAX_TXN_READ_BYTES, MAX_TXN_READS};
 use meridian_types::{KeyRange, Lock};
 
+use super::speculative::SpeculativeRow;
 use super::{Waiting, wait_event, watch_fences};
 use crate::ExecutionContext;
 
@@ -18,6 +19,7 @@ const RANGE_BYTES: usize = MAX_TXN_READ_BYTES / MAX_TXN_READS;
 pub struct NeededLocks {
     pub(super) locks: Vec<Lock>,
     pub(super) watched: Vec<KeyRange>,
+    pub(super) speculative: Vec<SpeculativeRow>,
 }
 
 impl NeededLocks {
@@ -37,9 +39,17 @@ impl ExecutionContext {
         plan: Option<&Plan>,
         env: &Env,
     ) -> SqlResult<bool> {
-        let NeededLocks { locks, watched } = own;
+        let NeededLocks {
+            locks,
+            watched,
+            speculative,
+        } = own;
         if locks.is_empty() || plan.is_some_and(|plan| self.needs_no_grant(plan, locks, watched)) {
             return Ok(false);
+        }
+        if !speculative.is_empty() {
+            // Only a request that waits in order tells whether the owners are near.
+            return Ok(true);
         }
         let mut watched = watched.clone();
         watch_fences(locks.iter(), &mut watched);

@@ -14,7 +14,7 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
 use super::writes::{MAX_LOCKS, MAX_WATCHED};
-use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, watch_fences};
+use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, wait_event, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
@@ -132,9 +132,20 @@ impl ExecutionContext {
         if skipped.is_empty() {
             return Ok(());
         }
-        let NeededLocks { locks, watched } = self.needed_locks(env, is_shared).unwrap_or_default();
+        let NeededLocks {
+            locks,
+            watched,
+            speculative,
+        } = self.needed_locks(env, is_shared).unwrap_or_default();
         let mark = self.transaction.held.mark();
-        let written = self.wait_as(locks.clone(), watched, Waiting::of(&env.context), env);
+        let written = async {
+            let (locks, waiting) = (locks.clone(), Waiting::of(&env.context));
+            if speculative.is_empty() {
+                return self.wait_as(locks, watched, waiting, env).await;
+            }
+            let _shown = env.context.backend.show_wait(wait_event(&locks));
+            Box::pin(self.take_speculative(&speculative, locks, watched, waiting)).await
+        };
         // Skipped rows are often busy ones, whose updates would restart each attempt.
         let tried = self.busy_obstacles(skipped, self.attempt == 0, env);
         let ((), busy) = try_join(written, tried).await?;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_sql_ir::catalog::{FIRST_AHEAD, keys};
-use meridian_sql_ir::expr::{Env, Expr, Row, eval_all};
+use meridian_sql_ir::expr::{Env, Row, eval_all};
 use meridian_sql_ir::plan::{LockWait, Plan, RowLock};
 use meridian_sql_types::{Datum, SqlResult};
 use meridian_types::limits::MAX_BATCH_KEYS;
 use meridian_types::{Key, KeyRange, Lock, LockMode};
 
-use super::{MAX_MARKED_ROWS, Tenure, Waiting, lock_on, span, table_lock};
+use super::{Demand, MAX_MARKED_ROWS, Tenure, Waiting, lock_on, span, table_lock};
 use crate::rows::row_key;
 use crate::{BATCH, ExecutionContext, Rows, produce};
 
@@ -88,33 +88,28 @@ impl<'a> Clause<'a> {
 }
 
 impl ExecutionContext {
-    /// The whole result of this plan is read before anyone sees a row. If nothing acts on the rows
-    /// above its locking clause, one request after the last row serves all of them.
-    pub fn defer_row_locks(&self, mut plan: &Plan) {
-        while let Plan::Project(input, exprs) = plan
-            && !exprs.iter().any(Expr::can_wait)
-        {
-            plan = input;
-        }
-        self.statement.write_locks.lock().defers_rows = matches!(plan, Plan::Lock(..));
-    }
-
     pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
-        let is_deferred = std::mem::take(&mut self.statement.write_locks.lock().defers_rows);
+        let demand = self.take_demand(input);
         if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
             return produce(move |mut out| async move {
                 let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
                 let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
                 let mut input = self.rows(input, env.clone());
                 let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
-                while let Some(batch) = input.try_next().await? {
-                    self.note_rows(&clauses, &batch, &mut waited, &mut tried, &env)
-                        .await?;
-                    if !is_deferred || waited.locks.len() + tried.locks.len() >= MAX_BATCH_KEYS {
-                        self.lock_all(std::mem::take(&mut waited), std::mem::take(&mut tried), &env)
+                let (is_deferred, mut sent) = (demand == Some(Demand::All), 0);
+                while let Some(mut batch) = input.try_next().await? {
+                    while !batch.is_empty() {
+                        let asked = demand.and_then(|demand| demand.after(sent));
+                        let rest = batch.split_off(batch.len().min(asked.unwrap_or(usize::MAX)));
+                        self.note_rows(&clauses, &batch, &mut waited, &mut tried, &env)
                             .await?;
+                        if !is_deferred || waited.locks.len() + tried.locks.len() >= MAX_BATCH_KEYS {
+                            self.lock_all(std::mem::take(&mut waited), std::mem::take(&mut tried), &env)
+                                .await?;
+                        }
+                        sent += batch.len();
+                        out.send(std::mem::replace(&mut batch, rest)).await;
                     }
-                    out.send(batch).await;
                 }
                 self.lock_all(waited, tried, &env).await
             });
@@ -123,11 +118,11 @@ impl ExecutionContext {
             // Skipped rows do not count against LIMIT.
             Plan::Limit(candidates, limit) => {
                 let rows = self.limit_of(limit, env.clone(), move |wanted| {
-                    self.skip_locked(candidates, locks, wanted, env)
+                    self.skip_locked(candidates, locks, wanted, demand, env)
                 });
                 self.measured(input, rows)
             }
-            input => self.skip_locked(input, locks, None, env),
+            input => self.skip_locked(input, locks, None, demand, env),
         }
     }
 
@@ -251,13 +246,14 @@ impl ExecutionContext {
         ))
     }
 
-    /// The rows that can be locked without waiting. `wanted`: how many of them will be read, if
-    /// that is known. Otherwise it locks few at first, in case the reader stops.
+    /// The rows that can be locked without waiting. `wanted`: how many of them its LIMIT needs.
+    /// Without that or a demand, it locks few at first, in case the reader stops.
     fn skip_locked<'a>(
         &'a self,
         input: &'a Plan,
         locks: &'a [RowLock],
         wanted: Option<u64>,
+        demand: Option<Demand>,
         env: Arc<Env>,
     ) -> Rows<'a> {
         produce(move |mut out| async move {
@@ -279,9 +275,10 @@ impl ExecutionContext {
                     };
                     candidates = VecDeque::from(batch);
                 }
-                let left = wanted.map_or(sent, |wanted| {
-                    usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(sent)
-                });
+                let left =
+                    wanted.map(|wanted| usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(sent));
+                let asked = demand.and_then(|demand| demand.after(sent));
+                let left = left.into_iter().chain(asked).min().unwrap_or(sent);
                 let (free, newest) = self
                     .take_free(
                         &skipping,

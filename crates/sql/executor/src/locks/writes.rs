@@ -28,7 +28,10 @@ use meridian_sql_types::SqlResult;
 use meridian_types::limits::{MAX_BATCH_KEYS, MAX_TXN_KEYS};
 use meridian_types::{KeyRange, Lock, LockList, LockMode};
 
-use super::{MAX_MARKED_ROWS, NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event};
+use super::speculative::SpeculativeRow;
+use super::{
+    Demand, MAX_MARKED_ROWS, NeededLocks, Obstacle, Tenure, Waiting, lock_on, span, table_lock, wait_event,
+};
 use crate::ExecutionContext;
 use crate::run::StatementScope;
 
@@ -57,8 +60,8 @@ pub(crate) struct WriteLocks {
     further: LockList,
     /// Those on tables. COPY and cascades want them again and again.
     of_tables: Vec<Lock>,
-    /// The next locking clause to start may ask for its locks after its last row.
-    pub(super) defers_rows: bool,
+    /// A locking clause that is about to start, and how its rows are read.
+    pub(super) demand: Option<(usize, Demand)>,
     watched: Vec<KeyRange>,
     /// The tables of which it watches all markers.
     watched_tables: Vec<u32>,
@@ -66,6 +69,8 @@ pub(crate) struct WriteLocks {
     tables: Vec<Changed>,
     /// How many [`Handling`] values it has.
     handlers: usize,
+    /// The rows that ON CONFLICT has inserted, if they have several unique keys.
+    pub(super) speculative: Vec<SpeculativeRow>,
     /// The causes of the last violation.
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
@@ -164,8 +169,14 @@ impl ExecutionContext {
     }
 
     /// Puts the locks for the writes so far before a request that a routine or a locking clause
-    /// makes. At the end of the statement, they would be out of the application's order.
-    pub(super) fn prepend_write_locks(&self, locks: &mut Vec<Lock>, watched: &mut Vec<KeyRange>, env: &Env) {
+    /// makes. At the end of the statement, they would be out of the application's order. Returns
+    /// the speculative rows among these writes.
+    pub(super) fn prepend_write_locks(
+        &self,
+        locks: &mut Vec<Lock>,
+        watched: &mut Vec<KeyRange>,
+        env: &Env,
+    ) -> Vec<SpeculativeRow> {
         let noted = &mut *self.statement.write_locks.lock();
         let catalog = self.committed.as_ref().unwrap_or(&env.catalog);
         let is_shared = |lock: &&Lock| {
@@ -187,6 +198,7 @@ impl ExecutionContext {
             *locks = earlier;
             watched.extend_from_slice(&noted.watched);
         }
+        std::mem::take(&mut noted.speculative)
     }
 
     /// Notes further locks for one row, unless the transaction has many already.
@@ -349,8 +361,12 @@ impl ExecutionContext {
         self.transaction.held.retain_uncovered(&mut locks, Tenure::Firm);
         retain_shared(&mut locks, is_shared);
         self.add_sequence_locks(&mut locks, &env.catalog);
-        let watched = noted.watched.clone();
-        Some(NeededLocks { locks, watched })
+        let (watched, speculative) = (noted.watched.clone(), noted.speculative.clone());
+        Some(NeededLocks {
+            locks,
+            watched,
+            speculative,
+        })
     }
 
     /// Waits for the locks that were noted. `is_shared`: whether other sessions can write the table
@@ -367,6 +383,7 @@ impl ExecutionContext {
             mut watched,
             further,
             tables,
+            speculative,
             ..
         } = std::mem::take(&mut *self.statement.write_locks.lock());
         retain_shared(&mut locks, &is_shared);
@@ -410,6 +427,9 @@ impl ExecutionContext {
         self.add_sequence_locks(&mut locks, &env.catalog);
         let is_awaited = plan.is_none_or(|plan| !self.needs_no_grant(plan, &locks, &watched));
         let _shown = env.context.backend.show_wait(wait_event(&locks));
+        if is_awaited && !speculative.is_empty() {
+            return Box::pin(self.take_speculative(&speculative, locks, watched, waiting)).await;
+        }
         let grant = self.take(locks, watched, waiting, is_awaited).await?;
         if grant.is_some_and(|grant| !grant.taken.is_empty()) {
             let mut premises = self.transaction.premises.lock();

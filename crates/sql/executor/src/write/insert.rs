@@ -27,6 +27,11 @@ use crate::{BATCH, Checks, PendingCheck, check_entry, pace};
 /// left empty, and a free key may be left out.
 type Holders = HashMap<Bytes, Option<Bytes>>;
 
+/// Whether ON CONFLICT handles the duplicates in the unique index at this position.
+fn is_arbiter(conflict: &OnConflict, index: usize) -> bool {
+    conflict.indexes.as_ref().is_none_or(|all| all.contains(&index))
+}
+
 impl Writer<'_> {
     /// Inserts rows without ON CONFLICT and RETURNING.
     pub async fn load(&mut self, rows: Vec<Row>) -> SqlResult<()> {
@@ -178,6 +183,9 @@ impl Writer<'_> {
             let mark = results.marks_updates.then_some(Datum::Bool(found.is_some()));
             let written = match (found, update) {
                 (None, _) => {
+                    if let Some(conflict) = conflict {
+                        self.note_speculative(entries, conflict);
+                    }
                     let holders = (may_collide && remaining > 0).then_some(&mut holders);
                     self.add_row(entries, update.is_some(), holders).await?;
                     if self.table.indexes.iter().any(|index| index.is_inverted()) {
@@ -266,6 +274,12 @@ impl Writer<'_> {
         Ok(())
     }
 
+    fn note_speculative(&self, entries: &[Entry], conflict: &OnConflict) {
+        let unique = entries.iter().filter(|entry| entry.is_unique);
+        let keys = unique.map(|entry| (&entry.key, is_arbiter(conflict, entry.index)));
+        self.run.note_speculative(keys);
+    }
+
     fn note_upserted(&mut self, key: &Bytes) -> SqlResult<()> {
         let new = || Box::new(KeySet::new(self.run, &self.env));
         self.upserted.get_or_insert_with(new).add(key)
@@ -321,10 +335,8 @@ impl Writer<'_> {
 
     /// Counts the searches of the arbiter indexes for a row, up to the first that finds one.
     fn count_probes(&self, entries: &[Entry], conflict: &OnConflict, holders: &Holders) {
-        let arbiters = conflict.indexes.as_ref();
-        let is_arbiter =
-            |entry: &&Entry| entry.is_unique && arbiters.is_none_or(|all| all.contains(&entry.index));
-        for entry in entries.iter().filter(is_arbiter) {
+        let is_probed = |entry: &&Entry| entry.is_unique && is_arbiter(conflict, entry.index);
+        for entry in entries.iter().filter(is_probed) {
             let found = usize::from(matches!(holders.get(&entry.key), Some(Some(_))));
             let reads = self.run.reads(&self.env);
             reads.index(&self.table, entry.index, 1, found, found);
@@ -343,14 +355,7 @@ impl Writer<'_> {
         conflict: Option<&OnConflict>,
         holders: &Holders,
     ) -> SqlResult<Option<Bytes>> {
-        let is_arbiter = |index| {
-            conflict.is_some_and(|conflict| {
-                conflict
-                    .indexes
-                    .as_ref()
-                    .is_none_or(|arbiters| arbiters.contains(&index))
-            })
-        };
+        let is_arbiter = |index| conflict.is_some_and(|conflict| is_arbiter(conflict, index));
         let unique = entries.iter().filter(|entry| entry.is_unique);
         let taken = unique.filter_map(|entry| Some((entry, holders.get(&entry.key)?.as_ref()?)));
         match taken.min_by_key(|(entry, _)| !is_arbiter(entry.index)) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_sql_executor::{Effects, ExecutionContext, Rows};
+use meridian_sql_executor::{Demand, Effects, ExecutionContext, Rows};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_ir::plan::Plan;
 use meridian_sql_parser::ast;
@@ -329,7 +329,7 @@ impl EngineSession {
             }
         } else {
             if plan.properties.locks && frame.run.locking.snapshot.is_some() {
-                frame.run.defer_row_locks(&plan.plan);
+                frame.run.note_demand(&plan.plan, Demand::All);
             }
             frame.start(plan).await
         };

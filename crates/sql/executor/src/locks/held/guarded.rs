@@ -88,7 +88,7 @@ impl HeldLocks {
         let (mark, mut newest) = (self.mark(), Timestamp::ZERO);
         loop {
             let mut tried = locks.clone();
-            newest = newest.max(self.try_first(locks, watched.to_vec(), waiting).await?);
+            newest = newest.max(self.try_first(locks, watched.to_vec(), waiting).await?.newest);
             let free = tried.len() - locks.len();
             let Some((at, (row, guard))) = guarded_rows(&tried).find(|(at, _)| at + 1 >= free) else {
                 return Ok(newest);

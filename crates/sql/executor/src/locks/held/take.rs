@@ -109,7 +109,9 @@ impl HeldLocks {
         if waiting.wait == LockWait::Patiently && guarded_rows(&locks).next().is_some() {
             newest = Box::pin(self.take_guarded(&mut locks, &watched, waiting)).await?;
         } else if !locks.is_empty() && self.state.lock().may_hold_out_of_turn() {
-            newest = Box::pin(self.try_first(&mut locks, watched.clone(), waiting)).await?;
+            newest = Box::pin(self.try_first(&mut locks, watched.clone(), waiting))
+                .await?
+                .newest;
         }
         let Some(mut grant) = self.request(&locks, watched, waiting, true).await? else {
             return Ok(None);
@@ -156,14 +158,32 @@ impl HeldLocks {
         self.release_if(|_, hold| hold.tenure == Tenure::Tentative).await;
     }
 
-    /// Takes the locks up to the first that is not free, and leaves the others to wait for. Returns
-    /// the newest write of the grant.
+    /// Takes the locks up to the first that is not free. Returns the grant, and all that are not.
+    pub(crate) async fn try_in_order(
+        &self,
+        locks: Vec<Lock>,
+        watched: Vec<KeyRange>,
+        waiting: Waiting,
+    ) -> SqlResult<(Grant, Vec<Lock>)> {
+        if waiting.tenure == Tenure::Promised {
+            self.release_yielding(&locks).await;
+        }
+        let tried = self.state.lock().missing(locks, waiting.tenure);
+        let grant = self.try_first(&mut tried.clone(), watched, waiting).await?;
+        let numbered = tried.into_iter().enumerate();
+        let busy = numbered.filter(|(at, _)| grant.taken.binary_search(at).is_err());
+        let busy = busy.map(|(_, lock)| lock).collect();
+        Ok((grant, busy))
+    }
+
+    /// Takes the locks up to the first that is not free, and leaves the others to wait for. The
+    /// grant also names the later ones that were free.
     pub(super) async fn try_first(
         &self,
         locks: &mut Vec<Lock>,
         watched: Vec<KeyRange>,
         waiting: Waiting,
-    ) -> SqlResult<Timestamp> {
+    ) -> SqlResult<Grant> {
         let wait = LockWait::Never {
             wanted: locks.len(),
             unchanged_since: None,
@@ -171,8 +191,8 @@ impl HeldLocks {
         let tried = self
             .request(locks, watched, Waiting { wait, ..waiting }, true)
             .await?;
-        let Grant { taken, newest, .. } = tried.unwrap_or_default();
-        let mut free = free_prefix(&taken);
+        let grant = tried.unwrap_or_default();
+        let mut free = free_prefix(&grant.taken);
         let (locker, released) = {
             let mut state = self.state.lock();
             if free < locks.len() && waiting.wait == LockWait::Together {
@@ -180,14 +200,14 @@ impl HeldLocks {
             }
             state.hold(locks.drain(..free).collect(), waiting.tenure);
             if locks.is_empty() {
-                return Ok(newest);
+                return Ok(grant);
             }
             (state.locker.clone(), state.give_up(locks))
         };
         if let Some(locker) = locker {
             locker.unlock(released).await;
         }
-        Ok(newest)
+        Ok(grant)
     }
 
     /// Sends one request, and records nothing.

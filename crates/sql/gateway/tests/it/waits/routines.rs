@@ -91,7 +91,9 @@ async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
     let routines = "
         a: CREATE FUNCTION bump(k int) RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = k RETURNING n'
         a: CREATE PROCEDURE nested() LANGUAGE plpgsql AS $$ BEGIN PERFORM bump(2); COMMIT; END $$
-        a: CREATE PROCEDURE atomic() LANGUAGE sql AS 'SELECT bump(2)'";
+        a: CREATE PROCEDURE atomic() LANGUAGE sql AS 'SELECT bump(2)'
+        a: PREPARE add AS UPDATE t SET n = n + $1 WHERE id = 2
+        a: PREPARE take AS SELECT n FROM t WHERE id = 2 FOR UPDATE";
     sessions.run(routines).await;
     for body in [
         "FOR k IN 2..4 LOOP UPDATE t SET n = n + 1 WHERE id = k; COMMIT; END LOOP",
@@ -100,6 +102,10 @@ async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
         "CALL atomic(); COMMIT",
         "SELECT n INTO x FROM t WHERE id = 2 FOR UPDATE; UPDATE t SET n = x + 1 WHERE id = 2",
         "BEGIN INSERT INTO t VALUES (2); EXCEPTION WHEN unique_violation THEN x := bump(2); END",
+        "EXECUTE 'EXECUTE add(1)'",
+        "BEGIN EXECUTE 'EXECUTE add(1)'; EXCEPTION WHEN unique_violation THEN END",
+        "EXECUTE 'EXECUTE take' INTO x; UPDATE t SET n = x + 1 WHERE id = 2",
+        "EXECUTE 'EXPLAIN ANALYZE UPDATE t SET n = n + 1 WHERE id = 2'",
         "ALTER TABLE t ADD CHECK (n >= 0); x := bump(2); COMMIT",
     ] {
         let script = format!(
@@ -124,7 +130,8 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
         a: CREATE FUNCTION n_of(k int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN \
             RETURN (SELECT n FROM t WHERE id = k); END $$
         a: CREATE PROCEDURE pass(n int, INOUT result int) LANGUAGE plpgsql AS $$ BEGIN result := n; END $$
-        a: PREPARE second AS SELECT n FROM t WHERE id = 2";
+        a: PREPARE second AS SELECT n FROM t WHERE id = 2
+        a: PREPARE put AS UPDATE t SET n = $1 WHERE id = 2";
     sessions.run(routine).await;
     for (change, read) in [
         ("", "SELECT n INTO x FROM t WHERE id = 2"),
@@ -154,17 +161,29 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
         sessions.run(&script).await;
     }
     // An exception block keeps the snapshot, so its old value must not be written back.
-    let script = "
-        b: UPDATE t SET n = 0
-        c: BEGIN; LOCK TABLE child IN ACCESS EXCLUSIVE MODE
-        a: DO $$ DECLARE x int; BEGIN COMMIT; LOCK TABLE child IN ACCESS SHARE MODE; \
-            BEGIN x := n_of(2); EXCEPTION WHEN no_data_found THEN END; \
-            UPDATE t SET n = x + 1 WHERE id = 2; END $$ => waits
-        b: UPDATE t SET n = 100 WHERE id = 2; DROP TABLE other
-        c: ROLLBACK
-        a resumes => error 40001
-        a: SELECT n FROM t WHERE id = 2 => 100";
-    sessions.run(script).await;
+    let (update, execute) = (
+        "UPDATE t SET n = x + 1 WHERE id = 2",
+        "EXECUTE format('EXECUTE put(%s)', x + 1)",
+    );
+    for (read, write) in [
+        ("x := n_of(2)", update),
+        ("x := n_of(2)", execute),
+        ("EXECUTE 'EXECUTE second' INTO x", update),
+        ("EXECUTE 'EXECUTE second' INTO x", execute),
+    ] {
+        let script = format!(
+            "
+            b: UPDATE t SET n = 0; CREATE TABLE IF NOT EXISTS other ()
+            c: BEGIN; LOCK TABLE child IN ACCESS EXCLUSIVE MODE
+            a: DO $$ DECLARE x int; BEGIN COMMIT; LOCK TABLE child IN ACCESS SHARE MODE; \
+                BEGIN {read}; EXCEPTION WHEN no_data_found THEN END; {write}; END $$ => waits
+            b: UPDATE t SET n = 100 WHERE id = 2; DROP TABLE other
+            c: ROLLBACK
+            a resumes => error 40001
+            a: SELECT n FROM t WHERE id = 2 => 100"
+        );
+        sessions.run(&script).await;
+    }
 }
 
 #[tokio::test]

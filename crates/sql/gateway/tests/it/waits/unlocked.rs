@@ -67,9 +67,12 @@ async fn the_commit_of_a_long_copy_reports_what_it_has_waited_for() {
     sessions.verify().await;
 }
 
+/// After a procedure's COMMIT, the arguments of a CALL take no locks for their writes.
 #[tokio::test]
 async fn an_unlocked_update_or_upsert_has_no_duplicate() {
     let mut sessions = Sessions::with_far_owner().await;
+    let procedure = "b: CREATE PROCEDURE pass(n int) LANGUAGE plpgsql AS 'BEGIN END'";
+    sessions.run(procedure).await;
     for (change, statement, result) in [
         ("INSERT INTO t VALUES (5)", "INSERT INTO t VALUES (5)", "23505"),
         (
@@ -90,9 +93,9 @@ async fn an_unlocked_update_or_upsert_has_no_duplicate() {
     ] {
         let script = format!(
             "
+            b: CREATE OR REPLACE FUNCTION unlocked() RETURNS int LANGUAGE sql AS '{statement}; SELECT 1'
             a: BEGIN; {change}
-            b: DEALLOCATE ALL; PREPARE unlocked AS {statement}
-            b: DO $$ BEGIN COMMIT; EXECUTE 'EXECUTE unlocked'; END $$ => waits
+            b: DO $$ BEGIN COMMIT; CALL pass(unlocked()); END $$ => waits
             a: COMMIT
             b resumes => error {result}"
         );

@@ -127,8 +127,14 @@ impl plpgsql::Spi for Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
+        may_stop: bool,
     ) -> SqlResult<(Fields, Rows<'static>)> {
-        let (opened, _) = self.begin(statement, variables, Reading::Streaming).await?;
+        let reading = if may_stop {
+            Reading::UntilExit
+        } else {
+            Reading::Streaming
+        };
+        let (opened, _) = self.begin(statement, variables, reading).await?;
         Ok((opened.columns.unwrap_or_default(), opened.rows))
     }
 

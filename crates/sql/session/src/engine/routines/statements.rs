@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::{StreamExt, TryStreamExt, future, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_binder::{Shape, Variables};
-use meridian_sql_executor::Rows;
+use meridian_sql_executor::{Demand, Rows, produce};
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
@@ -51,6 +51,8 @@ pub(super) enum Reading {
     AsValue,
     /// Streamed while it goes on.
     Streaming,
+    /// The same, by a loop that may end early.
+    UntilExit,
 }
 
 /// A query that has its plan and its view of the tables, and has not begun.
@@ -106,6 +108,19 @@ impl Opened {
             changed: None,
         }
     }
+}
+
+/// The batches that hold the first rows. It computes no further one, whose rows might be locked.
+fn first_batches(mut rows: Rows<'static>, mut limit: usize) -> Rows<'static> {
+    produce(move |mut out| async move {
+        while limit > 0
+            && let Some(batch) = rows.try_next().await?
+        {
+            limit = limit.saturating_sub(batch.len());
+            out.send(batch).await;
+        }
+        Ok(())
+    })
 }
 
 impl Spi {
@@ -192,10 +207,11 @@ impl Spi {
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
             match statement.tree().filter(|_| self.locks_by_statement()) {
-                Some(Tree::Ddl(_) | Tree::Lock(_)) => {
-                    return Box::pin(self.restarting(statement, None, variables, reading, false)).await;
+                Some(tree @ (Tree::Ddl(_) | Tree::Lock(_) | Tree::Explain(_) | Tree::Execute(_))) => {
+                    let has_result = matches!(tree, Tree::Execute(_));
+                    return Box::pin(self.restarting(statement, None, variables, reading, has_result)).await;
                 }
-                Some(Tree::Execute(_) | Tree::Declare(_)) => Box::pin(self.take_snapshot()).await?,
+                Some(Tree::Declare(_)) => Box::pin(self.take_snapshot()).await?,
                 _ => {}
             }
             return Box::pin(self.complete(statement, None, variables, reading)).await;
@@ -228,8 +244,7 @@ impl Spi {
         let (planned, frame) = self.planned(statement, body, variables).await?;
         let mut opened = self.start(statement, &planned, &frame, reading).await?;
         if let Reading::First(limit) = reading {
-            let batches = opened.rows.try_filter(|batch| future::ready(!batch.is_empty()));
-            opened.rows = batches.take(limit).boxed();
+            opened.rows = first_batches(opened.rows, limit);
         }
         opened.rows = frame.run.buffered(opened.rows, &frame.env).await?;
         Ok((opened, Some(planned)))
@@ -257,7 +272,7 @@ impl Spi {
             true => None,
             false => NestedCall::begin(frame, &statement.prepared.statement),
         };
-        let is_kept = reading == Reading::Streaming;
+        let is_kept = matches!(reading, Reading::Streaming | Reading::UntilExit);
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
             let done = frame.execute(&planned.statement).await;
             self.follow_transaction();
@@ -270,6 +285,11 @@ impl Spi {
             self.follow_transaction();
             all?
         } else {
+            match reading {
+                Reading::First(rows) => frame.run.note_demand(plan, Demand::First(rows)),
+                Reading::UntilExit => frame.run.note_demand(plan, Demand::Loop),
+                Reading::Eagerly | Reading::AsValue | Reading::Streaming => {}
+            }
             let rows = frame.open(&planned.statement).await?;
             if is_kept {
                 frame.run.freeze()?;

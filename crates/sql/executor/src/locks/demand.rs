@@ -1,0 +1,70 @@
+//! What a locking clause knows of its reader. As in PostgreSQL, it neither locks nor waits for the
+//! rows that the reader never gets to.
+
+use meridian_sql_ir::expr::Expr;
+use meridian_sql_ir::plan::Plan;
+
+use crate::ExecutionContext;
+
+/// The FOR loops of PostgreSQL's PL/pgSQL fetch so many rows at first, and so many later on.
+const FIRST_OF_LOOP: usize = 10;
+const LATER_OF_LOOP: usize = 50;
+
+/// How the rows of a plan are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Demand {
+    /// All of them, before anyone sees one. One request after the last row serves them.
+    All,
+    /// So many, and further ones singly.
+    First(usize),
+    /// By a loop that may end early.
+    Loop,
+}
+
+impl Demand {
+    /// How many rows to lock next, after so many. `None`: any number.
+    pub(super) fn after(self, sent: usize) -> Option<usize> {
+        match self {
+            Self::All => None,
+            Self::First(rows) => Some(rows.saturating_sub(sent).max(1)),
+            Self::Loop if sent < FIRST_OF_LOOP => Some(FIRST_OF_LOOP - sent),
+            Self::Loop => Some(LATER_OF_LOOP - (sent - FIRST_OF_LOOP) % LATER_OF_LOOP),
+        }
+    }
+}
+
+/// Tells the locking clause with this input from the others of its statement.
+fn clause_id(input: &Plan) -> usize {
+    std::ptr::from_ref(input).addr()
+}
+
+impl ExecutionContext {
+    /// Comes right before a plan starts. Tells the locking clause that gives it its rows, if there
+    /// is one, how they are read.
+    pub fn note_demand(&self, mut plan: &Plan, demand: Demand) {
+        // Nothing may act on a row whose lock is deferred.
+        let may_act = demand != Demand::All;
+        loop {
+            plan = match plan {
+                Plan::Project(input, exprs) if may_act || !exprs.iter().any(Expr::can_wait) => input,
+                Plan::OneTimeFilter(input, _) | Plan::With { body: input, .. } | Plan::Snapshot(input)
+                    if may_act =>
+                {
+                    input
+                }
+                Plan::Lock(input, _) => {
+                    self.statement.write_locks.lock().demand = Some((clause_id(input), demand));
+                    return;
+                }
+                _ => return,
+            };
+        }
+    }
+
+    /// What was noted for the locking clause with this input.
+    pub(super) fn take_demand(&self, input: &Plan) -> Option<Demand> {
+        let noted = &mut self.statement.write_locks.lock().demand;
+        let own = noted.take_if(|(id, _)| *id == clause_id(input));
+        own.map(|(_, demand)| demand)
+    }
+}

@@ -54,7 +54,7 @@ impl Feature {
             Self::Databases => databases::SETUP,
             Self::Roles => roles::SETUP,
             Self::Slots => slots::SETUP,
-            Self::SessionLocks => "",
+            Self::SessionLocks => session_locks::SETUP,
         }
     }
 

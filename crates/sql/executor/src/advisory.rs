@@ -9,6 +9,7 @@
 //! | transaction, exclusive | deletes the key `x`, and checks the records and the markers |
 //! | transaction, shared | deletes a marker, and checks `x` and the exclusive record |
 
+mod release;
 mod session;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::expr::Env;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::function::{Descriptor, Implementation};
 use meridian_sql_types::backends::WaitEvent;
 use meridian_sql_types::error::state;
@@ -23,7 +25,9 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{KeyRange, LockWait};
 
-pub use self::session::{LeftLock, SessionLock, SessionLocks, release_left};
+pub use self::release::{LeftLock, release_left};
+use self::session::{Record, UnrecordedLock};
+pub use self::session::{SessionLock, SessionLocks};
 use super::ExecutionContext;
 use super::locks::{Tenure, Waiting, lock_timeout, span};
 use super::waiting::{WaitingFunction, declare, void};
@@ -190,31 +194,23 @@ impl ExecutionContext {
             return Ok(true);
         }
         let began = self.now();
-        let waiting = Waiting {
-            wait: if waits { LockWait::Patiently } else { session::TRY },
-            // The record is the promise.
-            tenure: Tenure::Firm,
-            ..Waiting::of(&env.context)
-        };
-        if waits {
-            self.transaction.held.release_tentative(&[]).await;
-        }
-        let shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
-        let granted = locks.queue(named, traces(named.name), waiting).await?;
-        drop(shown);
-        let Some(granted) = granted else {
+        let Some((granted, mut early)) = Box::pin(self.queue_for_session(named, waits, env)).await? else {
             return Ok(false);
         };
         let mut has_followed = false;
-        let claim = loop {
-            match locks.record(named, self.now()).await? {
-                Some((claim, was_expired)) => {
-                    has_followed |= was_expired;
+        let record = loop {
+            let found = match early.take() {
+                Some(record) => Some(record),
+                None => locks.record(named, self.now()).await?,
+            };
+            match found {
+                Some(record) => {
+                    has_followed |= record.has_followed;
                     // After a slow commit, the claim could expire before its first renewal.
-                    if session::is_stale(&claim, self.now()) {
+                    if session::is_stale(&record.claim, self.now()) {
                         continue;
                     }
-                    break claim;
+                    break record;
                 }
                 None if waits => self.wait_for_record(began, env).await?,
                 None => {
@@ -224,7 +220,8 @@ impl ExecutionContext {
             }
             has_followed = true;
         };
-        let mut newest = locks.hold(named, granted, claim, self.since());
+        let granted_after = locks.hold(named, granted, record.claim, self.since());
+        let mut newest = if record.proves_snapshot { 0 } else { granted_after };
         if has_followed {
             // The last holder has not released the lock, so the grant knows nothing of its work.
             newest = newest.max(self.since() + 1);
@@ -240,7 +237,51 @@ impl ExecutionContext {
         Ok(true)
     }
 
+    /// Takes a session's lock at its owner, with its record if the same round trip can write that.
+    /// `None`: the lock is not free.
+    async fn queue_for_session(
+        &self,
+        named: SessionLock,
+        waits: bool,
+        env: &Env,
+    ) -> SqlResult<Option<(UnrecordedLock, Option<Record>)>> {
+        let (locks, held) = (&self.session.locks, &self.transaction.held);
+        let waiting = Waiting {
+            wait: if waits { LockWait::Patiently } else { session::TRY },
+            // The record is the promise.
+            tenure: Tenure::Firm,
+            ..Waiting::of(&env.context)
+        };
+        if waits {
+            held.release_tentative(&[]).await;
+        }
+        let was_just_released = locks.releases.finish(named.name).await;
+        let queued = async {
+            let _shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
+            locks.queue(named, traces(named.name), waiting).await
+        };
+        // With a shared lock of its own, the session's commit would pass the other holders (R24).
+        let shared = SessionLock {
+            is_shared: true,
+            ..named
+        };
+        let is_upgrade = !named.is_shared && (locks.has(shared) || held.has(&shared.at_owner()));
+        let may_record_early = !is_upgrade && Feature::WeakLocks.is_enabled(&*self.txn);
+        let (granted, record) = match self.locking.snapshot.filter(|_| may_record_early) {
+            Some(snapshot) => {
+                // A release that was still under way is newer than the snapshot, as the grant tells.
+                let unchanged = (!was_just_released).then_some(snapshot);
+                let own = locks.own_release(named.name, snapshot);
+                let since = own.map(|released| released.max(snapshot)).or(unchanged);
+                locks.record_beside(queued, named, since, self.now()).await
+            }
+            None => (queued.await, None),
+        };
+        Ok(granted?.map(|granted| (granted, record)))
+    }
+
     async fn lock_for_transaction(&self, named: SessionLock, waits: bool, env: &Env) -> SqlResult<bool> {
+        self.session.locks.releases.finish(named.name).await;
         let (name, began, held) = (named.name, self.now(), &self.transaction.held);
         let (queued, mark) = (vec![named.at_owner()], held.mark());
         if waits {

@@ -221,7 +221,7 @@ pub struct Engine {
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
     jobs: jobs::DatabaseJobs,
-    /// The advisory locks of sessions that have ended.
+    /// The advisory locks whose release is not finished.
     left_locks: Arc<Mutex<Vec<LeftLock>>>,
 }
 
@@ -379,7 +379,7 @@ impl Engine {
             if self.liveness.claim_count() > 0 {
                 self.jobs.sessions.wake();
             }
-            let mut result = release_left(&*self.store, &self.left_locks).await;
+            let mut result = release_left(&self.left_locks).await;
             result = result.and(self.transactions.end_leases().await);
             result = result.and(self.claim_temporary().await);
             result = result.and(self.show_progress().await);

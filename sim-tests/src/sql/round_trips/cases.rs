@@ -62,7 +62,10 @@ impl Case {
 }
 
 pub(super) fn all() -> Vec<Case> {
-    [single(), sized(1), sized(10)].into_iter().flatten().collect()
+    [single(), session_locks(), sized(1), sized(10)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// The transactions that have only one size.
@@ -129,6 +132,40 @@ fn single() -> Vec<Case> {
             "shared advisory lock, insert",
             [2, 2],
             committed([shared, insert]),
+        ),
+    ]
+}
+
+/// Each takes a session's advisory lock in one round trip, and releases it in none.
+fn session_locks() -> Vec<Case> {
+    let calls = |calls: &[&str]| Vec::from_iter(calls.iter().map(|call| format!("SELECT pg_{call}")));
+    let (lock, unlock) = ("advisory_lock(#)", "advisory_unlock(#)");
+    let shared = ["advisory_lock_shared(#)", "advisory_unlock_shared(#)"];
+    let two = [lock, "advisory_lock_shared(#, 1)", "advisory_unlock_all()"];
+    vec![
+        case("session lock, unlock", [1, 1], each(calls(&[lock, unlock]))),
+        case(
+            "tried session lock, unlock",
+            [1, 1],
+            each(calls(&["try_advisory_lock(#)", unlock])),
+        ),
+        case("shared session lock, unlock", [1, 1], each(calls(&shared))),
+        case("two session locks, unlock of all", [2, 2], each(calls(&two))),
+        case(
+            "session lock, DISCARD ALL",
+            [1, 1],
+            each(["SELECT pg_advisory_lock(#)", "DISCARD ALL"]),
+        ),
+        case(
+            "block of session lock and unlock",
+            [1, 1],
+            committed(calls(&[lock, unlock])),
+        ),
+        // The second lock awaits the release of the first.
+        case(
+            "session lock and unlock, twice",
+            [3, 3],
+            each(calls(&[lock, unlock, lock, unlock])),
         ),
     ]
 }

@@ -7,6 +7,17 @@
 //! A process may stall or be cut off for so long that another session gets the lock. So a session
 //! is terminated when a claim has expired, a second before others may take the lock. That relies on
 //! clocks, so each commit that changes data also checks that the records are still the session's.
+//!
+//! The first attempt to write a record travels beside the request for the lock, so a free lock
+//! takes one round trip. That *early* commit must not disturb a holder:
+//!
+//! | if | then |
+//! |---|---|
+//! | another session has the lock, or may reclaim it from a new owner | the owner refuses the commit, which is cautious and checks the lock's key (R24) |
+//! | the commit passes, but the lock is not granted | the session deletes the record, for which the holder may be waiting |
+//! | another holder has ended since the statement's snapshot | the commit conflicts, because the grant may name the record instead of that holder's work |
+//!
+//! In these cases the record is written after the grant.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -16,19 +27,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
+use futures::channel::oneshot;
+use futures::future::{Either, join, select};
 use futures::task::AtomicWaker;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::liveness::{Claim, Liveness, OldRecord, Stamp};
-use meridian_sql_ir::store::{Begin, Observer, Store, Transaction, read_range};
+use meridian_sql_ir::store::{Begin, CommitOptions, Observer, Store, Transaction, read_range};
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Seldom, SqlError, SqlResult};
-use meridian_types::{KeyRange, Lock, LockMode, LockWait, LockerId};
+use meridian_types::{KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
 
-use crate::locks::{HeldLocks, Tenure, Waiting, lock_on};
+use super::release::{LeftLock, OwnReleases, Release, Releases, delete_records};
+use crate::locks::{HeldLocks, Waiting, lock_on};
 use crate::slots::Slots;
 
 /// The term of a lock's claim.
@@ -39,8 +53,8 @@ const MAX_CLAIMS: usize = 100_000;
 const MARGIN_MICROS: i64 = 2_000_000;
 /// How often a session with locks looks at their claims.
 const WATCH_MS: u64 = 250;
-/// How many records one transaction deletes.
-const CHUNK: usize = 1_000;
+/// For how long an early record waits for the grant, which normally comes first.
+const GRANT_MS: u64 = 50;
 /// How many warnings wait for the client.
 const MAX_WARNINGS: usize = 100;
 
@@ -58,7 +72,7 @@ pub struct SessionLock {
 }
 
 /// A random number, which names a session in records.
-type Owner = [u8; 16];
+pub(super) type Owner = [u8; 16];
 
 impl SessionLock {
     pub(super) fn at_owner(self) -> Lock {
@@ -71,7 +85,7 @@ impl SessionLock {
     }
 
     /// The keys of its record: the holder, and the stamp.
-    fn record_keys(self, owner: &[u8]) -> [Bytes; 2] {
+    pub(super) fn record_keys(self, owner: &[u8]) -> [Bytes; 2] {
         match self.is_shared {
             true => [b's', b't'].map(|part| [&keys::advisory(self.name, part), owner].concat().into()),
             false => [b'h', b'u'].map(|part| keys::advisory(self.name, part)),
@@ -96,12 +110,10 @@ pub struct SessionLocks {
     next_scope: AtomicU64,
     owner: Owner,
     held: Seldom<BTreeMap<SessionLock, Held>>,
-    /// The locks that it has taken and released in one snapshot, with the timestamps of the
-    /// releases. Taking such a lock again must not mistake these for the work of another holder.
-    released: Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>,
+    own_releases: Arc<OwnReleases>,
     warnings: Seldom<Vec<Notice>>,
-    /// Where locks go that the session has not released when it ends.
-    left: Arc<Mutex<Vec<LeftLock>>>,
+    /// Those of all sessions of its database.
+    pub(crate) releases: Releases,
 }
 
 /// How often a session has taken a lock, and what keeps it.
@@ -110,20 +122,47 @@ struct Held {
     claim: Claim,
     /// The snapshot of the statement that took it.
     snapshot: u64,
-    at_owner: HeldLocks,
+    at_owner: AtOwner,
+}
+
+/// Holds one lock at its owner.
+pub(super) struct AtOwner {
+    pub(super) id: LockerId,
+    pub(super) held: HeldLocks,
+}
+
+impl AtOwner {
+    /// Whether the owner is in another region, so that a further request for the lock is not
+    /// awaited (R23b). This waits if an owner in this region has lost the lock to another session.
+    pub(super) async fn is_far(&self, named: SessionLock) -> bool {
+        let Some(locker) = self.held.commit_options().locker else {
+            return false;
+        };
+        let request = LockRequest {
+            locks: vec![named.at_owner()],
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: true,
+        };
+        let outcome = locker.lock_unawaited(request, None, &|_, _| ()).await;
+        matches!(outcome, Ok(LockOutcome::Granted(grant)) if !grant.taken.is_empty())
+    }
 }
 
 /// A lock at the owner that has no record yet. Dropping it releases the lock.
 pub(super) struct UnrecordedLock {
-    at_owner: HeldLocks,
+    at_owner: AtOwner,
     /// The newest write of an earlier holder.
     newest: u64,
 }
 
-/// A lock of a session that has ended.
-pub struct LeftLock {
-    owner: Owner,
-    lock: SessionLock,
+/// The record of a lock.
+pub(super) struct Record {
+    pub(super) claim: Claim,
+    /// It has replaced an expired one.
+    pub(super) has_followed: bool,
+    /// Its commit has proven that the statement's snapshot lacks no work of earlier holders.
+    pub(super) proves_snapshot: bool,
 }
 
 /// Whether a claim has been without a renewal for half of its term.
@@ -132,7 +171,7 @@ pub(super) fn is_stale(claim: &Claim, now: i64) -> bool {
 }
 
 impl SessionLocks {
-    /// For a new session. `left`: where its locks go when it ends.
+    /// For a new session. `left`: where its locks stay until they are released.
     pub fn new(
         store: Arc<dyn Store>,
         liveness: Arc<Liveness>,
@@ -150,19 +189,24 @@ impl SessionLocks {
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Seldom::default(),
-            released: Mutex::default(),
+            own_releases: Arc::default(),
             warnings: Seldom::default(),
-            left,
+            releases: Releases(left),
         }
     }
 
     /// A further holder of locks for this session.
     pub fn new_holder(&self) -> HeldLocks {
+        self.new_at_owner().held
+    }
+
+    fn new_at_owner(&self) -> AtOwner {
         let id = LockerId {
             session: self.session,
             scope: self.next_scope.fetch_add(1, Ordering::Relaxed),
         };
-        HeldLocks::new(self.store.clone(), id, self.observer.clone())
+        let held = HeldLocks::new(self.store.clone(), id, self.observer.clone());
+        AtOwner { id, held }
     }
 
     /// The locks that the session holds now.
@@ -263,6 +307,15 @@ impl SessionLocks {
             .is_some()
     }
 
+    pub(super) fn has(&self, named: SessionLock) -> bool {
+        self.held.is_used_and(|held| held.contains_key(&named))
+    }
+
+    /// When the session has released a lock that it had taken in this snapshot.
+    pub(super) fn own_release(&self, name: AdvisoryLock, snapshot: u64) -> Option<u64> {
+        self.own_releases.timestamp(name, snapshot)
+    }
+
     /// Takes the lock at its owner. `None`: it is not free.
     pub(super) async fn queue(
         &self,
@@ -270,15 +323,18 @@ impl SessionLocks {
         watched: Vec<KeyRange>,
         waiting: Waiting,
     ) -> SqlResult<Option<UnrecordedLock>> {
-        let at_owner = self.new_holder();
-        let grant = at_owner.take(vec![named.at_owner()], watched, waiting).await?;
+        let at_owner = self.new_at_owner();
+        let grant = at_owner
+            .held
+            .take(vec![named.at_owner()], watched, waiting)
+            .await?;
         let is_busy = waiting.wait == TRY && grant.as_ref().is_some_and(|grant| grant.taken.is_empty());
         let newest = grant.map_or(0, |grant| grant.newest.0);
         Ok((!is_busy).then_some(UnrecordedLock { at_owner, newest }))
     }
 
     pub(super) async fn leave(&self, granted: UnrecordedLock) {
-        granted.at_owner.release_all().await;
+        granted.at_owner.held.release_all().await;
     }
 
     /// Keeps a lock that is recorded. Returns the newest write of an earlier holder.
@@ -297,8 +353,7 @@ impl SessionLocks {
         };
         self.held.lock().insert(named, held);
         self.watcher.wake();
-        let (_, released) = &*self.released.lock();
-        if released.get(&named.name) == Some(&granted.newest) {
+        if self.own_release(named.name, snapshot) == Some(granted.newest) {
             0
         } else {
             granted.newest
@@ -342,9 +397,13 @@ impl SessionLocks {
         Ok(self.obstacles(&*txn, named, now).await?.is_some())
     }
 
-    /// Writes the record of a lock, and returns its claim and whether it has replaced an expired
-    /// one. `None`: the lock is not free.
-    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<(Claim, bool)>> {
+    /// Writes the record of a lock in a transaction. `None`: the lock is not free.
+    async fn write_record(
+        &self,
+        txn: &dyn Transaction,
+        named: SessionLock,
+        now: i64,
+    ) -> SqlResult<Option<Record>> {
         if self.liveness.claim_count() >= MAX_CLAIMS {
             return Err(SqlError::new(
                 state::OUT_OF_MEMORY,
@@ -352,37 +411,143 @@ impl SessionLocks {
             )
             .hint("Release some, or use pg_advisory_xact_lock."));
         }
+        let Some(expired) = self.obstacles(txn, named, now).await? else {
+            return Ok(None);
+        };
+        let has_followed = !expired.is_empty();
+        for (record, stamp) in expired {
+            stamp.revoke(txn).await?;
+            for key in record {
+                txn.delete(key).await?;
+            }
+        }
         let part = |part| keys::advisory(named.name, part);
+        match named.is_shared {
+            true => txn.check_at_commit(part(b'h')).await?,
+            false => txn.check_range(part(b's'), part(b't')).await?,
+        }
+        let [holder, stamp] = named.record_keys(&self.owner);
+        let claim = self.liveness.claim(txn, TERM_MICROS);
+        txn.put(holder, Bytes::copy_from_slice(&self.owner)).await?;
+        txn.put(stamp, claim.stamp.encode()).await?;
+        Ok(Some(Record {
+            claim,
+            has_followed,
+            proves_snapshot: false,
+        }))
+    }
+
+    /// Records a lock that its owner has granted. `None`: the lock is not free.
+    pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<Record>> {
         let mut begin = Begin::default();
-        loop {
+        let record = loop {
             let txn = self.store.begin(begin).await?;
-            let Some(expired) = self.obstacles(&*txn, named, now).await? else {
+            let Some(record) = self.write_record(&*txn, named, now).await? else {
                 return Ok(None);
-            };
-            let was_expired = !expired.is_empty();
-            for (record, stamp) in expired {
-                stamp.revoke(&*txn).await?;
-                for key in record {
-                    txn.delete(key).await?;
-                }
-            }
-            match named.is_shared {
-                true => txn.check_at_commit(part(b'h')).await?,
-                false => txn.check_range(part(b's'), part(b't')).await?,
-            }
-            let [holder, stamp] = named.record_keys(&self.owner);
-            let owner = Bytes::copy_from_slice(&self.owner);
-            let claim = self.liveness.claim(&*txn, TERM_MICROS);
-            txn.put(holder.clone(), owner.clone()).await?;
-            txn.put(stamp.clone(), claim.stamp.encode()).await?;
-            let record = OldRecord {
-                holder: Some((holder, owner)),
-                ..OldRecord::new(&self.store, stamp)
             };
             match txn.commit().await {
                 Err(error) if error.is_refusal() => begin = Begin::after(&error),
-                result => return result.map(|()| Some((claim.or_renewing(record), was_expired))),
+                result => break result.map(|()| record)?,
             }
+        };
+        let [holder, stamp] = named.record_keys(&self.owner);
+        let old = OldRecord {
+            holder: Some((holder, Bytes::copy_from_slice(&self.owner))),
+            ..OldRecord::new(&self.store, stamp)
+        };
+        Ok(Some(Record {
+            claim: record.claim.or_renewing(old),
+            ..record
+        }))
+    }
+
+    /// Tries once to record a lock that may not be granted. It fails if a holder that excludes this
+    /// one has ended after `since`. The cluster version must have cautious commits.
+    async fn record_early(
+        &self,
+        named: SessionLock,
+        since: Option<u64>,
+        now: i64,
+    ) -> SqlResult<Option<Record>> {
+        let cautious = LockerId {
+            session: self.session,
+            scope: LockerId::CAUTIOUS_SCOPE,
+        };
+        let begin = Begin {
+            min_start: since,
+            ..Begin::default()
+        };
+        let txn = self.store.begin(begin).await?;
+        let (Some(locker), Some(validation)) = (self.store.locker(cautious), txn.validation()) else {
+            return Ok(None);
+        };
+        let Some(record) = self.write_record(&*txn, named, now).await? else {
+            return Ok(None);
+        };
+        let Some(checked_since) = since.or(validation.snapshot()) else {
+            return Ok(None);
+        };
+        let part = |part| keys::advisory(named.name, part);
+        // Within a checked range, the key of the lock would not let its holder refuse the commit.
+        let single = vec![part(b'h'), part(b'q'), part(b'x')];
+        let ranges = match named.is_shared {
+            true => Vec::new(),
+            false => vec![(part(b'm'), part(b'n')), (part(b's'), part(b't'))],
+        };
+        validation.set_commit_options(CommitOptions {
+            locker: Some(locker),
+            fails_if_locked: true,
+            ..CommitOptions::default()
+        });
+        let checks = vec![(checked_since, (single, ranges))];
+        validation.commit_with(Vec::new(), checks, &|| ()).await?;
+        Ok(Some(Record {
+            proves_snapshot: since.is_some(),
+            ..record
+        }))
+    }
+
+    /// Awaits [`Self::queue`], and meanwhile tries [`Self::record_early`]. Only a granted lock keeps
+    /// its record.
+    pub(super) async fn record_beside(
+        &self,
+        queued: impl Future<Output = SqlResult<Option<UnrecordedLock>>>,
+        named: SessionLock,
+        since: Option<u64>,
+        now: i64,
+    ) -> (SqlResult<Option<UnrecordedLock>>, Option<Record>) {
+        let (on_grant, is_granted) = oneshot::channel();
+        let granted = async move {
+            let granted = queued.await;
+            if matches!(granted, Ok(Some(_))) {
+                _ = on_grant.send(());
+            }
+            granted
+        };
+        let recorded = async {
+            // An error that lasts is reported by the attempt after the grant.
+            let record = self.record_early(named, since, now).await.ok().flatten()?;
+            if let Either::Left((Ok(()), _)) = select(is_granted, self.store.sleep(GRANT_MS)).await {
+                return Some(record);
+            }
+            drop(record);
+            if let Err(error) = delete_records(&*self.store, self.owner, &[named]).await {
+                tracing::warn!(%error, "the record of an advisory lock is left to expire");
+            }
+            None
+        };
+        join(granted, recorded).await
+    }
+
+    fn release_of(&self, locks: impl IntoIterator<Item = (SessionLock, Held)>) -> Release {
+        let locks = locks.into_iter().map(|(named, held)| (named, held.at_owner));
+        let (records, at_owners) = locks.unzip();
+        Release {
+            store: self.store.clone(),
+            owner: self.owner,
+            records,
+            at_owners,
+            within: None,
         }
     }
 
@@ -402,79 +567,32 @@ impl SessionLocks {
         let Some(released) = released else {
             return Ok(false);
         };
-        // The record goes first, so that the next in the queue finds none.
-        delete_records(&*self.store, &[(self.owner, named)]).await?;
-        if snapshot > 0 && released.snapshot == snapshot {
-            let waiting = Waiting {
-                wait: TRY,
-                tenure: Tenure::Firm,
-                timeout_ms: 0,
-            };
-            let asked = released
-                .at_owner
-                .take(vec![named.at_owner()], super::traces(named.name), waiting);
-            let newest = asked.await.ok().flatten().map(|grant| grant.newest.0);
-            let (known, all) = &mut *self.released.lock();
-            if std::mem::replace(known, snapshot) != snapshot {
-                all.clear();
-            }
-            all.extend(newest.map(|newest| (named.name, newest)));
-        }
-        released.at_owner.release_all().await;
-        Ok(true)
+        let is_same_snapshot = snapshot > 0 && released.snapshot == snapshot;
+        let release = Release {
+            within: is_same_snapshot.then(|| (snapshot, self.own_releases.clone())),
+            ..self.release_of([(named, released)])
+        };
+        self.releases.start(release).await.map(|()| true)
     }
 
     /// Releases all locks.
     pub async fn release_all(&self) -> SqlResult<()> {
         let locks = self.held.take();
-        let records: Vec<_> = locks.keys().map(|named| (self.owner, *named)).collect();
-        delete_records(&*self.store, &records).await?;
-        futures::future::join_all(locks.values().map(|held| held.at_owner.release_all())).await;
-        Ok(())
+        if locks.is_empty() {
+            return Ok(());
+        }
+        self.releases.start(self.release_of(locks)).await
     }
 }
 
 impl Drop for SessionLocks {
     fn drop(&mut self) {
-        let (held, owner) = (self.held.take(), self.owner);
-        self.left
-            .lock()
-            .extend(held.into_keys().map(|lock| LeftLock { owner, lock }));
-    }
-}
-
-/// Deletes records, except those that another session has taken.
-async fn delete_records(store: &dyn Store, records: &[(Owner, SessionLock)]) -> SqlResult<()> {
-    for chunk in records.chunks(CHUNK) {
-        let keys: Vec<[Bytes; 2]> = chunk
-            .iter()
-            .map(|(owner, named)| named.record_keys(owner))
-            .collect();
-        let mut begin = Begin::default();
-        loop {
-            let txn = store.begin(begin).await?;
-            // Taking a record over writes both of its keys, so that conflicts with this.
-            let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
-            for (((owner, _), [holder, stamp]), found) in chunk.iter().zip(&keys).zip(holders.await?) {
-                if found.as_deref() == Some(&owner[..]) {
-                    txn.delete(holder.clone()).await?;
-                    txn.delete(stamp.clone()).await?;
-                }
-            }
-            match txn.commit().await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
-                result => break result?,
-            }
+        let locks = self.held.take();
+        if !locks.is_empty() {
+            let mut release = self.release_of(locks);
+            // The owners must not keep the locks until a job has started the release.
+            release.at_owners.clear();
+            self.releases.leave(release);
         }
     }
-    Ok(())
-}
-
-/// Releases the locks of sessions that have ended. After an error, their claims expire. A
-/// cancelled call leaves them to the next. Calls must not overlap.
-pub async fn release_left(store: &dyn Store, left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
-    let records: Vec<_> = left.lock().iter().map(|left| (left.owner, left.lock)).collect();
-    let result = delete_records(store, &records).await;
-    left.lock().drain(..records.len());
-    result
 }

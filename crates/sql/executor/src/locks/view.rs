@@ -46,10 +46,12 @@ fn mode_name(mode: LockMode) -> &'static str {
 impl ExecutionContext {
     /// The rows of `pg_locks`. As in PostgreSQL, a lock on a row shows only while it is waited for.
     pub(crate) async fn lock_view(&self, databases: &[Database], env: &Env) -> SqlResult<Vec<Row>> {
+        let released = self.session.locks.releases.lockers();
         let mut entries = self.session.store.locks().await?;
         let mut seen = BTreeSet::new();
         entries.retain(|entry| {
             entry.lock.key.0.starts_with(keys::PREFIX)
+                && !released.contains(&entry.locker)
                 && seen.insert((entry.locker.session, entry.lock.clone()))
         });
         let blockers = first_blockers(&entries);

@@ -1,6 +1,9 @@
 //! Advisory locks of sessions and of transactions, exclusive and shared.
 
 use super::script::{Sessions, by_default, read_committed};
+use crate::embedded::Layout;
+use crate::nodes::answer;
+use crate::server::Server;
 
 #[tokio::test]
 async fn all_functions_conflict_unless_both_are_shared() {
@@ -167,5 +170,111 @@ async fn an_unlock_takes_effect_once_although_the_second_of_three_runs_skips_it(
              b: SELECT pg_advisory_unlock(1), pg_advisory_unlock(1), pg_advisory_unlock(1) => {left}"
         );
         read_committed(&script).await;
+    }
+}
+
+/// Two nodes. The second is so far from the only owner that a release outlasts several statements.
+async fn near_and_far() -> [Server; 2] {
+    let layout = Layout {
+        delay_ms: 10,
+        cut_objects: 0,
+        ..Layout::TWO_NODES
+    };
+    Server::nodes(layout).await
+}
+
+#[tokio::test]
+async fn a_node_sees_a_lock_free_while_its_release_is_under_way() {
+    let [_near, far] = near_and_far().await;
+    let (holder, other) = (far.connect().await, far.connect().await);
+    let listed = "SELECT count(*) = 0 FROM pg_locks WHERE locktype = 'advisory'";
+    let tried = "SELECT pg_try_advisory_lock(1) AND pg_advisory_unlock(1)";
+    let tried_for_transaction = "SELECT pg_try_advisory_xact_lock(1)";
+    for (lock, release, check) in [
+        ("lock", "SELECT pg_advisory_unlock(1)", listed),
+        ("lock", "SELECT pg_advisory_unlock(1)", tried),
+        ("lock", "SELECT pg_advisory_unlock_all()", tried_for_transaction),
+        (
+            "lock_shared",
+            "SELECT pg_advisory_unlock_shared(1)",
+            tried_for_transaction,
+        ),
+        ("lock_shared", "DISCARD ALL", tried),
+    ] {
+        let take = format!("SELECT pg_try_advisory_{lock}(1)");
+        assert_eq!(answer(&holder, &take).await, "t");
+        holder.batch_execute(release).await.unwrap();
+        assert_eq!(answer(&other, check).await, "t", "{release}; {check}");
+    }
+}
+
+#[tokio::test]
+async fn a_release_under_way_spares_the_next_lock_of_its_session() {
+    let [near, far] = near_and_far().await;
+    let (holder, other) = (far.connect().await, near.connect().await);
+    let again = "SELECT pg_advisory_unlock(1); SELECT pg_try_advisory_lock(1)";
+    assert_eq!(answer(&holder, "CREATE TABLE t (n int)").await, "");
+    assert_eq!(answer(&holder, "SELECT pg_try_advisory_lock(1)").await, "t");
+    assert_eq!(answer(&holder, again).await, "t t");
+    // These commits check the record.
+    for _ in 0..3 {
+        assert_eq!(answer(&holder, "INSERT INTO t VALUES (1)").await, "");
+    }
+    assert_eq!(answer(&other, "SELECT pg_try_advisory_lock(1)").await, "f");
+    let without_replay = format!(
+        "BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT pg_try_advisory_lock(2);
+         {}; INSERT INTO t VALUES (2); COMMIT",
+        again.replace('1', "2")
+    );
+    assert_eq!(answer(&holder, &without_replay).await, "t t t");
+}
+
+#[tokio::test]
+async fn a_refused_session_lock_does_not_fail_the_holder() {
+    let mut sessions = Sessions::by_default().await;
+    for (id, (held, own, tried)) in (5..).zip([
+        ("xact_lock", "", "lock"),
+        ("xact_lock", "", "lock_shared"),
+        ("xact_lock_shared", "", "lock"),
+        ("xact_lock_shared", "SELECT pg_advisory_lock_shared(1)", "lock"),
+        (
+            "xact_lock_shared",
+            "SELECT pg_advisory_xact_lock_shared(1)",
+            "lock",
+        ),
+    ]) {
+        let script = format!(
+            "b: BEGIN; {own}
+             a: BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT pg_advisory_{held}(1)
+             b: SELECT pg_try_advisory_{tried}(1) => f
+             b: SELECT pg_advisory_{tried}(1) => waits
+             a: INSERT INTO t VALUES ({id}); COMMIT
+             b resumes
+             b: ROLLBACK; SELECT pg_advisory_unlock_all()"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_free_session_lock_advances_the_snapshot_to_its_last_holder() {
+    let mut sessions = Sessions::by_default().await;
+    for (id, (held, taken)) in (5..).zip([
+        ("lock", "lock"),
+        ("lock_shared", "lock"),
+        ("xact_lock", "lock"),
+        ("xact_lock_shared", "lock"),
+        ("lock", "lock_shared"),
+        ("xact_lock", "lock_shared"),
+    ]) {
+        let script = format!(
+            "b: BEGIN; SELECT count(*) FROM child => 0
+             a: SELECT pg_advisory_{held}(1); INSERT INTO t VALUES ({id})
+             a: SELECT pg_advisory_unlock_all()
+             b: SELECT pg_advisory_{taken}(1)
+             b: SELECT max(id) FROM t; COMMIT => {id}
+             b: SELECT pg_advisory_unlock_all()"
+        );
+        sessions.run(&script).await;
     }
 }

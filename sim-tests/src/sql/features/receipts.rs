@@ -17,7 +17,7 @@ use crate::sql::Process;
 use crate::sql::session::Row;
 
 const RULE: &str = "SQL: a commit token tells the outcome of all attempts";
-const SETUP: &str = "CREATE TABLE IF NOT EXISTS receipt (id int PRIMARY KEY)";
+const SETUP: &str = "CREATE TABLE IF NOT EXISTS stub (id int PRIMARY KEY)";
 
 pub(super) async fn run(process: &Process) {
     ensure(process, &mut session(process, "printer", 0), SETUP, &[]).await;
@@ -36,10 +36,10 @@ async fn race(process: &Process, round: usize, delay: Duration) -> SqlResult<()>
     let mut writer = session(process, "payer", round);
     let mut holder = session(process, "cashier", round + 1);
     let mut asker = session(process, "asker", round + 1);
-    let write = format!("BEGIN; INSERT INTO receipt VALUES ({round}); SHOW meridian.commit_token");
+    let write = format!("BEGIN; INSERT INTO stub VALUES ({round}); SHOW meridian.commit_token");
     let token = writer.run(&write).await?;
     let question = format!("SELECT meridian.outcome('{}')", text(&token));
-    holder.run("BEGIN; LOCK receipt IN SHARE MODE").await?;
+    holder.run("BEGIN; LOCK stub IN SHARE MODE").await?;
     let release = async {
         sleep(PAUSE).await;
         holder.leave().await;
@@ -50,7 +50,7 @@ async fn race(process: &Process, round: usize, delay: Duration) -> SqlResult<()>
     };
     let (committed, (), answer) = join3(writer.run("COMMIT"), release, ask).await;
     let answer = answer?;
-    let find = format!("SELECT id FROM receipt WHERE id = {round}");
+    let find = format!("SELECT id FROM stub WHERE id = {round}");
     let rows = insist(process, &mut asker, &find, &[]).await?;
     let is_true = match text(&answer) {
         "committed" => !rows.is_empty(),

@@ -21,7 +21,7 @@ use crate::eval::passes;
 use crate::large::has_large_rows;
 use crate::measure::key;
 use crate::rows::add_labels;
-use crate::scan::{Span, first_page, spans};
+use crate::scan::{Span, first_pushed_page, spans};
 use crate::{BATCH, ExecutionContext, Output, Rows, produce};
 
 /// The executor emits its own partial groups when their result has about this size.
@@ -235,7 +235,7 @@ impl ExecutionContext {
         let request = ProgramScan {
             ranges,
             program,
-            first_page_rows: first_page(scan, env)?,
+            first_page_rows: first_pushed_page(scan, env)?,
             for_update,
             ..ProgramScan::default()
         };

@@ -204,14 +204,33 @@ impl ExecutionContext {
 
 /// How many entries to ask for at first; 0: all.
 pub(super) fn first_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
-    let mut rows = 0_u64;
-    for count in &scan.limit {
-        rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));
-    }
+    let rows = limited_rows(scan, env)?;
     Ok(match (scan.limit.is_empty(), &scan.filter) {
         (true, _) => 0,
         // One more shows a reader where the ties of its last row end.
         (false, None) => rows.saturating_add(1),
         (false, Some(_)) => rows.max(FIRST_PAGE),
     })
+}
+
+/// The same for a scan with a program, whose pages count only the rows that pass its filter. To
+/// find one more than needed, storage might read thousands of entries.
+pub(super) fn first_pushed_page(scan: &TableScan, env: &Env) -> SqlResult<u64> {
+    let pushed = scan
+        .pushdown
+        .as_ref()
+        .and_then(|pushdown| pushdown.filter.as_ref());
+    match pushed.is_some() && !scan.limit.is_empty() {
+        true => Ok(limited_rows(scan, env)?.max(1)),
+        false => first_page(scan, env),
+    }
+}
+
+/// How many rows the reader of a scan with LIMIT probably needs.
+fn limited_rows(scan: &TableScan, env: &Env) -> SqlResult<u64> {
+    let mut rows = 0_u64;
+    for count in &scan.limit {
+        rows = rows.saturating_add(count.eval(&[], env)?.as_int().map_or(0, i64::unsigned_abs));
+    }
+    Ok(rows)
 }

@@ -1,7 +1,9 @@
 //! Lets an index provide the order of ORDER BY, and tells scans about LIMIT.
 
 use meridian_sql_ir::expr::{Expr, Kind};
-use meridian_sql_ir::plan::{Plan, SortKey, TableScan};
+use meridian_sql_ir::plan::{Plan, SetOperation, SortKey, TableScan};
+use meridian_sql_types::stack::with_stack;
+use meridian_sql_types::{Datum, Oid};
 
 use crate::estimate::IndexInfo;
 use crate::properties::is_volatile;
@@ -116,14 +118,27 @@ pub(crate) fn provided(
     provided
 }
 
-/// Tells the scan below that probably only the sum of `counts` rows are needed.
+/// Tells the scans below that probably only the sum of `counts` rows are needed.
 pub(crate) fn limit_scan(mut plan: &mut Plan, counts: Vec<Expr>) {
     loop {
         plan = match plan {
             Plan::Project(input, _)
             | Plan::Filter(input, _)
             | Plan::OneTimeFilter(input, _)
-            | Plan::Distinct(input, _) => input,
+            | Plan::Distinct(input, _)
+            | Plan::ProjectSet(input, _)
+            | Plan::With { body: input, .. } => input,
+            Plan::Set {
+                operation: SetOperation::Union,
+                all: true,
+                inputs,
+                ..
+            } => {
+                for input in inputs {
+                    with_stack(|| limit_scan(input, counts.clone()));
+                }
+                return;
+            }
             Plan::Join(join) if join.kind.returns_left() => &mut join.left,
             Plan::HashLookup(lookup) => match &mut lookup.indexed {
                 Some(indexed) => indexed,
@@ -133,6 +148,11 @@ pub(crate) fn limit_scan(mut plan: &mut Plan, counts: Vec<Expr>) {
             _ => return,
         };
     }
+}
+
+/// Tells the scans below that their reader may stop after any row.
+pub(crate) fn expect_early_stop(plan: &mut Plan) {
+    limit_scan(plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
 }
 
 /// The scan that can skip the rows of an OFFSET without reading them.

@@ -36,6 +36,10 @@ const STREAM_BYTES: usize = 256 << 10;
 const BUFFER_BYTES: usize = 32 << 10;
 /// The most borders that a page offers.
 const MAX_BORDERS: usize = 7;
+/// A page of a program with a limit looks at so many times the keys that have given it its rows.
+const SEARCH_FACTOR: usize = 4;
+/// It looks at this many in any case, because another request costs as much.
+const MIN_SEARCHED_KEYS: usize = 1_024;
 
 /// Walks a streamed chunk, for a read or its prefetch. Returns where the range continues.
 pub(super) fn stream_chunk(
@@ -87,6 +91,8 @@ struct Progress {
     keys_left: usize,
     /// How many it has looked at.
     looked_at: usize,
+    /// How many rows it had after the last chunk that added one, and `looked_at` then.
+    last_find: (u64, usize),
     page: ScannedPage,
     bytes: usize,
 }
@@ -98,6 +104,7 @@ impl Progress {
             begun: 0,
             keys_left,
             looked_at: 0,
+            last_find: (0, 0),
             page: ScannedPage::default(),
             bytes: 0,
         }
@@ -227,7 +234,7 @@ impl Scan {
                 Direction::Reverse => KeyRange::new(range.start, resume),
             });
             let is_last = self.progress.remaining.is_none() && self.progress.begun == self.further.len();
-            if is_last || self.is_full() || self.progress.keys_left == 0 {
+            if is_last || self.is_full() || self.progress.keys_left == 0 || self.has_searched_enough() {
                 break;
             }
             steps = steps.saturating_sub(worked);
@@ -314,6 +321,20 @@ impl Scan {
         let (rows, bytes) = self.evaluation.as_ref().map_or((0, 0), Evaluation::size);
         self.progress.page.count + rows >= self.rows_wanted
             || self.progress.bytes + bytes >= self.bytes_wanted
+    }
+
+    /// Whether a page of a program with a limit has rows, and has long found no further one. Its
+    /// reader may stop early, and be content with these. Called after each chunk.
+    fn has_searched_enough(&mut self) -> bool {
+        let Some(evaluation) = self.evaluation.as_ref().filter(|_| self.rows_wanted < u64::MAX) else {
+            return false;
+        };
+        let progress = &mut self.progress;
+        let rows = progress.page.count + evaluation.size().0;
+        if rows > progress.last_find.0 {
+            progress.last_find = (rows, progress.looked_at);
+        }
+        rows > 0 && progress.looked_at >= MIN_SEARCHED_KEYS.max(progress.last_find.1 * SEARCH_FACTOR)
     }
 
     fn finish(&mut self) -> Step {

@@ -12,7 +12,7 @@ use meridian_sql_types::{Datum, Oid, SqlResult};
 use super::Lowering;
 use super::layout::{projection, undefined};
 use crate::estimate::{Estimator, MIN_HASHED_LIST};
-use crate::ordering::{Wanted, limit_scan};
+use crate::ordering::{Wanted, expect_early_stop};
 use crate::properties::{calls_volatile, hash_key, hash_keys, is_volatile};
 use crate::rewrite::conditions::is_repeatable;
 
@@ -84,7 +84,7 @@ impl Lowering<'_> {
         }
         self.inside(row, |this| this.exprs(kind.test_mut(), &columns))?;
         if matches!(kind, SubqueryKind::Exists) {
-            limit_scan(&mut plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
+            expect_early_stop(&mut plan);
         }
         Ok(SubPlan {
             plan: Arc::new(plan),

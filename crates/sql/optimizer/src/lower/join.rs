@@ -3,13 +3,13 @@
 use meridian_sql_ir::expr::Expr;
 use meridian_sql_ir::logical::{ColumnSet, Plan as Logical, free_columns};
 use meridian_sql_ir::plan::{Join, JoinKind, Plan};
+use meridian_sql_types::SqlResult;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::expr::hash_long_lists;
 use super::{Lowered, Lowering, condition_order};
 use crate::join_order::{self, Node, Tree};
-use crate::ordering::{Wanted, limit_scan};
+use crate::ordering::{Wanted, expect_early_stop};
 use crate::properties::{hash_keys, is_volatile};
 
 impl Lowering<'_> {
@@ -115,7 +115,7 @@ impl Lowering<'_> {
         match right {
             Tree::Input(plan, _) if !kind.returns_right() && is_unconditional => {
                 let mut lowered = self.tree(Tree::Input(plan, Wanted::first(1.0)))?;
-                limit_scan(&mut lowered.plan, vec![Expr::constant(Datum::Int8(1), Oid::INT8)]);
+                expect_early_stop(&mut lowered.plan);
                 Ok(lowered)
             }
             right => self.tree(right),

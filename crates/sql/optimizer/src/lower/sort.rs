@@ -7,7 +7,7 @@ use meridian_sql_ir::plan::{Limit, Plan, SortKey};
 use meridian_sql_types::{Datum, Oid, SqlResult};
 
 use super::{Lowered, Lowering};
-use crate::ordering::{Wanted, is_constant, limit_scan, skipping_scan};
+use crate::ordering::{Wanted, expect_early_stop, is_constant, limit_scan, skipping_scan};
 use crate::prune::substitute;
 use crate::rewrite::conditions::is_repeatable;
 
@@ -153,6 +153,8 @@ impl Lowering<'_> {
             {
                 scan.offset = limit.offset.take();
             }
+        } else if limit.count.is_some() {
+            expect_early_stop(&mut input.plan);
         }
         let input = input.precompute(limit.with_ties.iter_mut().flatten().map(|key| &mut key.expr));
         Ok(input.wrap(|input| Plan::Limit(input, limit)))

@@ -136,7 +136,10 @@ pub fn optimize(
         let is_optimizing = env.context.settings.is_on("meridian.optimizer");
         rewrite::flatten(&mut relation)?;
         let facts = match is_optimizing {
-            true => parameters::decide(&mut relation.plan, env, metadata),
+            true => {
+                rewrite::one_row::propagate(&mut relation.plan);
+                parameters::decide(&mut relation.plan, env, metadata)
+            }
             false => Facts::default(),
         };
         let constants = Env::new(env.context.clone(), env.catalog.clone());

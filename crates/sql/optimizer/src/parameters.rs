@@ -1,19 +1,22 @@
 //! Folds parameters where their values decide which indexes a plan can use.
 //!
 //! In `$1 IS NULL OR id = $1`, only the first operand becomes a constant. The plan notes that as
-//! one of its [`Facts`], and serves all values for which that is so.
+//! one of its [`Facts`], and serves all values for which that is so. Likewise, a strict call becomes
+//! NULL if a parameter makes it so.
 
 use std::mem::discriminant;
 
 use meridian_sql_ir::expr::{Env, Expr, Kind};
 use meridian_sql_ir::function::{Implementation, Volatility};
-use meridian_sql_ir::logical::{ColumnId, ColumnSet, JoinKind, Plan, free_columns};
+use meridian_sql_ir::logical::{ColumnSet, Plan, free_columns};
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlResult};
 
 use crate::estimate::{Estimator, Facts, Question};
-use crate::restriction::unwidened;
 use crate::{Metadata, fold, planning};
+
+/// With so many facts, no further argument is tested for NULL. Each execution checks them all.
+const MAX_NULL_FACTS: usize = 100;
 
 pub(crate) fn has_parameter(expr: &Expr) -> bool {
     expr.any(&mut |node| matches!(node.kind, Kind::Param(_)))
@@ -100,15 +103,7 @@ pub(crate) fn decide(plan: &mut Plan, env: &Env, metadata: &dyn Metadata) -> Fac
     if has_scan {
         plan.transform(&mut |operator| match operator {
             Plan::Filter(..) | Plan::Join(_) | Plan::Sort(..) => {
-                let mut named = Vec::new();
-                operator.for_each_input(&mut |input| named_parameters(input, &mut named));
-                operator.exprs_mut(&mut |expr| {
-                    for (id, value) in &named {
-                        let is_name = |node: &Expr| matches!(node.kind, Kind::Var(used) if used == *id);
-                        expr.replace(&mut |node| is_name(node).then(|| value.clone()));
-                    }
-                    decider.conjuncts(expr);
-                });
+                operator.exprs_mut(&mut |expr| decider.conjuncts(expr));
             }
             Plan::Project(_, columns) => {
                 for (_, expr) in columns.iter_mut().filter(|(id, _)| sorted.contains(id)) {
@@ -119,22 +114,6 @@ pub(crate) fn decide(plan: &mut Plan, env: &Env, metadata: &dyn Metadata) -> Fac
         });
     }
     decider.facts
-}
-
-/// Finds the columns that equal a parameter in all rows, as after `JOIN (SELECT $1 AS id) given`.
-fn named_parameters(plan: &Plan, found: &mut Vec<(ColumnId, Expr)>) {
-    with_stack(|| match plan {
-        Plan::Project(input, columns) if **input == Plan::one_row() => {
-            let is_parameter = |value: &Expr| matches!(unwidened(value).kind, Kind::Param(_));
-            found.extend(columns.iter().filter(|(_, value)| is_parameter(value)).cloned());
-        }
-        Plan::Join(join) if join.kind == JoinKind::Inner => {
-            named_parameters(&join.left, found);
-            named_parameters(&join.right, found);
-        }
-        Plan::Join(join) if join.kind == JoinKind::Left => named_parameters(&join.left, found),
-        _ => {}
-    });
 }
 
 /// An expression with NULL for its constants and for all that only parameters determine.
@@ -163,6 +142,10 @@ impl Decider<'_> {
 
     fn within(&mut self, expr: &mut Expr) {
         if depends_only_on_parameters(expr) || self.match_key(expr) {
+            return;
+        }
+        if self.is_null(expr) {
+            *expr = Expr::null(expr.ty);
             return;
         }
         inline_operand(expr);
@@ -200,6 +183,27 @@ impl Decider<'_> {
                     == Some(1)
         });
         found.inspect(|key| expr.clone_from(key)).is_some()
+    }
+
+    /// Whether a node is strict, and the parameters make one of its arguments NULL.
+    fn is_null(&mut self, expr: &Expr) -> bool {
+        let args = match &expr.kind {
+            Kind::Call { function, args } | Kind::VariadicCall { function, args } if function.is_strict => {
+                &args[..]
+            }
+            Kind::Routine { callee, args } if callee.routine.is_strict => &args[..],
+            Kind::Cast { input, .. } | Kind::ToEnum(input) => std::slice::from_ref(&**input),
+            _ => return false,
+        };
+        args.iter().any(|arg| {
+            if self.facts.len() >= MAX_NULL_FACTS {
+                return false;
+            }
+            // Each execution evaluates the question, and a constructor is never NULL.
+            !matches!(arg.kind, Kind::Array(_) | Kind::Row(_))
+                && depends_only_on_parameters(arg)
+                && self.facts.ask(Question::IsNull(arg.clone()), self.env) == Some(1)
+        })
     }
 
     /// Folds a condition if the parameters decide it, and then tells whether it is true.

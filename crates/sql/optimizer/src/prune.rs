@@ -69,8 +69,22 @@ fn prune(plan: &mut Plan, used: &mut ColumnSet, uses_keys: bool) {
     match plan {
         Plan::Project(input, columns) if columns.is_empty() => *plan = input.take(),
         Plan::Window(input, calls) if calls.is_empty() => *plan = input.take(),
+        Plan::Join(join) if join.kind == JoinKind::Inner => {
+            if is_unused_row(&join.right, used) {
+                *plan = join.left.take().filter(join.condition.take());
+            } else if is_unused_row(&join.left, used) {
+                *plan = join.right.take().filter(join.condition.take());
+            }
+        }
         _ => {}
     }
+}
+
+/// Whether a plan is one row of which nothing is needed, so that a join with it changes nothing.
+fn is_unused_row(plan: &Plan, used: &ColumnSet) -> bool {
+    matches!(plan, Plan::Values(rows, ids) if rows.len() == 1
+        && !ids.iter().any(|id| used.contains(id))
+        && !rows.iter().flatten().any(is_volatile))
 }
 
 fn drop_determined(plan: &mut Plan, used: &ColumnSet) {

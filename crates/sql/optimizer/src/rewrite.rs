@@ -5,6 +5,7 @@
 //! | `lateral` | keeps lateral subqueries with volatile calls lateral |
 //! | `ctes` | inlines CTEs, and drops unused ones |
 //! | `aliases` | removes columns that only rename another |
+//! | `one_row` * | propagates the values of queries without a table into conditions |
 //! | `prune` | column pruning |
 //! | `fold` | constant folding |
 //! | `normalize` * | moves NOT inward, and factors common predicates out of OR |
@@ -29,6 +30,7 @@ pub(crate) mod lateral;
 mod limits;
 mod normalize;
 pub(crate) mod nulls;
+pub(crate) mod one_row;
 mod outer_joins;
 mod redundant;
 pub(crate) mod unique;

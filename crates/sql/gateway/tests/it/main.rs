@@ -21,6 +21,7 @@ mod drivers;
 mod dsql;
 mod embedded;
 mod encodings;
+mod entries_read;
 mod explain;
 mod exported_snapshots;
 mod formats;

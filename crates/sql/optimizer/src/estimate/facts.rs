@@ -87,6 +87,10 @@ impl Facts {
             .all(|(question, answer)| question.answer(env) == *answer)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -5,6 +5,7 @@
 //! | `NOT (a > 1 OR b)` | `a <= 1 AND NOT b` |
 //! | `b = true`, `b IS TRUE` | `b` |
 //! | `(a = b AND x) OR (a = b AND y)` | `a = b AND (x OR y)` |
+//! | `a = 1 OR (b AND NULL)` | `a = 1` |
 //! | `a = 1 OR a = 2` | `a = ANY ('{1,2}')` |
 //! | `a <> ALL (SELECT …)` | `NOT a = ANY (SELECT …)` |
 
@@ -73,7 +74,7 @@ impl Normalizer<'_> {
             subquery.kind = SubqueryKind::Any(test.take());
             wanted = !wanted;
         }
-        if wanted {
+        if wanted || is_null(&expr) {
             return expr;
         }
         let negator = match &expr.kind {
@@ -104,6 +105,7 @@ impl Normalizer<'_> {
 
     fn disjunction(&self, arms: impl Iterator<Item = Expr>) -> Expr {
         let mut arms: Vec<Expr> = arms.flat_map(disjuncts).collect();
+        arms.retain(|arm| !arm.tests().iter().any(is_null));
         let mut common = common_conjuncts(&arms);
         if !common.is_empty() {
             let rest = arms.into_iter().map(|arm| {
@@ -143,6 +145,10 @@ impl Normalizer<'_> {
         }
         kept
     }
+}
+
+fn is_null(expr: &Expr) -> bool {
+    expr.as_constant().is_some_and(Datum::is_null)
 }
 
 /// An operand that equals one of several constants or parameters.

@@ -1,0 +1,158 @@
+//! How many entries a query reads if it needs few rows, or none.
+
+use tokio_postgres::Client;
+
+use super::server::{Server, rows};
+
+const ROWS: u64 = 6_000;
+/// Only the first ten rows have the tenant 1, and the first one with the state `new` is the eighth.
+const TABLE: &str = "
+    CREATE TYPE state AS ENUM ('new', 'done');
+    CREATE TABLE t (id int PRIMARY KEY, tenant int, state state, name text, data jsonb);
+    INSERT INTO t SELECT i, CASE WHEN i <= 10 THEN 1 ELSE i END,
+        CASE i WHEN 8 THEN 'new' ELSE 'done' END::state, i || '.', CASE i WHEN 7 THEN '{\"k\": \"x\"}'::jsonb END
+        FROM generate_series(1, 6000) i;
+    CREATE INDEX ON t (name); ANALYZE t";
+
+async fn open() -> (Server, Client) {
+    let server = Server::open().await;
+    let client = server.connect().await;
+    rows(&client, TABLE).await;
+    (server, client)
+}
+
+async fn entries(client: &Client) -> u64 {
+    let counted = "SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes)
+        FROM pg_stat_user_tables";
+    rows(client, counted).await.concat().parse().unwrap()
+}
+
+/// Asserts the rows of a query, and that it reads at most so many entries.
+async fn check(client: &Client, query: &str, expected: &str, most: u64) {
+    let before = entries(client).await;
+    assert_eq!(rows(client, query).await.join(" "), expected, "{query}");
+    let read = entries(client).await - before;
+    assert!(read <= most, "{read} entries for {query}");
+}
+
+#[tokio::test]
+async fn a_pushed_filter_is_evaluated_only_until_the_reader_has_its_rows() {
+    let (_server, client) = open().await;
+    let first = "SELECT id FROM t WHERE tenant = 1";
+    for (query, expected, most) in [
+        (format!("{first} LIMIT 1"), "1", 1),
+        (format!("{first} ORDER BY id LIMIT 2 OFFSET 3"), "4 5", 5),
+        (format!("{first} LIMIT (SELECT 1)"), "1", 1),
+        (format!("{first} UNION ALL {first} LIMIT 1"), "1", 1),
+        (format!("SELECT EXISTS ({first})"), "t", 1),
+        (
+            "SELECT unnest(ARRAY[id]) FROM t WHERE tenant = 1 LIMIT 1".into(),
+            "1",
+            1,
+        ),
+        (
+            "SELECT id FROM t WHERE tenant = 5000 LIMIT 1".into(),
+            "5000",
+            5_000,
+        ),
+        // Storage cannot tell which of its rows are the last that are needed.
+        (
+            format!("{first} AND md5(name) = md5('8.') LIMIT 1"),
+            "8",
+            ROWS / 2,
+        ),
+        // A page that ends without its rows is not the last.
+        (
+            format!("{first} AND id > 9 OR tenant = 6000 LIMIT 5"),
+            "10 6000",
+            ROWS,
+        ),
+    ] {
+        check(&client, &query, expected, most).await;
+    }
+    let policy = "CREATE ROLE entries_reader; GRANT SELECT ON t TO entries_reader;
+        ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON t USING (tenant = 1);
+        SET ROLE entries_reader";
+    rows(&client, policy).await;
+    check(
+        &client,
+        "SELECT id FROM t WHERE state = 'new' LIMIT 1",
+        "8",
+        ROWS / 2,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_strict_call_with_a_null_parameter_reads_nothing() {
+    let (_server, client) = open().await;
+    let function = "CREATE FUNCTION has(j jsonb, k text) RETURNS bool STRICT STABLE LANGUAGE plpgsql
+        AS 'BEGIN RETURN j ? k; END'";
+    rows(&client, function).await;
+    for (condition, with_value, with_null, most) in [
+        ("data ->> $1 = 'x'", "7", "", 0),
+        ("data ->> nullif($1, '') = 'x'", "7", "", 0),
+        ("has(data, $1)", "7", "", 0),
+        ("NOT (id <> 7 OR name = $1)", "7", "", 0),
+        ("id = 3 OR data ? $1", "3 7", "3", 1),
+        ("id = 3 OR tenant = 1 AND data ? $1", "3 7", "3", 1),
+        ("id = 7 AND data ->> $1 IS NULL", "", "7", 1),
+        ("id = 7 AND concat(name, $1) = '7.'", "", "7", 1),
+    ] {
+        let prepare = format!("PREPARE p (text) AS SELECT id FROM t WHERE {condition} ORDER BY id");
+        rows(&client, &prepare).await;
+        // Neither plan may serve the other kind of value.
+        for _ in 0..2 {
+            check(&client, "EXECUTE p (NULL)", with_null, most).await;
+            check(&client, "EXECUTE p ('k')", with_value, ROWS).await;
+        }
+        rows(&client, "DEALLOCATE p").await;
+    }
+}
+
+#[tokio::test]
+async fn the_values_of_a_query_with_one_row_reach_indexes() {
+    let (_server, client) = open().await;
+    for query in [
+        "WITH p AS (SELECT 5 AS id, ? AS pat) SELECT t.id FROM t, p WHERE name LIKE pat",
+        "SELECT id FROM (VALUES (?)) p (pat) JOIN t ON name LIKE pat",
+        "SELECT id FROM (SELECT ? AS pat) p LEFT JOIN t ON name LIKE pat",
+        "SELECT id FROM t, (SELECT ?::text AS pat) p WHERE pat IS NULL OR name LIKE pat",
+        "WITH a AS (SELECT ?::text AS start), p AS (SELECT start || '%' AS pat FROM a)
+            SELECT id FROM t, p WHERE name LIKE pat",
+        "SELECT (SELECT id FROM t WHERE pat IS NULL OR name LIKE pat) FROM (SELECT ?::text AS pat) p",
+    ] {
+        check(&client, &query.replace('?', "'7.%'"), "7", 1).await;
+        rows(
+            &client,
+            &format!("PREPARE p (text) AS {}", query.replace('?', "$1")),
+        )
+        .await;
+        check(&client, "EXECUTE p ('7.%')", "7", 1).await;
+        check(&client, "EXECUTE p ('8.%'); DEALLOCATE p", "8", 1).await;
+    }
+    let indexes = "CREATE INDEX ON t (id) WHERE state = 'new'; CREATE INDEX ON t ((data ->> 'k')); ANALYZE t";
+    rows(&client, indexes).await;
+    for (query, expected) in [
+        ("(SELECT 'k' AS key) p WHERE data ->> key = 'x'", "7"),
+        ("(VALUES ('new'::state)) p (wanted) WHERE state = wanted", "8"),
+        (
+            "(SELECT true AS by_name) p ORDER BY CASE WHEN by_name THEN name END LIMIT 1",
+            "1",
+        ),
+    ] {
+        check(&client, &format!("SELECT id FROM t, {query}"), expected, 2).await;
+    }
+    for (query, expected) in [
+        ("t LEFT JOIN (SELECT 5 AS n) p ON id <> 7 WHERE n IS NULL", "1"),
+        ("(SELECT 5 AS n) p FULL JOIN t ON id = n WHERE n = 5", "1"),
+        ("t, (SELECT 0 AS n LIMIT 0) p WHERE id > 1 / n", "0"),
+        ("t, (VALUES (1), (2)) p (n) WHERE id = n", "2"),
+        (
+            "(SELECT DISTINCT (SELECT random() WHERE n = 5) FROM t, (SELECT 5 AS n) p WHERE id < 4) r",
+            "3",
+        ),
+    ] {
+        check(&client, &format!("SELECT count(*) FROM {query}"), expected, ROWS).await;
+    }
+}

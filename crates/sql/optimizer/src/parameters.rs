@@ -1,8 +1,8 @@
 //! Folds parameters where their values decide which indexes a plan can use.
 //!
 //! In `$1 IS NULL OR id = $1`, only the first operand becomes a constant. The plan notes that as
-//! one of its [`Facts`], and serves all values for which that is so. Likewise, a strict call becomes
-//! NULL if a parameter makes it so.
+//! one of its [`Facts`], and serves all values for which that is so. Likewise, a strict call
+//! becomes NULL if a parameter makes it so.
 
 use std::mem::discriminant;
 

@@ -168,8 +168,8 @@ async fn hold(
     }
     tenure.during.start = granted;
     let (probes, pause) = match rng.random_range(0..20) {
-        0..3 => (35, PAUSE),
-        3..10 => (1, PAUSE),
+        0 => (35, PAUSE),
+        1..5 => (1, PAUSE),
         _ => (1, PAUSE / 100),
     };
     for _ in 0..probes {

@@ -269,7 +269,7 @@ impl ExecutionContext {
         let may_record_early = !is_upgrade && Feature::WeakLocks.is_enabled(&*self.txn);
         let (granted, record) = match self.locking.snapshot.filter(|_| may_record_early) {
             Some(snapshot) => {
-                // A release that was still under way is newer than the snapshot, as the grant tells.
+                // A release that was under way is newer than the snapshot, as the grant tells.
                 let unchanged = (!was_just_released).then_some(snapshot);
                 let own = locks.own_release(named.name, snapshot);
                 let since = own.map(|released| released.max(snapshot)).or(unchanged);

@@ -507,8 +507,8 @@ impl SessionLocks {
         }))
     }
 
-    /// Awaits [`Self::queue`], and meanwhile tries [`Self::record_early`]. Only a granted lock keeps
-    /// its record.
+    /// Awaits [`Self::queue`], and meanwhile tries [`Self::record_early`]. Only a granted lock
+    /// keeps its record.
     pub(super) async fn record_beside(
         &self,
         queued: impl Future<Output = SqlResult<Option<UnrecordedLock>>>,

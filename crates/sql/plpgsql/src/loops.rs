@@ -12,7 +12,7 @@ use meridian_sql_types::variables::{Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::locals::Locals;
-use super::spi::Spi;
+use super::spi::{Reader, Spi};
 
 /// The errors for a first value, a last one and a step that are NULL.
 pub(super) const NULL_BOUNDS: [&str; 3] = [
@@ -79,8 +79,11 @@ impl Loop {
                 return Self::counting([next, last, step], *is_reverse);
             }
             Iteration::Rows(source) => {
-                let may_stop = has_exit(&locals.body.program.code, start);
-                let (columns, rest) = locals.open(source, may_stop).await?;
+                let reader = match has_exit(&locals.body.program.code, start) {
+                    true => Reader::LoopWithExit,
+                    false => Reader::WholeLoop,
+                };
+                let (columns, rest) = locals.open(source, reader).await?;
                 let batch = Vec::new().into_iter();
                 Items::Rows { batch, rest, columns }
             }

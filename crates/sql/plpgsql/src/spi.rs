@@ -15,6 +15,17 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::{CachedBody, CallStack};
 
+/// Who reads the rows of [`Spi::open`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reader {
+    /// RETURN QUERY.
+    Result,
+    /// A loop that only an error ends before the last row.
+    WholeLoop,
+    /// A loop with EXIT or RETURN.
+    LoopWithExit,
+}
+
 /// The environment of one call of a routine.
 pub trait Spi: Sized + Sync + 'static {
     /// A statement of a body, with its cached plan.
@@ -84,13 +95,13 @@ pub trait Spi: Sized + Sync + 'static {
         variables: &dyn Variables,
     ) -> impl Future<Output = SqlResult<u64>> + Send;
 
-    /// Begins a statement whose rows show no later writes, whenever they are read. `may_stop`: a
-    /// loop reads them, and may end before the last one.
+    /// Begins a statement whose rows show no later writes, whenever they are read. A loop skips
+    /// the locked rows that its body has changed.
     fn open(
         &self,
         statement: &Self::Statement,
         variables: &dyn Variables,
-        may_stop: bool,
+        reader: Reader,
     ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
 
     /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an

@@ -9,7 +9,7 @@ use meridian_sql_types::variables::{Conflict, Fields, Shape};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::{Locals, Typed, Visible};
-use super::spi::{Collected, Frame, Spi, Statement};
+use super::spi::{Collected, Frame, Reader, Spi, Statement};
 use super::trace::in_statement;
 
 /// The values after USING.
@@ -128,11 +128,11 @@ impl<S: Spi> Locals<'_, S> {
         Ok(Ready::Dynamic(statements, Using(values)))
     }
 
-    /// Begins a statement whose rows are read one by one, with `may_stop` perhaps not all.
-    pub(super) async fn open(&self, source: &Source, may_stop: bool) -> SqlResult<(Fields, Rows<'static>)> {
+    /// Begins a statement whose rows are read one by one.
+    pub(super) async fn open(&self, source: &Source, reader: Reader) -> SqlResult<(Fields, Rows<'static>)> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let opened = self.spi.open(query, variables, may_stop).await;
+        let opened = self.spi.open(query, variables, reader).await;
         opened.map_err(|error| in_statement(error, query.text()))
     }
 

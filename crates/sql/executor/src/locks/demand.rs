@@ -22,8 +22,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// How many rows to lock next, after so many. `None`: any number.
-    pub(super) fn after(self, sent: usize) -> Option<usize> {
+    /// How many rows the reader takes next, after so many. `None`: any number.
+    pub fn after(self, sent: usize) -> Option<usize> {
         match self {
             Self::All => None,
             Self::First(rows) => Some(rows.saturating_sub(sent).max(1)),

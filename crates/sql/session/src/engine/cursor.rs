@@ -28,6 +28,7 @@ use meridian_sql_types::session::{CursorDeclaration, CursorName, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::{Mutex, MutexGuard};
 
+pub(super) use self::locked_rows::LoopRows;
 use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
 pub(super) use self::routine::DefinerCall;

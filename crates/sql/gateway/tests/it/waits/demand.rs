@@ -118,3 +118,43 @@ async fn a_reader_that_stops_early_gets_the_newest_row_that_matches() {
         sessions.run(&script).await;
     }
 }
+
+#[tokio::test]
+async fn a_loop_skips_the_locked_rows_that_its_body_has_changed() {
+    let first = |statement: &str| format!("IF x = 1 THEN {statement}; END IF");
+    let undone = "BEGIN DELETE FROM t; RAISE 'undo'; EXCEPTION WHEN OTHERS THEN END";
+    let joined = "SELECT id FROM t LEFT JOIN (VALUES (1)) v (k) ON k = id ORDER BY id FOR SHARE OF t";
+    // The visits of a loop that could commit, and of one in a transaction block.
+    let cases = [
+        (ALL, "DELETE FROM t WHERE id = x + 1".to_owned(), [50, 98]),
+        (ALL, first("DELETE FROM t") + "; EXIT WHEN x > 99", [1, 10]),
+        (ALL, "UPDATE t SET n = -x WHERE x = 11".to_owned(), [11, 60]),
+        (ALL, "UPDATE t SET n = -1 WHERE id = x".to_owned(), [100, 100]),
+        (ALL, first(undone), [100, 100]),
+        (joined, first("DELETE FROM t"), [1, 10]),
+        ("SELECT id FROM t ORDER BY id", first("DELETE FROM t"), [100, 100]),
+    ];
+    for sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let mut sessions = with_100_rows(sessions).await;
+        for (query, body, [alone, in_block]) in &cases {
+            let counting = |end: &str, visits: &i32| {
+                format!(
+                    "DO $$ DECLARE x int; seen int := 0; BEGIN UPDATE t SET n = 7 WHERE id = 99; \
+                     FOR x IN {query} LOOP seen := seen + 1; {body}; END LOOP; \
+                     ASSERT seen = {visits}, seen; {end} END $$"
+                )
+            };
+            let script = format!(
+                "
+                a: {}
+                a: BEGIN; {}; ROLLBACK",
+                counting("ROLLBACK;", alone),
+                counting("", in_block),
+            );
+            sessions.run(&script).await;
+        }
+        let committing = format!("FOR x IN {ALL} LOOP UPDATE t SET n = -1 WHERE id = x; COMMIT; END LOOP");
+        let script = format!("a: {}\na: SELECT sum(n) FROM t => -100", block(&committing));
+        sessions.run(&script).await;
+    }
+}

@@ -9,7 +9,7 @@ use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_parser::ast::Direction;
 use meridian_sql_plpgsql::{
-    self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, Simple, Statement as _,
+    self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, Reader, Simple, Statement as _,
 };
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
@@ -127,14 +127,13 @@ impl plpgsql::Spi for Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-        may_stop: bool,
+        reader: Reader,
     ) -> SqlResult<(Fields, Rows<'static>)> {
-        let reading = if may_stop {
-            Reading::UntilExit
-        } else {
-            Reading::Streaming
+        let opened = match reader {
+            Reader::Result => self.begin(statement, variables, Reading::Streaming).await?.0,
+            Reader::WholeLoop => self.begin_loop(statement, variables, Reading::Streaming).await?,
+            Reader::LoopWithExit => self.begin_loop(statement, variables, Reading::UntilExit).await?,
         };
-        let (opened, _) = self.begin(statement, variables, reading).await?;
         Ok((opened.columns.unwrap_or_default(), opened.rows))
     }
 

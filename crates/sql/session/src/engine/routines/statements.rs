@@ -18,7 +18,7 @@ use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 use super::embedded::Planned;
 use super::spi::Present;
 use super::{Embedded, Spi};
-use crate::engine::cursor::{CountedRows, CursorPlan};
+use crate::engine::cursor::{CountedRows, CursorPlan, LoopRows};
 use crate::engine::frame::Frame;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
@@ -169,6 +169,33 @@ impl Spi {
             rows: CountedRows { rows, held },
             unread: None,
         })
+    }
+
+    /// Begins the statement of a FOR loop.
+    pub(super) async fn begin_loop(
+        &self,
+        statement: &Embedded,
+        variables: &dyn Variables,
+        reading: Reading,
+    ) -> SqlResult<Opened> {
+        if matches!(statement.tree(), Some(Tree::Dml(Dml::Query(query))) if !query.locking.is_empty()) {
+            // The plan of a cursor also returns the keys of the locked rows.
+            statement.is_for_cursor.store(true, Ordering::Relaxed);
+        }
+        let (mut opened, planned) = self.begin(statement, variables, reading).await?;
+        let cursor = planned
+            .as_ref()
+            .and_then(|planned| planned.statement.properties.cursor.as_ref());
+        if let Some(cursor) = cursor {
+            // PostgreSQL fetches no row ahead where the body could commit.
+            let demand = match self.control {
+                Some(_) => Demand::First(1),
+                None => Demand::Loop,
+            };
+            let own = LoopRows::new(cursor, self.level().host.workspace.clone(), self.hold())?;
+            opened.rows = own.unchanged(opened.rows, demand, self.is_open());
+        }
+        Ok(opened)
     }
 
     /// The value of a query with one column and at most one row.

@@ -23,6 +23,7 @@ use meridian_sql_binder::Variables;
 use meridian_sql_executor::{Effects, blind_insert};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::Language;
+use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
@@ -122,6 +123,18 @@ impl Spi {
         answer.await.map_err(|_| gone())??;
         self.follow_transaction();
         Ok(())
+    }
+
+    /// A test of whether a transaction of this call has yet to end.
+    pub(super) fn is_open(&self) -> impl Fn(&Arc<Workspace>) -> bool + Send + use<> {
+        let control = self.control.clone();
+        move |workspace: &Arc<Workspace>| {
+            let Some(control) = &control else { return true };
+            let present = control.present.lock();
+            present
+                .as_ref()
+                .is_none_or(|(host, _)| Arc::ptr_eq(&host.workspace, workspace))
+        }
     }
 
     /// Whether it has ended a transaction, and is in one with READ COMMITTED.

@@ -25,7 +25,7 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{KeyRange, LockWait};
 
-pub use self::release::{LeftLock, release_left};
+pub use self::release::{PendingRelease, finish_releases};
 use self::session::{Record, UnrecordedLock};
 pub use self::session::{SessionLock, SessionLocks};
 use super::ExecutionContext;

@@ -119,7 +119,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{EngineScope, LeftLock, Sequences, SessionLocks, TempSpace, release_left};
+use meridian_sql_executor::{
+    EngineScope, PendingRelease, Sequences, SessionLocks, TempSpace, finish_releases,
+};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
@@ -222,7 +224,7 @@ pub struct Engine {
     hub: Arc<notifications::Hub>,
     jobs: jobs::DatabaseJobs,
     /// The advisory locks whose release is not finished.
-    left_locks: Arc<Mutex<Vec<LeftLock>>>,
+    pending_releases: Arc<Mutex<Vec<PendingRelease>>>,
 }
 
 impl Engine {
@@ -326,7 +328,7 @@ impl Engine {
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
             presence: presence::Presence::default(),
-            left_locks: Arc::default(),
+            pending_releases: Arc::default(),
         })
     }
 
@@ -362,7 +364,7 @@ impl Engine {
             self.store.clone(),
             self.liveness.clone(),
             context.session_id,
-            self.left_locks.clone(),
+            self.pending_releases.clone(),
         );
         locks.backend = Some(context.backend.clone());
         locks.observer = Some(recorder);
@@ -379,7 +381,7 @@ impl Engine {
             if self.liveness.claim_count() > 0 {
                 self.jobs.sessions.wake();
             }
-            let mut result = release_left(&self.left_locks).await;
+            let mut result = finish_releases(&self.pending_releases).await;
             result = result.and(self.transactions.end_leases().await);
             result = result.and(self.claim_temporary().await);
             result = result.and(self.show_progress().await);

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Either, Shared, join_all, select};
 use meridian_sql_ir::catalog::keys::AdvisoryLock;
-use meridian_sql_ir::store::{Begin, Store};
+use meridian_sql_ir::store::{Attempts, Store};
 use meridian_sql_types::SqlResult;
 use meridian_types::LockerId;
 use parking_lot::Mutex;
@@ -35,10 +35,10 @@ const MAX_UNAWAITED: usize = 1_024;
 type Completion = Shared<BoxFuture<'static, SqlResult<()>>>;
 
 /// The unfinished releases of one database on this node, with ascending numbers.
-pub(crate) struct Releases(pub(super) Arc<Mutex<Vec<LeftLock>>>);
+pub(crate) struct Releases(pub(super) Arc<Mutex<Vec<PendingRelease>>>);
 
 /// What a session has left to a release that is not finished.
-pub struct LeftLock {
+pub struct PendingRelease {
     number: u64,
     names: BTreeSet<AdvisoryLock>,
     lockers: Vec<LockerId>,
@@ -141,7 +141,7 @@ impl Releases {
         }
     }
 
-    /// Leaves a release to [`release_left`], or to the next who takes one of its locks.
+    /// Leaves a release to [`finish_releases`], or to the next who takes one of its locks.
     pub(super) fn leave(&self, release: Release) {
         drop(self.add(release, oneshot::channel().0));
     }
@@ -163,7 +163,7 @@ impl Releases {
             result
         };
         let completion = async move { store.spawn(task.boxed()).await }.boxed().shared();
-        left.push(LeftLock {
+        left.push(PendingRelease {
             number,
             names,
             lockers,
@@ -185,14 +185,17 @@ impl Releases {
     }
 }
 
-fn completions(left: &Mutex<Vec<LeftLock>>, is_wanted: impl Fn(&LeftLock) -> bool) -> Vec<Completion> {
+fn completions(
+    left: &Mutex<Vec<PendingRelease>>,
+    is_wanted: impl Fn(&PendingRelease) -> bool,
+) -> Vec<Completion> {
     let left = left.lock();
     let wanted = left.iter().filter(|left| is_wanted(left));
     wanted.map(|left| left.completion.clone()).collect()
 }
 
 /// Starts the releases of sessions that have ended, and awaits these and all others.
-pub async fn release_left(left: &Mutex<Vec<LeftLock>>) -> SqlResult<()> {
+pub async fn finish_releases(left: &Mutex<Vec<PendingRelease>>) -> SqlResult<()> {
     let completions = completions(left, |_| true);
     join_all(completions).await.into_iter().collect()
 }
@@ -205,9 +208,9 @@ pub(super) async fn delete_records(
 ) -> SqlResult<()> {
     for chunk in records.chunks(CHUNK) {
         let keys: Vec<[Bytes; 2]> = chunk.iter().map(|named| named.record_keys(&owner)).collect();
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::unlimited();
         loop {
-            let txn = store.begin(begin).await?;
+            let txn = store.begin(attempts.begin).await?;
             // Taking a record over writes both of its keys, so that conflicts with this.
             let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
             for ([holder, stamp], found) in keys.iter().zip(holders.await?) {
@@ -217,7 +220,7 @@ pub(super) async fn delete_records(
                 }
             }
             match txn.commit().await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
                 result => break result?,
             }
         }

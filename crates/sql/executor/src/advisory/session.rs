@@ -32,7 +32,7 @@ use futures::future::{Either, join, select};
 use futures::task::AtomicWaker;
 use meridian_sql_ir::catalog::keys::{self, AdvisoryLock};
 use meridian_sql_ir::liveness::{Claim, Liveness, OldRecord, Stamp};
-use meridian_sql_ir::store::{Begin, CommitOptions, Observer, Store, Transaction, read_range};
+use meridian_sql_ir::store::{Attempts, Begin, CommitOptions, Observer, Store, Transaction, read_range};
 use meridian_sql_types::backends::Backend;
 use meridian_sql_types::error::state;
 use meridian_sql_types::random::Random;
@@ -41,7 +41,7 @@ use meridian_sql_types::{Seldom, SqlError, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
 use parking_lot::Mutex;
 
-use super::release::{LeftLock, OwnReleases, Release, Releases, delete_records};
+use super::release::{OwnReleases, PendingRelease, Release, Releases, delete_records};
 use crate::locks::{HeldLocks, Waiting, lock_on};
 use crate::slots::Slots;
 
@@ -176,7 +176,7 @@ impl SessionLocks {
         store: Arc<dyn Store>,
         liveness: Arc<Liveness>,
         session: u64,
-        left: Arc<Mutex<Vec<LeftLock>>>,
+        left: Arc<Mutex<Vec<PendingRelease>>>,
     ) -> Self {
         Self {
             slots: Slots::new(store.clone(), session),
@@ -439,14 +439,14 @@ impl SessionLocks {
 
     /// Records a lock that its owner has granted. `None`: the lock is not free.
     pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<Record>> {
-        let mut begin = Begin::default();
+        let mut attempts = Attempts::unlimited();
         let record = loop {
-            let txn = self.store.begin(begin).await?;
+            let txn = self.store.begin(attempts.begin).await?;
             let Some(record) = self.write_record(&*txn, named, now).await? else {
                 return Ok(None);
             };
             match txn.commit().await {
-                Err(error) if error.is_refusal() => begin = Begin::after(&error),
+                Err(error) if attempts.retry_after(&error) => {}
                 result => break result.map(|()| record)?,
             }
         };

@@ -144,7 +144,7 @@ impl Engine {
             self.store.clone(),
             self.liveness.clone(),
             session,
-            self.left_locks.clone(),
+            self.pending_releases.clone(),
         ));
         let held = Arc::new(locks.new_holder());
         self.open_for(

@@ -156,3 +156,16 @@ async fn the_values_of_a_query_with_one_row_reach_indexes() {
         check(&client, &format!("SELECT count(*) FROM {query}"), expected, ROWS).await;
     }
 }
+
+#[tokio::test]
+async fn the_condition_of_a_full_join_keeps_the_columns_of_a_query_with_one_row() {
+    let (_server, client) = open().await;
+    let given = "(t CROSS JOIN (SELECT 0 AS n) p)";
+    for join in [format!("{given} FULL JOIN t u"), format!("t u FULL JOIN {given}")] {
+        let query = format!("SELECT count(*) FROM {join} ON u.tenant = n");
+        let plan = rows(&client, &format!("EXPLAIN {query}")).await.concat();
+        assert!(plan.contains("Hash Full Join"), "{plan}");
+        let guarded = format!("{query} AND CASE WHEN u.id < 0 THEN 1 / n > 0 END");
+        assert_eq!(rows(&client, &guarded).await.concat(), (2 * ROWS).to_string());
+    }
+}

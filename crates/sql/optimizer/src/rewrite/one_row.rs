@@ -88,15 +88,19 @@ impl Propagator {
         for side in [&mut join.left, &mut join.right] {
             with_stack(|| self.plan(side));
         }
+        if join.kind == JoinKind::Full {
+            // Its condition narrows neither side, and a hash join needs a column of each.
+            self.forget(&join.left);
+            self.forget(&join.right);
+        }
         if let Some(condition) = &mut join.condition {
             self.expr(condition);
         }
         // Above an outer join, these columns may be NULL.
-        if matches!(join.kind, JoinKind::Right | JoinKind::Full) {
-            self.forget(&join.left);
-        }
-        if matches!(join.kind, JoinKind::Left | JoinKind::Full) {
-            self.forget(&join.right);
+        match join.kind {
+            JoinKind::Right => self.forget(&join.left),
+            JoinKind::Left => self.forget(&join.right),
+            _ => {}
         }
     }
 

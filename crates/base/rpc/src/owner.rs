@@ -68,6 +68,7 @@ impl Owners {
                 Ok(self.known(stream).unwrap_or(found))
             }
             Err(NotFound { why, retry_after }) => {
+                tracing::debug!(%stream, %why, "no owner was found");
                 let what = format!("no owner of stream {stream} was found ({why})");
                 let unavailable = KvError::unavailable(what.clone());
                 Err(

@@ -1,8 +1,31 @@
-//! Reads the timeout that a caller names for its call.
+//! The timeouts of calls: the one that a caller names, and the wait for an optional answer.
 
+use std::any::type_name;
+use std::fmt::Display;
 use std::time::Duration;
 
 use http::HeaderMap;
+use meridian_types::NodeName;
+use tonic::{Response, Status};
+
+/// A node's answer to a call whose caller goes on without one. A failure is logged at the debug
+/// level, because callers repeat such calls for as long as a node is down.
+pub async fn answer_within<T>(
+    limit: Duration,
+    node: &NodeName,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Option<T> {
+    match tokio::time::timeout(limit, call).await {
+        Ok(Ok(answer)) => return Some(answer.into_inner()),
+        Ok(Err(status)) => log_unanswered(node, type_name::<T>(), &status),
+        Err(elapsed) => log_unanswered(node, type_name::<T>(), &elapsed),
+    }
+    None
+}
+
+fn log_unanswered(node: &NodeName, answer: &str, error: &dyn Display) {
+    tracing::debug!(%node, answer, %error, "a call got no answer");
+}
 
 /// The call's `grpc-timeout`. `None` if it has none, or a malformed one.
 pub fn of_call(headers: &HeaderMap) -> Option<Duration> {

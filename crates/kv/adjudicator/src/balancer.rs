@@ -20,9 +20,10 @@ use meridian_rpc::internal::meta_client::MetaClient;
 use meridian_rpc::internal::{
     BalancerChange, ChangeRequest, LoadRequest, MoveRange, balancer_change, change_request,
 };
+use meridian_rpc::timeout::answer_within;
 use meridian_rpc::v1::BalancerNote;
 use meridian_types::{NodeName, RangeMap, Rebalance};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::context::Context;
 use crate::registry::Registry;
@@ -87,8 +88,8 @@ async fn collect(ctx: &Context, map: &RangeMap) -> Option<ClusterLoad> {
     let ask = |node: NodeName| async move {
         let mut client = MetaClient::new(ctx.env.network.transport(&node))
             .max_decoding_message_size(meridian_types::limits::MAX_MESSAGE_BYTES);
-        let answer = timeout(ctx.config.call_timeout(), client.load(LoadRequest {})).await;
-        Some((node, answer.ok()?.ok()?.into_inner()))
+        let answer = answer_within(ctx.config.call_timeout(), &node, client.load(LoadRequest {})).await?;
+        Some((node, answer))
     };
     let asked: Vec<_> = nodes.into_iter().cloned().map(ask).collect();
     join_all(asked).await.into_iter().collect()

@@ -17,8 +17,9 @@ use meridian_protocol::quorum::majority;
 use meridian_rpc::Backoff;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StateRequest, StateResponse};
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{NodeName, StreamId};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::context::Context;
 use crate::journals::{self, GRACE};
@@ -118,7 +119,7 @@ async fn locate_at(ctx: &Context, node: &NodeName, stream: StreamId) -> Option<N
         stream: stream.0,
         passive: false,
     });
-    let owner = timeout(LOCATE_TIMEOUT, call).await.ok()?.ok()?.into_inner().owner;
+    let owner = answer_within(LOCATE_TIMEOUT, node, call).await?.owner;
     (!owner.is_empty()).then_some(NodeName(owner))
 }
 

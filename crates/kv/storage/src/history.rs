@@ -25,6 +25,7 @@ use meridian_rpc::internal::entry::Kind;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::internal::{Comparison, ReadRequest, StateRequest, StreamHistory, StreamState};
 use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::timeout::answer_within;
 use meridian_rpc::{KvError, Network, Transport, lost_commits};
 use meridian_types::{GroupId, NodeName, Position, RangeMap, StreamId, Timestamp, limits};
 use tokio::time::timeout;
@@ -245,8 +246,8 @@ impl JournalHistory {
         };
         let mut client = JournalClient::new(self.network.transport(journal))
             .max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
-        let answer = timeout(ANSWER_TIMEOUT, client.state(request)).await.ok()?.ok()?;
-        let states = answer.into_inner().streams.into_iter();
+        let answer = answer_within(ANSWER_TIMEOUT, journal, client.state(request)).await?;
+        let states = answer.streams.into_iter();
         Some(states.map(|state| (StreamId(state.stream), state)).collect())
     }
 

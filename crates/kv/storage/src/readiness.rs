@@ -21,8 +21,9 @@ use futures::stream::FuturesUnordered;
 use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
 use meridian_rpc::internal::journal_client::JournalClient;
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{NodeName, RangeId, StreamId, Timestamp, limits};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;
 use crate::shared::Shared;
@@ -144,8 +145,7 @@ async fn ask(network: &Network, journal: &NodeName) -> Option<Commits> {
     let mut client =
         JournalClient::new(network.transport(journal)).max_decoding_message_size(limits::MAX_MESSAGE_BYTES);
     // Ask for all streams, because this node's range map may be old.
-    let answer = timeout(ANSWER_TIMEOUT, client.state(StateRequest::default())).await;
-    let state = answer.ok()?.ok()?.into_inner();
+    let state = answer_within(ANSWER_TIMEOUT, journal, client.state(StateRequest::default())).await?;
     let commits = (!state.rejoining).then_some(state.streams)?.into_iter();
     Some(
         commits

@@ -20,6 +20,7 @@ use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::{FetchRequest, FetchResponse};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
+use meridian_rpc::timeout::answer_within;
 use meridian_types::limits::MAX_MESSAGE_BYTES;
 use meridian_types::{Lsn, NodeName, StreamId, Timestamp};
 use tokio::time::{sleep, timeout};
@@ -269,6 +270,5 @@ impl Check for JournalCheck {
 async fn fetch(env: &Env, node: &NodeName, request: FetchRequest) -> Option<FetchResponse> {
     let mut client =
         CommitLogClient::new(env.network.transport(node)).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let answer = timeout(FETCH_TIMEOUT, client.fetch(request)).await;
-    Some(answer.ok()?.ok()?.into_inner())
+    answer_within(FETCH_TIMEOUT, node, client.fetch(request)).await
 }

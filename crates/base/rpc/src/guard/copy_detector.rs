@@ -20,11 +20,12 @@ use std::time::Duration;
 use http::HeaderMap;
 use meridian_types::NodeName;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{ADDRESS, Identity, NODE};
 use crate::error::KvError;
 use crate::network::Network;
+use crate::timeout::answer_within;
 use crate::v1::NodeStatusRequest;
 use crate::v1::node_client::NodeClient;
 
@@ -171,8 +172,7 @@ impl CopyDetector {
     /// answer or is another node.
     async fn configured_node(&self, ours: &Identity, caller: &Caller) -> Option<String> {
         let mut node = NodeClient::new(self.network.transport(&caller.name));
-        let answer = timeout(STATUS_TIMEOUT, node.status(NodeStatusRequest {})).await;
-        let status = answer.ok()?.ok()?.into_inner();
+        let status = answer_within(STATUS_TIMEOUT, &caller.name, node.status(NodeStatusRequest {})).await?;
         let is_meant = status.node == caller.name.0 && status.cluster_id == ours.cluster.to_string();
         is_meant.then_some(status.address)
     }

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::internal::journal_client::JournalClient;
 use crate::internal::{StateRequest, StateResponse};
 use crate::network::Network;
+use crate::timeout::answer_within;
 
 /// The usual [`Race::margin`]: far more than a sync takes.
 pub const MARGIN: Duration = Duration::from_millis(50);
@@ -78,8 +79,7 @@ impl Race {
             ..StateRequest::default()
         };
         let mut client = JournalClient::new(self.network.transport(node));
-        let answer = timeout(STATE_TIMEOUT, client.state(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        answer_within(STATE_TIMEOUT, node, client.state(request)).await
     }
 
     async fn outruns(&self, rival: &NodeName, subject: &NodeName, read: &Lsns) -> bool {

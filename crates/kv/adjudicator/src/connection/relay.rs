@@ -58,7 +58,10 @@ pub(super) fn after_grant(ctx: &Arc<Context>, request: &mut RangeLockRequest, re
 /// The newest write that their answers name. `None`: one is not done.
 async fn ask_all(ctx: &Context, relayed: Vec<RelayedLockRequest>) -> Option<u64> {
     let calls = join_all(relayed.into_iter().map(|request| ask(ctx, request)));
-    let answers = timeout(TIMEOUT, calls).await.ok()?;
+    let Ok(answers) = timeout(TIMEOUT, calls).await else {
+        tracing::debug!("a relayed lock request got no answer in time");
+        return None;
+    };
     answers
         .into_iter()
         .try_fold(0, |all: u64, newest| Some(all.max(newest?)))
@@ -84,8 +87,9 @@ async fn ask(ctx: &Context, relayed: RelayedLockRequest) -> Option<u64> {
     };
     let mut client = AdjudicatorClient::new(ctx.env.network.transport(&node));
     let request = direct::request(stream::iter([batch]).boxed());
-    let mut replies = direct::replies(client.decide(request).await.ok()?);
-    let decisions = replies.next().await?.ok()?.decisions;
+    let log = |error: &tonic::Status| tracing::debug!(%node, %error, "a relayed lock request failed");
+    let mut replies = direct::replies(client.decide(request).await.inspect_err(log).ok()?);
+    let decisions = replies.next().await?.inspect_err(log).ok()?.decisions;
     let decision::Result::Locked(answer) = decisions.into_iter().find(|one| one.id == 1)?.result? else {
         return None;
     };

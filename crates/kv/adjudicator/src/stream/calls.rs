@@ -11,6 +11,7 @@ use meridian_rpc::committed::RecordStatus;
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::outcome_answer::Outcome;
 use meridian_rpc::internal::{AttemptQuery, OutcomeAnswer, RaiseFloorRequest, ReadyRequest, ReadyResponse};
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{Attempt, ClusterVersion, Epoch, Lsn, NodeName, Position, StreamId, Timestamp};
 use tokio::time::Instant;
 
@@ -108,12 +109,11 @@ async fn outcome(ctx: &Context, attempt: Attempt, start: Timestamp) -> Option<Ou
         any_attempt: false,
     };
     let mut client = AdjudicatorClient::new(ctx.env.network.transport(&owner.node));
-    let answer = tokio::time::timeout(OUTCOME_TIMEOUT, client.attempt_outcome(query)).await;
-    let Ok(Ok(answer)) = answer else {
+    let Some(answer) = answer_within(OUTCOME_TIMEOUT, &owner.node, client.attempt_outcome(query)).await
+    else {
         ctx.owners.forget(attempt.home, owner.epoch);
         return None;
     };
-    let answer = answer.into_inner();
     if answer.outcome() == Outcome::NotOwner {
         ctx.owners.forget(attempt.home, owner.epoch);
         ctx.owners.learn(attempt.home, &answer.owner, Epoch(answer.epoch));
@@ -135,12 +135,10 @@ async fn raised(ctx: &Context, stream: StreamId, floor: Timestamp) -> Option<Rai
     };
     let mut client = AdjudicatorClient::new(ctx.env.network.transport(&owner.node));
     let began = Instant::now();
-    let answer = tokio::time::timeout(RAISE_TIMEOUT, client.raise_floor(request)).await;
-    let Ok(Ok(answer)) = answer else {
+    let Some(answer) = answer_within(RAISE_TIMEOUT, &owner.node, client.raise_floor(request)).await else {
         ctx.owners.forget(stream, owner.epoch);
         return None;
     };
-    let answer = answer.into_inner();
     if answer.not_owner {
         ctx.owners.forget(stream, owner.epoch);
         ctx.owners.learn(stream, &answer.owner, Epoch(answer.epoch));
@@ -167,8 +165,7 @@ pub(super) fn ask_ready(
     };
     async move {
         let call = client.ready(ReadyRequest { stream: stream.0 });
-        let answer = tokio::time::timeout(timeout, call).await;
-        let answer = answer.ok().and_then(Result::ok).map(tonic::Response::into_inner);
+        let answer = answer_within(timeout, &node, call).await;
         CallResult::PreferredOwner { node, answer }
     }
 }

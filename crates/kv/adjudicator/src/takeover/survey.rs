@@ -7,6 +7,7 @@ use meridian_protocol::quorum::{Voters, majority};
 use meridian_protocol::takeover::{OwnerView, is_owner_gone, recovered_floor};
 use meridian_rpc::internal::adjudicator_client::AdjudicatorClient;
 use meridian_rpc::internal::{LocateRequest, StreamState};
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{DiskId, Epoch, NodeName, Position, StreamId, Timestamp};
 
 use crate::context::Context;
@@ -263,8 +264,7 @@ async fn ask(ctx: &Context, stream: StreamId, node: &NodeName) -> Option<KnownOw
         stream: stream.0,
         passive: true,
     });
-    let timeout = ctx.config.suspect_after() / 2;
-    let answer = tokio::time::timeout(timeout, call).await.ok()?.ok()?.into_inner();
+    let answer = answer_within(ctx.config.suspect_after() / 2, node, call).await?;
     (!answer.owner.is_empty()).then_some(KnownOwner {
         node: NodeName(answer.owner),
         epoch: Epoch(answer.epoch),

@@ -11,6 +11,7 @@ use meridian_files::read_exact_at;
 use meridian_rpc::disk_stall::blocking;
 use meridian_rpc::internal::archiver_client::ArchiverClient;
 use meridian_rpc::internal::archiver_server;
+use meridian_rpc::timeout::answer_within;
 use meridian_rpc::v1::archive_server::{Archive, ArchiveServer};
 use meridian_rpc::v1::{ArchiveSettings, ArchiveState, GetArchiveRequest, SetArchiveRequest};
 use meridian_rpc::{KvError, Network};
@@ -96,8 +97,8 @@ async fn exchange<'a>(
 ) -> Vec<(&'a NodeName, ArchiveState)> {
     let answers = archivers.iter().map(|node| async move {
         let mut client = ArchiverClient::new(network.transport(node));
-        let answer = timeout(REPORT_INTERVAL, client.exchange(offer.clone())).await;
-        Some((node, answer.ok()?.ok()?.into_inner()))
+        let answer = answer_within(REPORT_INTERVAL, node, client.exchange(offer.clone())).await?;
+        Some((node, answer))
     });
     join_all(answers).await.into_iter().flatten().collect()
 }

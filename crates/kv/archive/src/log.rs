@@ -49,6 +49,12 @@ impl Archive {
         tag: &str,
         transactions: Vec<Transaction>,
     ) -> Result<()> {
+        // Readers skip the transactions outside the span of a file.
+        let is_within = |txn: &Transaction| span.from < txn.commit && txn.commit <= span.to;
+        assert!(
+            transactions.iter().all(is_within),
+            "a transaction is archived where no reader finds it"
+        );
         let name = FileName {
             span,
             kind,

@@ -68,13 +68,11 @@ fn expired<'a>(contents: &'a Contents, settings: &Settings) -> Vec<&'a FileName>
         Kind::Delta(_) => kept.from < file.span.to && file.span.to <= kept.to,
         Kind::Log => kept.from <= file.span.to && file.span.from < kept.to,
     };
-    let files = contents.files().iter();
-    let mut expired: Vec<_> = files
-        .filter(|file| !retained.iter().any(|kept| is_needed(file, kept)))
-        .collect();
-    let usable = contents.usable_checkpoints();
+    let is_retained = |file: &&FileName| retained.iter().any(|kept| is_needed(file, kept));
+    let (left, mut expired): (Vec<_>, Vec<_>) = contents.files().iter().partition(is_retained);
+    let left = Contents::new(left.into_iter().cloned().collect());
     assert!(
-        usable.iter().rev().any(|(file, _)| !expired.contains(file)),
+        !left.usable_checkpoints().is_empty(),
         "pruning leaves no checkpoint to restore from"
     );
     expired.sort_by_key(|file| std::cmp::Reverse(file.kind));

@@ -236,6 +236,14 @@ impl Supervisor {
             tracing::info!(node = %node.name, replica = %id, "a removed replica stays until the journal confirms that it may go");
             return false;
         }
+        assert!(
+            node.table
+                .borrow()
+                .slots
+                .get(&id)
+                .is_none_or(|slot| slot.running.is_none()),
+            "the files of a running replica are removed"
+        );
         tracing::trace!(target: events::TARGET, event = "deleted", replica = id.0);
         let deletes = disposal == Disposal::Delete;
         let disposed = self.keeper.on_disks(move |disks| match deletes {

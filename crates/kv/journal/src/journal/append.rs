@@ -223,6 +223,10 @@ impl Journal {
                     matched: Some((epoch, matched)),
                 };
                 decided.accept(stream, decision, cut_to, append.entries.into_iter().skip(skip));
+                assert!(
+                    matched.lsn <= stream.index.last(),
+                    "an append acknowledges an entry that is never written"
+                );
                 if self.learn_committed(id, stream) {
                     decided.committed.push(id);
                 }

@@ -17,7 +17,7 @@ use meridian_files::{File, Files};
 use meridian_types::Timestamp;
 
 use super::format::{self, Content};
-use super::{Checkpoint, CheckpointId, Checkpoints, Header, Part, WriteError, read_list};
+use super::{Checkpoint, CheckpointId, Checkpoints, Header, Part, WriteError, lsn_of, read_list};
 use crate::error::CheckpointFault;
 use crate::shared::Figures;
 
@@ -152,6 +152,16 @@ impl Checkpoints {
         revision: Revision<'_>,
         figures: &Figures,
     ) -> Result<(), WriteError> {
+        assert!(
+            self.write_lock.try_lock().is_err(),
+            "a manifest may replace a newer one, and delete its parts"
+        );
+        // The journal may already be trimmed up to the present positions.
+        let keeps_position = |stream| lsn_of(&revision.header, stream) >= lsn_of(&current.header, stream);
+        assert!(
+            current.header.progress.keys().copied().all(keeps_position),
+            "a manifest sets the checkpoint back"
+        );
         let mut parts = current.parts.clone();
         parts.retain(|part| !revision.removed.iter().any(|removed| Arc::ptr_eq(part, removed)));
         let becomes_part = current.header.content != Content::Manifest && !parts.is_empty();

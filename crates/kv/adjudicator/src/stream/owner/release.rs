@@ -78,6 +78,10 @@ impl Owner {
 
     /// What a successor needs. The last record must be committed.
     pub(in crate::stream) fn state_to_hand_over(&self) -> HandedOver {
+        assert!(
+            matches!(self.phase(), Phase::Releasing { released: Some(lsn) } if lsn <= self.log.committed()),
+            "a stream is handed over before its last record is committed"
+        );
         HandedOver {
             locks: self.locks.hand_over(),
             grace: self.locks.grace_left(),

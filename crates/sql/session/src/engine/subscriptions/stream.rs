@@ -240,6 +240,10 @@ impl Stream<'_> {
     }
 
     async fn commit(&mut self) -> SqlResult<()> {
+        assert!(
+            self.current.is_none(),
+            "a subscription commits a part of the publisher's transaction"
+        );
         let (txn, worker) = (self.write().await?, self.worker);
         let position = Position {
             lsn: self.reached,

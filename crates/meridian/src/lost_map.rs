@@ -13,6 +13,7 @@ use meridian_rpc::Network;
 use meridian_rpc::internal::StateRequest;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::meta::Logged;
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{Lsn, NodeName, RangeMap, StreamId};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -97,11 +98,7 @@ impl MapCheck {
             streams: vec![StreamId::META.0],
             ..StateRequest::default()
         };
-        let answer = timeout(TIMEOUT, client.state(request))
-            .await
-            .ok()?
-            .ok()?
-            .into_inner();
+        let answer = answer_within(TIMEOUT, node, client.state(request)).await?;
         let last = answer.streams.first()?.last?;
         (!answer.rejoining).then_some(Lsn(last.lsn))
     }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_rpc::Network;
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{ClusterVersion, MemberState, NodeName, RangeMap, Role, StreamId};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tonic::Response;
 
 use crate::join::newer_map;
 
@@ -32,8 +33,9 @@ pub(crate) async fn run(
         if routers.is_empty() || known.max(own.cluster_version) < ClusterVersion::ELASTIC {
             continue;
         }
-        let asked = newer_map(&network, routers[turn % routers.len()], own.version);
-        if let Ok(Ok(Some(newer))) = timeout(TIMEOUT, asked).await
+        let router = routers[turn % routers.len()];
+        let asked = async { newer_map(&network, router, own.version).await.map(Response::new) };
+        if let Some(Some(newer)) = answer_within(TIMEOUT, router, asked).await
             && is_needed(&own, &newer, network.node())
         {
             map.send_if_modified(|map| map.updated(&newer).map(|next| *map = Arc::new(next)).is_some());

@@ -5,6 +5,8 @@
 //! has a majority. From cluster version 8 on it holds the whole range map, because the node's file
 //! need not name the ranges, nor any journal node that is left.
 
+use std::fmt::Display;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,17 +49,30 @@ impl MembersFile {
 
     /// The map to start with: that of the configuration if the record is missing or cannot be used.
     pub(crate) fn read(&self, file: &File) -> RangeMap {
-        let bytes = std::fs::read(&self.path).unwrap_or_default();
-        if let Some(Ok(map)) = bytes.strip_prefix(self.map_header.as_bytes()).map(meta::decode) {
+        let bytes = match std::fs::read(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => self.usable(read),
+        };
+        let bytes = bytes.unwrap_or_default();
+        let map = bytes.strip_prefix(self.map_header.as_bytes()).map(meta::decode);
+        if let Some(map) = map.and_then(|map| self.usable(map)) {
             return map;
         }
         let members = bytes
             .strip_prefix(self.members_header.as_bytes())
             .map(members::decode);
         RangeMap {
-            members: members.and_then(Result::ok).unwrap_or_default(),
+            members: members
+                .and_then(|members| self.usable(members))
+                .unwrap_or_default(),
             ..file.range_map()
         }
+    }
+
+    fn usable<T>(&self, read: Result<T, impl Display>) -> Option<T> {
+        let path = self.path.display();
+        read.inspect_err(|error| tracing::warn!(%path, %error, "the recorded members cannot be read"))
+            .ok()
     }
 
     /// What to record of a map; `None` while it lists no members.

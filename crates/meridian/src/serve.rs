@@ -214,7 +214,9 @@ async fn run_node(options: ServeOptions, shutdown: CancellationToken) -> Result<
     }
     // The last change may be this node's decommission, which its next start has to know.
     drop(node);
-    let _ = tokio::time::timeout(RECORD_TIMEOUT, recording).await;
+    if tokio::time::timeout(RECORD_TIMEOUT, recording).await.is_err() {
+        tracing::warn!("the last change of the members may not be recorded");
+    }
     if ended.is_ok() {
         tracing::info!(node = %section.name, "stopped");
     }

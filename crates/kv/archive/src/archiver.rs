@@ -30,11 +30,12 @@ use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::owner::Owners;
 use meridian_rpc::thread::run_on_thread;
+use meridian_rpc::timeout::answer_within;
 use meridian_rpc::v1::{ArchiveState, ServiceStatus};
 use meridian_rpc::{Env, Service, ServiceFailure, Started};
 use meridian_types::{ClusterId, NodeName};
 use tokio::sync::watch::Sender;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::service::RoutesBuilder;
 
@@ -160,7 +161,7 @@ impl Archiver {
             let journals = nodes.all(&self.owners.map());
             let reports = journals.iter().map(|journal| async {
                 let mut client = CommitLogClient::new(self.env.network.transport(journal));
-                timeout(REPORT_INTERVAL, client.hold(request.clone())).await
+                answer_within(REPORT_INTERVAL, journal, client.hold(request.clone())).await
             });
             // A journal node that misses a report trims less.
             join_all(reports).await;

@@ -13,6 +13,7 @@ use meridian_rpc::internal::{
     AttemptQuery, DecideBatch, DecideRequest, LocateRequest, OutcomeAnswer, OutcomeQuery, PrepareRequest,
     RangeLockRequest, decision,
 };
+use meridian_rpc::timeout::answer_within;
 use meridian_rpc::v1::LockResponse;
 use meridian_rpc::{Network, Transport, direct};
 use meridian_types::{NodeName, StreamId, limits};
@@ -226,8 +227,8 @@ impl Adjudicators {
                 stream: stream.0,
                 passive: true,
             };
-            let asked = tokio::time::timeout(MEASURE_TIMEOUT, client.locate(question));
-            if let Ok(Ok(_)) = asked.await {
+            let asked = answer_within(MEASURE_TIMEOUT, &node, client.locate(question));
+            if asked.await.is_some() {
                 adjudicators.delays.note(&node, begun.elapsed());
             }
         });

@@ -413,7 +413,10 @@ impl Processor {
         }
         match waited {
             Ok(()) => Ok(Committed { commit, token }),
-            Err(_) => Err(KvError::OutcomeUnknown { token }),
+            Err(_) => {
+                tracing::debug!(%commit, "a commit is too far ahead of this node's clock to be acknowledged");
+                Err(KvError::OutcomeUnknown { token })
+            }
         }
     }
 }

@@ -55,8 +55,9 @@ impl Processor {
             start: self.env.clock.now().latest,
             home: None,
         };
-        let _ = self
-            .search_streams(map, retired, &token, Instant::now() + SEARCH_TIMEOUT)
-            .await;
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        if let Err(error) = self.search_streams(map, retired, &token, deadline).await {
+            tracing::debug!(%error, "the newest ids of retired streams are not known");
+        }
     }
 }

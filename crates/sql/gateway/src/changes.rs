@@ -12,12 +12,12 @@ use meridian_rpc::internal::commit_log_client::CommitLogClient;
 use meridian_rpc::internal::{MeasureHoldsRequest, SlotHoldRequest};
 use meridian_rpc::journals::JournalNodes;
 use meridian_rpc::network::Network;
+use meridian_rpc::timeout::answer_within;
 use meridian_sql::SqlResult;
 use meridian_sql::catalog::keys;
 use meridian_sql::engine::SlotHold;
 use meridian_sql::store::{Committed, LogHold};
 use meridian_types::NodeName;
-use tokio::time::timeout;
 
 use crate::store::read_error;
 
@@ -79,14 +79,11 @@ impl fmt::Debug for Journals {
 }
 
 impl Journals {
-    fn transports(&self) -> Vec<Transport> {
+    fn clients(&self) -> Vec<(NodeName, CommitLogClient<Transport>)> {
         let map = self.network.map().borrow().clone();
         let nodes = JournalNodes::new(&self.network, self.founders.clone()).all(&map);
-        nodes.iter().map(|node| self.network.transport(node)).collect()
-    }
-
-    fn clients(&self) -> Vec<CommitLogClient<Transport>> {
-        self.transports().into_iter().map(CommitLogClient::new).collect()
+        let client = |node: &NodeName| (node.clone(), CommitLogClient::new(self.network.transport(node)));
+        nodes.iter().map(client).collect()
     }
 
     /// Tells all of them. One that misses it goes by an earlier report.
@@ -99,11 +96,11 @@ impl Journals {
             failing_subscriptions: hold.failing_subscriptions,
         };
         let mut reports = Vec::new();
-        for mut client in self.clients() {
+        for (node, mut client) in self.clients() {
             let report = report.clone();
-            reports.push(timeout(REPORT_TIMEOUT, async move {
-                client.hold_for_slots(report).await
-            }));
+            reports.push(
+                async move { answer_within(REPORT_TIMEOUT, &node, client.hold_for_slots(report)).await },
+            );
         }
         join_all(reports).await;
     }
@@ -112,17 +109,17 @@ impl Journals {
     pub(crate) async fn holds(&self, needed_from: Vec<u64>) -> Vec<LogHold> {
         let request = MeasureHoldsRequest { needed_from };
         let mut calls = Vec::new();
-        for mut client in self.clients() {
+        for (node, mut client) in self.clients() {
             let request = request.clone();
-            calls.push(timeout(MEASURE_TIMEOUT, async move {
-                client.measure_holds(request).await
-            }));
+            calls.push(
+                async move { answer_within(MEASURE_TIMEOUT, &node, client.measure_holds(request)).await },
+            );
         }
-        let answers = Vec::from_iter(join_all(calls).await.into_iter().flatten().flatten());
+        let answers = Vec::from_iter(join_all(calls).await.into_iter().flatten());
         let tightest = |slot: usize| {
             let holds = answers.iter().filter_map(|answer| {
-                let held_bytes = *answer.get_ref().held_bytes.get(slot)?;
-                let safe_bytes = answer.get_ref().limit_bytes.saturating_sub(held_bytes);
+                let held_bytes = *answer.held_bytes.get(slot)?;
+                let safe_bytes = answer.limit_bytes.saturating_sub(held_bytes);
                 Some(LogHold {
                     held_bytes,
                     safe_bytes,

@@ -178,7 +178,7 @@ impl Peers for MemberPeers {
     }
 
     fn ask<'a>(&'a self, peer: &'a Peer, question: Bytes) -> BoxFuture<'a, Result<Bytes, String>> {
-        Box::pin(async move {
+        let asked = async move {
             let is_near = peer.region == self.network.region();
             let patience = if is_near { NEAR_TIMEOUT } else { FAR_TIMEOUT };
             let answer_within = answer_timeout(&question);
@@ -190,6 +190,10 @@ impl Peers for MemberPeers {
                 Ok(Err(status)) => Err(reason(&status)),
                 Err(_) => Err(silence(answer_within)),
             }
+        };
+        Box::pin(async move {
+            let log = |why: &String| tracing::debug!(node = %peer.name, %why, "a SQL node gave no answer");
+            asked.await.inspect_err(log)
         })
     }
 }

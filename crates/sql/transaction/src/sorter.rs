@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
 use meridian_sql_ir::store::pause;
-use meridian_sql_types::SqlResult;
+use meridian_sql_types::{SqlError, SqlResult};
 use meridian_types::Write;
 
 use self::arena::{Arena, Sorted};
@@ -303,7 +303,9 @@ impl Sorter {
     pub(crate) async fn settle(&mut self) {
         if matches!(self.due, Due::Settling) {
             // A buffer that fails to settle keeps all of its writes.
-            match self.may_grow() && self.grow().await.is_ok() {
+            let log =
+                |error: &SqlError| tracing::debug!(%error, "a sorter cannot grow, and is drained early");
+            match self.may_grow() && self.grow().await.inspect_err(log).is_ok() {
                 true => self.due = Due::Nothing,
                 false => self.drain(),
             }

@@ -58,7 +58,9 @@ impl Journal {
         };
         let entries = self.read_log(id, at.lsn, at, Detail::Whole, 1).ok()?;
         let entry = entries.into_iter().next()?;
-        let lease = LeaseRecord::decode(entry.payload).ok()?;
+        let lease = LeaseRecord::decode(entry.payload)
+            .inspect_err(|error| tracing::warn!(stream = %id, %at, %error, "a lease record cannot be read"))
+            .ok()?;
         self.lock().streams.get_mut(&id)?.lease = Some((at, lease.clone()));
         Some(lease)
     }

@@ -127,8 +127,11 @@ impl Reaper<'_> {
         loop {
             if self.has_leases.load(Ordering::Relaxed) {
                 let stored = self.read_at(self.latest());
-                if stored.records(vec![records::deadline_key(0)]).await.is_ok() {
-                    self.uptime.lock().on_read(self.latest());
+                match stored.records(vec![records::deadline_key(0)]).await {
+                    Ok(_) => self.uptime.lock().on_read(self.latest()),
+                    Err(error) => {
+                        tracing::debug!(%error, "the leases cannot be read, which may prolong them")
+                    }
                 }
             }
             self.activity().sleep(TICK).await;
@@ -143,10 +146,10 @@ impl Reaper<'_> {
             self.set_active(queue, true);
             first_due = loop {
                 self.reap_for_a_while(queue).await;
-                if let Ok(due) = self.first_due(queue, Timestamp::ZERO, self.latest()).await
-                    && !self.is_near(queue, due)
-                {
-                    break due;
+                match self.first_due(queue, Timestamp::ZERO, self.latest()).await {
+                    Ok(due) if !self.is_near(queue, due) => break due,
+                    Ok(_) => {}
+                    Err(error) => tracing::debug!(?queue, %error, "the reaper cannot read its queue"),
                 }
             };
             self.set_active(queue, false);

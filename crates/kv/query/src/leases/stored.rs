@@ -118,5 +118,7 @@ impl<'a> Stored<'a> {
 }
 
 fn decode(found: GetResponse) -> Option<(Record, Timestamp)> {
-    Some((Record::decode(found.value?).ok()?, Timestamp(found.timestamp)))
+    let record = Record::decode(found.value?)
+        .inspect_err(|error| tracing::warn!(%error, "a damaged record of a lease or an expiry is ignored"));
+    Some((record.ok()?, Timestamp(found.timestamp)))
 }

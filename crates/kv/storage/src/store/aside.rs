@@ -42,8 +42,15 @@ pub(super) fn note_damage(dir: &Path, what: &str) {
 
 /// The damage that an earlier process recorded, if any.
 pub(crate) fn noted_damage(dir: &Path) -> Option<String> {
-    let noted = fs::read(dir.join(DAMAGED)).ok()?;
-    Some(String::from_utf8_lossy(&noted).into_owned())
+    let path = dir.join(DAMAGED);
+    match fs::read(&path) {
+        Ok(noted) => Some(String::from_utf8_lossy(&noted).into_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot read whether the store was found damaged");
+            None
+        }
+    }
 }
 
 /// The number of stores that were moved aside and still exist.

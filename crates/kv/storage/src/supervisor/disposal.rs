@@ -22,8 +22,8 @@ use meridian_rpc::Network;
 use meridian_rpc::internal::CheckpointedRequest;
 use meridian_rpc::internal::journal_client::JournalClient;
 use meridian_rpc::journals::JournalNodes;
+use meridian_rpc::timeout::answer_within;
 use meridian_types::{NodeName, RangeMap, StreamId};
-use tokio::time::timeout;
 
 use super::Keeper;
 use crate::history::{HistoryMatch, JournalHistory};
@@ -116,11 +116,8 @@ async fn map_version(network: &Network, journal: NodeName) -> Option<u64> {
         ..CheckpointedRequest::default()
     };
     let mut client = JournalClient::new(network.transport(&journal));
-    let answer = timeout(ANSWER_TIMEOUT, client.checkpointed(request))
-        .await
-        .ok()?
-        .ok()?;
-    Some(answer.into_inner().map_version)
+    let answer = answer_within(ANSWER_TIMEOUT, &journal, client.checkpointed(request)).await?;
+    Some(answer.map_version)
 }
 
 #[cfg(test)]

@@ -55,6 +55,7 @@ use meridian_sql_ir::catalog::{Job, JobState, keys};
 use meridian_sql_ir::liveness::is_vacant;
 use meridian_sql_ir::records::try_commit;
 use meridian_sql_ir::store::Begin;
+use meridian_sql_transaction::logged;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{Oid, SqlResult};
 
@@ -159,7 +160,8 @@ impl Engine {
                             .show_progress(job.rows_done, Some(job.rows_total).filter(|rows| *rows > 0));
                     }
                     if job.rows_total == 0 && work.total.is_none() {
-                        work.total = Some(self.estimate_rows(job.table).boxed().await.unwrap_or(0));
+                        let rows = self.estimate_rows(job.table).boxed().await;
+                        work.total = Some(logged(rows, "estimate the rows of an index build").unwrap_or(0));
                     }
                 }
                 Ok(Step::Waits(stage, storage)) => {
@@ -198,6 +200,7 @@ impl Engine {
                             "The index is built as soon as that is possible: see pg_stat_progress_create_index.",
                         ));
                     }
+                    tracing::debug!(%index, %error, "a step of an index build failed, and is repeated");
                     self.store.wait().await;
                 }
             }

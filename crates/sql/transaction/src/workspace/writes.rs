@@ -275,7 +275,11 @@ impl Workspace {
     /// How often it has written rows under the number of a load. `None`: it does not want them any
     /// more, or not all of them are committed.
     pub async fn load_writes(&self, number: u32) -> SqlResult<Option<u64>> {
-        let is_complete = self.flush_loads().await.is_ok() && self.keeps(number).await?;
+        if let Err(error) = self.flush_loads().await {
+            tracing::debug!(%error, "the rows of a bulk load are incomplete, and cannot be used again");
+            return Ok(None);
+        }
+        let is_complete = self.keeps(number).await?;
         let state = self.state();
         let load = state
             .loads

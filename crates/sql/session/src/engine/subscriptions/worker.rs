@@ -239,6 +239,7 @@ impl Worker {
                 }
                 None => return error,
             }
+            tracing::debug!(%error, attempts, "a subscription failed, and connects again");
             self.engine.store.sleep(attempts * PAUSE_MS).await;
         }
     }

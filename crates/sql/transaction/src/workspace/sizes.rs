@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meridian_sql_ir::catalog::keys;
+use meridian_sql_ir::features::Feature;
 use meridian_sql_ir::store::Transaction;
 use meridian_sql_types::encoding::key::MAX_KEY_BYTES;
 use meridian_sql_types::{SqlError, SqlResult};
@@ -147,11 +148,10 @@ pub(crate) fn store_limits() -> String {
 /// Whether keys may be longer than older nodes allow. A job's transaction that only writes may not
 /// know the cluster version yet, and leaves the decision to the store.
 pub(super) fn takes_long_keys(txn: &dyn Transaction) -> bool {
-    txn.validation().is_none_or(|cluster| {
-        let has_read = cluster.snapshot().is_some();
-        let version = cluster.cluster_version();
-        version >= ClusterVersion::WIDER_LIMITS || version == ClusterVersion::FIRST && !has_read
-    })
+    let is_version_unknown = txn.validation().is_some_and(|cluster| {
+        cluster.snapshot().is_none() && cluster.cluster_version() == ClusterVersion::FIRST
+    });
+    is_version_unknown || Feature::WiderLimits.is_enabled(txn)
 }
 
 /// Refuses a write that the store would.

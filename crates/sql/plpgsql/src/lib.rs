@@ -46,7 +46,7 @@ pub use self::body::{CachedBody, anonymous, check};
 pub use self::inspection::{Defect, Describe, inspect, unchecked};
 use self::locals::Locals;
 use self::machine::Machine;
-pub use self::machine::catches;
+pub use self::machine::{catches, names_code};
 use self::results::Results;
 pub use self::spi::{Collected, Expression, Fetched, Frame, Reader, Simple, Spi, Statement};
 pub use self::trace::CallStack;

@@ -189,7 +189,7 @@ impl<'a, S: Spi> Machine<'a, S> {
                 return if has_item { Ok(()) } else { self.leave_loop(*to) };
             }
             Op::Block(Some(handlers)) => {
-                let begun = Box::new(locals.spi.begin_subtransaction().await?);
+                let begun = Box::new(locals.spi.begin_subtransaction(handlers).await?);
                 self.controls.push(Control::Guarded(begun, handlers));
                 return Ok(());
             }
@@ -280,12 +280,13 @@ impl<'a, S: Spi> Machine<'a, S> {
                 continue;
             };
             let mut conditions = handlers.conditions.iter();
-            let Some((_, address)) = conditions.find(|(code, _)| catches(code.as_deref(), &error)) else {
+            let found = conditions.find(|(code, _)| catches(code.as_deref(), &error));
+            let Some((_, address)) = found.filter(|_| !spi.has_failed()) else {
                 // Whoever handles it undoes more than this block.
                 spi.release(&subtransaction)?;
                 continue;
             };
-            spi.roll_back(*subtransaction).await?;
+            spi.roll_back(*subtransaction, &error).await?;
             self.locals.set(handlers.sqlstate, Datum::text(error.code))?;
             self.locals
                 .set(handlers.sqlerrm, Datum::text(error.message.as_str()))?;
@@ -314,8 +315,12 @@ pub fn catches(condition: Option<&str>, error: &SqlError) -> bool {
     match condition {
         _ if is_beyond_statement && !is_raised(error) => false,
         None => ![state::QUERY_CANCELED, state::ASSERT_FAILURE].contains(&error.code),
-        Some(code) => error
-            .code
-            .starts_with(code.get(..2).filter(|_| code.ends_with("000")).unwrap_or(code)),
+        Some(condition) => names_code(condition, error.code),
     }
+}
+
+/// Whether the condition of a handler is a SQLSTATE, or its class.
+pub fn names_code(condition: &str, code: &str) -> bool {
+    let class = condition.get(..2).filter(|_| condition.ends_with("000"));
+    code.starts_with(class.unwrap_or(condition))
 }

@@ -9,6 +9,7 @@ use meridian_sql_executor::Rows;
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Expr, Fields, Kind, Row};
 use meridian_sql_parser::ast::{self, Direction};
+use meridian_sql_parser::plpgsql::Handlers;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
@@ -122,13 +123,24 @@ pub trait Spi: Sized + Sync + 'static {
     fn close_cursor(&self, name: &str) -> SqlResult<()>;
 
     /// Begins the subtransaction of a block that handles errors.
-    fn begin_subtransaction(&self) -> impl Future<Output = SqlResult<Self::Subtransaction>> + Send;
+    fn begin_subtransaction(
+        &self,
+        handlers: &Handlers,
+    ) -> impl Future<Output = SqlResult<Self::Subtransaction>> + Send;
 
     /// Releases a subtransaction, which keeps its effects.
     fn release(&self, subtransaction: &Self::Subtransaction) -> SqlResult<()>;
 
-    /// Rolls a subtransaction back.
-    fn roll_back(&self, subtransaction: Self::Subtransaction) -> impl Future<Output = SqlResult<()>> + Send;
+    /// Whether the last error belongs to something before the running blocks, which must not
+    /// handle it.
+    fn has_failed(&self) -> bool;
+
+    /// Rolls a subtransaction back, in order to handle this error.
+    fn roll_back(
+        &self,
+        subtransaction: Self::Subtransaction,
+        error: &SqlError,
+    ) -> impl Future<Output = SqlResult<()>> + Send;
 
     /// COMMIT or ROLLBACK in a procedure, which goes on in a new transaction.
     fn end_transaction(

@@ -371,9 +371,24 @@ impl HeldLocks {
     /// Releases the locks that were first taken after a mark.
     pub async fn release_since(&self, mark: usize) {
         self.state.lock().spare = 0..0;
+        self.release_undone(mark).await;
+    }
+
+    /// The same within a statement, which keeps its spare locks.
+    pub async fn release_undone(&self, mark: usize) {
         self.release_ahead().await;
         self.release_packed(None, mark).await;
         self.release_if(|_, hold| hold.number >= mark).await;
+    }
+
+    /// Adds the locks since a mark to the spare ones, if the statement has any.
+    pub fn make_spare(&self, mark: usize) {
+        let State { held, spare, .. } = &mut *self.state.lock();
+        if spare.start < spare.end {
+            for hold in held.values_mut().filter(|hold| hold.number >= mark) {
+                hold.number = spare.start;
+            }
+        }
     }
 
     /// Releases those of these locks that were first taken after a mark.

@@ -2,6 +2,9 @@
 //!
 //! One request tries all such keys, so a statement pays one round trip if nobody removes them. It
 //! keeps none of these locks: two statements would deadlock when both go on to write the key.
+//!
+//! The writes that a handler has undone wait in the same way, since their error may be due to a
+//! version that another transaction is replacing.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +17,14 @@ use meridian_sql_types::{Context, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockWait};
 
 use super::writes::{MAX_LOCKS, MAX_WATCHED};
-use super::{NeededLocks, Waiting, has_firm_locks, lock_on, span, wait_event, watch_fences};
+use super::{Tenure, Waiting, has_firm_locks, lock_on, span, watch_fences};
 use crate::ExecutionContext;
 use crate::scan::under;
 
 /// Updates of an obstacle's other columns could restart a statement for ever.
 const OBSTACLE_ATTEMPTS: usize = 8;
+/// Any update of the row of an undone write restarts its statement, so only so many attempts wait.
+const UNDONE_ATTEMPTS: usize = 2;
 
 /// A key whose existence violates a constraint.
 #[derive(Clone)]
@@ -101,7 +106,8 @@ impl ExecutionContext {
 
     /// Whether [`Self::await_skipped`] has anything to do.
     pub fn has_skipped(&self) -> bool {
-        !self.statement.write_locks.lock().skipped.is_empty()
+        let noted = self.statement.write_locks.lock();
+        !noted.skipped.is_empty() || !noted.undone.is_empty()
     }
 
     /// After a failure: waits for the transactions that may be removing its cause, which hold a
@@ -124,36 +130,49 @@ impl ExecutionContext {
         self.await_busy(busy, env).await
     }
 
-    /// The same for the duplicates of skipped rows. It asks for the locks of the written rows
-    /// meanwhile, so that [`Self::lock_writes`] needs no second round trip.
+    /// The same for the duplicates of skipped rows, and for undone writes. It tries the locks of
+    /// the written rows meanwhile, so that [`Self::lock_writes`] needs no second round trip. A wait
+    /// for those could close a cycle with a lock that it is only trying.
     pub async fn await_skipped(&self, env: &Env, is_shared: impl Fn(u32) -> bool) -> SqlResult<()> {
-        let skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
+        let needed = self.needed_locks(env, &is_shared).unwrap_or_default();
+        let (mut locks, mut watched) = (needed.locks, needed.watched);
+        let mut skipped = std::mem::take(&mut self.statement.write_locks.lock().skipped);
+        skipped.extend(self.take_undone(&locks));
         let skipped = self.with_tables(self.removable(skipped, &is_shared));
         if skipped.is_empty() {
             return Ok(());
         }
-        let NeededLocks {
-            locks,
-            watched,
-            speculative,
-        } = self.needed_locks(env, is_shared).unwrap_or_default();
-        let mark = self.transaction.held.mark();
-        let written = async {
-            let (locks, waiting) = (locks.clone(), Waiting::of(&env.context));
-            if speculative.is_empty() {
-                return self.wait_as(locks, watched, waiting, env).await;
-            }
-            let _shown = env.context.backend.show_wait(wait_event(&locks));
-            Box::pin(self.take_speculative(&speculative, locks, watched, waiting)).await
-        };
+        let (held, waiting) = (&self.transaction.held, Waiting::of(&env.context));
+        if self.packs(locks.len(), waiting) {
+            locks.clear();
+        }
+        watch_fences(locks.iter(), &mut watched);
+        let (mark, written) = (held.mark(), held.try_in_order(locks.clone(), watched, waiting));
         // Skipped rows are often busy ones, whose updates would restart each attempt.
         let tried = self.busy_obstacles(skipped, self.attempt == 0, env);
-        let ((), busy) = try_join(written, tried).await?;
-        if !busy.is_empty() {
-            // The remover may yet write keys that PostgreSQL would not have reached.
-            self.transaction.held.release(&locks, mark).await;
+        let ((grant, refused), busy) = try_join(written, tried).await?;
+        self.note_grant(&grant, likeliest_key(&locks));
+        if !busy.is_empty() || !refused.is_empty() {
+            // Their holders may yet write keys that PostgreSQL would not have reached.
+            held.release(&locks, mark).await;
         }
         self.await_busy(busy, env).await
+    }
+
+    /// The keys of undone writes, except those for which it waits in any case.
+    fn take_undone(&self, needed: &[Lock]) -> Vec<Obstacle> {
+        let mut undone = std::mem::take(&mut self.statement.write_locks.lock().undone);
+        if undone.is_empty() || self.attempt >= UNDONE_ATTEMPTS {
+            return Vec::new();
+        }
+        self.transaction.held.retain_uncovered(&mut undone, Tenure::Firm);
+        let mut seen: BTreeSet<Bytes> = needed.iter().map(|lock| lock.key.0.clone()).collect();
+        undone.retain(|lock| !keys::is_removal(lock) && seen.insert(lock.key.0.clone()));
+        let obstacle = |lock: Lock| Obstacle {
+            key: lock.key.0.clone(),
+            lock,
+        };
+        undone.into_iter().map(obstacle).collect()
     }
 
     /// Those that another transaction could remove.

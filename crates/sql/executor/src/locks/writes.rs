@@ -75,15 +75,57 @@ pub(crate) struct WriteLocks {
     pub(super) obstacles: Vec<Obstacle>,
     /// The duplicates of the rows that ON CONFLICT DO NOTHING has skipped.
     pub(super) skipped: Vec<Obstacle>,
+    /// The locks of writes that a handler has undone. It waits for their holders, and keeps none.
+    pub(super) undone: Vec<Lock>,
 }
 
 /// While this exists, the keys that a statement writes are handled: a duplicate need not fail it.
-pub struct Handling(Arc<StatementScope>);
+pub struct Handling {
+    statement: Arc<StatementScope>,
+    /// How far the fields of [`WriteLocks`] with these names had come at its beginning.
+    locks: usize,
+    asked: usize,
+    of_tables: usize,
+    tables: usize,
+    has_further: bool,
+}
+
+impl Handling {
+    /// The writes since its beginning are undone, so the statement needs none of their locks.
+    pub fn undo(&self) {
+        let noted = &mut *self.statement.write_locks.lock();
+        let kept = self.locks.min(noted.locks.len());
+        let unasked = noted.locks.drain(kept..).skip(noted.asked.saturating_sub(kept));
+        let room = MAX_LOCKS.saturating_sub(noted.undone.len());
+        noted.undone.extend(unasked.take(room));
+        // The rollback releases the locks of earlier writes too, if they were taken meanwhile.
+        noted.asked = noted.asked.min(self.asked);
+        noted.of_tables.truncate(self.of_tables);
+        noted.tables.truncate(self.tables);
+        if !self.has_further {
+            noted.further = LockList::default();
+        }
+    }
+}
 
 impl Drop for Handling {
     fn drop(&mut self) {
-        let handlers = &mut self.0.write_locks.lock().handlers;
+        let handlers = &mut self.statement.write_locks.lock().handlers;
         *handlers = handlers.saturating_sub(1);
+    }
+}
+
+/// What a statement had noted before one inside it began, which locks its own writes.
+struct Aside {
+    statement: Arc<StatementScope>,
+    noted: WriteLocks,
+    changed_rows: Vec<Lock>,
+}
+
+impl Drop for Aside {
+    fn drop(&mut self) {
+        *self.statement.write_locks.lock() = std::mem::take(&mut self.noted);
+        *self.statement.changed_rows.lock() = std::mem::take(&mut self.changed_rows);
     }
 }
 
@@ -141,8 +183,47 @@ impl ExecutionContext {
             self.transaction.premises.lock().may_handle_any = true;
             return None;
         }
-        self.statement.write_locks.lock().handlers += 1;
-        Some(Handling(self.statement.clone()))
+        let noted = &mut *self.statement.write_locks.lock();
+        noted.handlers += 1;
+        Some(Handling {
+            statement: self.statement.clone(),
+            locks: noted.locks.len(),
+            asked: noted.asked,
+            of_tables: noted.of_tables.len(),
+            tables: noted.tables.len(),
+            has_further: !noted.further.is_empty(),
+        })
+    }
+
+    /// Hides the writes so far from [`Self::lock_writes`], until the result is dropped.
+    #[must_use]
+    pub fn set_writes_aside(&self) -> impl Send + use<> {
+        let changed_rows = self.take_changed_rows();
+        let noted = &mut *self.statement.write_locks.lock();
+        let inner = WriteLocks {
+            handlers: noted.handlers,
+            ..WriteLocks::default()
+        };
+        Aside {
+            statement: self.statement.clone(),
+            noted: std::mem::replace(noted, inner),
+            changed_rows,
+        }
+    }
+
+    /// Takes the locks for the writes so far, which would otherwise follow those of a later write.
+    pub async fn lock_earlier_writes(&self, env: &Env) -> SqlResult<()> {
+        let (mut locks, mut watched) = (Vec::new(), Vec::new());
+        let rows = self.prepend_write_locks(&mut locks, &mut watched, env);
+        if locks.is_empty() {
+            return Ok(());
+        }
+        let waiting = Waiting::of(&env.context);
+        let _shown = env.context.backend.show_wait(wait_event(&locks));
+        if rows.is_empty() {
+            return self.take(locks, watched, waiting, true).await.map(drop);
+        }
+        Box::pin(self.take_speculative(&rows, locks, watched, waiting)).await
     }
 
     /// Notes a lock for the end of the statement.
@@ -183,6 +264,8 @@ impl ExecutionContext {
             let table = keys::storage(&lock.key.0).and_then(|storage| catalog.table_stored_at(storage));
             table.is_some_and(|table| !catalog.is_temporary_schema(table.schema))
         };
+        // A wait for these would now be out of order too, and nothing is written under them.
+        noted.undone.clear();
         let asked = std::mem::replace(&mut noted.asked, noted.locks.len());
         let mut earlier: Vec<Lock> = noted
             .locks
@@ -326,9 +409,11 @@ impl ExecutionContext {
         let mut changed = self.take_changed_rows();
         let noted = &mut *self.statement.write_locks.lock();
         let mut locks = std::mem::take(&mut noted.locks);
+        // A handler may have raised its error again.
+        locks.append(&mut noted.undone);
         locks.retain(|lock| {
             matches!(lock.mode, LockMode::ForNoKeyUpdate | LockMode::Exclusive)
-                || noted.of_tables.contains(lock)
+                || keys::index_of(&lock.key.0).is_none()
         });
         locks.append(&mut changed);
         *noted = WriteLocks {

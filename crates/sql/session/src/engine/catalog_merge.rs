@@ -224,6 +224,8 @@ impl TransactionState {
     ) -> bool {
         // In the order of time, in which equal ones are adjacent.
         let saved = self.savepoints.iter_mut().map(|savepoint| &mut savepoint.catalog);
+        let mut blocks = self.host.blocks.lock();
+        let saved = saved.chain(blocks.iter_mut().map(|block| &mut block.catalog));
         let mut all = vec![&mut self.before];
         all.extend(saved.chain([&mut self.catalog]));
         let mut replaced = Vec::with_capacity(all.len());

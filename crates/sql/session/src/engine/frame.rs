@@ -219,7 +219,7 @@ impl Frame {
     }
 
     /// The environment in which a plan runs. Its implied reads count from here on.
-    async fn env_for(&self, plan: &Plan, properties: &Properties) -> SqlResult<Arc<Env>> {
+    pub(super) async fn env_for(&self, plan: &Plan, properties: &Properties) -> SqlResult<Arc<Env>> {
         for number in &properties.implied_reads {
             self.run.transaction.locks.note_read(*number);
         }

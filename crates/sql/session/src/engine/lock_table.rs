@@ -55,9 +55,14 @@ impl TransactionState {
 
     /// Whether other sessions can use the table with this number.
     pub(super) fn is_open_to_others(&self, storage: u32) -> bool {
-        let table = self.shared_table(storage);
-        table.is_some_and(|table| !self.before.is_temporary_schema(table.schema))
+        is_open_to_others(&self.before, storage)
     }
+}
+
+/// The same for a transaction with this committed catalog.
+pub(super) fn is_open_to_others(committed: &Catalog, storage: u32) -> bool {
+    let table = committed.table_stored_at(storage);
+    table.is_some_and(|table| !committed.is_temporary_schema(table.schema))
 }
 
 /// Runs LOCK TABLE. `since`: the snapshot from which the commit enforces the locks. A read-only

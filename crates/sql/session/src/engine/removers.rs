@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_sql_executor::{ConstraintModes, Effects};
+use meridian_sql_executor::{ConstraintModes, Effects, ExecutionContext};
 use meridian_sql_ir::expr::Env;
 use meridian_sql_types::{SqlError, SqlResult};
 
@@ -14,31 +14,39 @@ use super::transaction::{TransactionState, no_transaction};
 /// Updates of a duplicate's other columns could cause repetitions for ever.
 pub(super) const MAX_REPETITIONS: usize = 8;
 
+/// After a run of a statement, and before it locks its writes: waits for the removers of the
+/// obstacles that it has failed on, skipped or caught.
+pub(super) async fn await_causes(
+    run: &ExecutionContext,
+    env: &Env,
+    failure: Option<&SqlError>,
+    is_shared: impl Fn(u32) -> bool,
+) -> SqlResult<()> {
+    match failure {
+        // Data exceptions, violations, CHECK OPTION and RAISE depend on the values of rows.
+        Some(error) if matches!(error.code.get(..2), Some("22" | "23" | "44" | "P0")) => {
+            Box::pin(run.await_removers(env, is_shared)).await
+        }
+        None if run.has_skipped() => Box::pin(run.await_skipped(env, is_shared)).await,
+        _ => Ok(()),
+    }
+}
+
 impl TransactionState {
     pub(super) fn has_deferred_checks(&self) -> bool {
         self.scope.deferred.is_used_and(|checks| !checks.is_empty())
     }
 
-    /// After a run of a statement, and before it locks its writes: waits for the removers of the
-    /// obstacles that it has failed on, skipped or caught.
+    /// READ COMMITTED: [`await_causes`] for a statement that can restart.
     pub(super) async fn await_removers(&self, frame: &Frame, failure: Option<&SqlError>) -> SqlResult<()> {
         if !self.is_read_committed() {
             return Ok(());
         }
         let (run, env) = (&frame.run, &frame.env);
         let is_shared = |storage| self.is_open_to_others(storage);
-        if let Some(error) = failure {
-            // Data exceptions, violations, CHECK OPTION and RAISE depend on the values of rows.
-            if matches!(error.code.get(..2), Some("22" | "23" | "44" | "P0")) {
-                Box::pin(run.await_removers(env, is_shared)).await?;
-            }
-            return Ok(());
-        }
-        if run.has_skipped() {
-            Box::pin(run.await_skipped(env, is_shared)).await?;
-        }
+        await_causes(run, env, failure, is_shared).await?;
         // An autocommit statement can restart here, but not for a violation in its commit.
-        if !self.locks_writes() && self.has_deferred_checks() {
+        if failure.is_none() && !self.locks_writes() && self.has_deferred_checks() {
             Box::pin(run.await_deferred_duplicate(None, env, is_shared)).await?;
         }
         Ok(())

@@ -14,6 +14,7 @@
 //! | `embedded`, `statements` | the statements of a body, and their plans; runs them |
 //! | `unplanned` | those that have no plan |
 //! | `subtransaction` | blocks that handle errors |
+//! | `at_once` | the statements that lock their writes at once, for a timeout or a handler |
 //! | `sql`, `simple_functions` | bodies in SQL; those of one expression |
 //! | `interpreter` | what bodies may call |
 //! | `transactions` | COMMIT and ROLLBACK in procedures |
@@ -22,6 +23,7 @@
 //! A body runs within the client's statement, so a restart or a replay of that repeats it. What it
 //! changes beyond the transaction's keys is [`Pending`] until the session has control again.
 
+mod at_once;
 mod detached;
 mod embedded;
 mod expressions;
@@ -75,6 +77,8 @@ pub(crate) struct RoutineRuntime {
     /// The OIDs for new objects, which the transactions of the process share.
     pub(super) numbers: Arc<Numbers>,
     pub(super) pending: Mutex<Pending>,
+    /// The same at the beginning of each running block with handlers, the outermost first.
+    pub(super) blocks: Mutex<Vec<Pending>>,
     pub(super) cursors: Arc<Cursors>,
     calls: OnceLock<Arc<CallStack<Spi>>>,
     generations: generation::Generations,
@@ -86,7 +90,7 @@ pub(crate) struct RoutineRuntime {
 /// The state of a transaction as its routines have left it.
 #[derive(Clone)]
 pub(super) struct Pending {
-    catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Catalog>,
     /// The catalog that other transactions see.
     committed: Arc<Catalog>,
     /// Whether the transaction has yet to take over the catalog.
@@ -151,6 +155,7 @@ impl RoutineRuntime {
             statistics,
             numbers,
             pending: Mutex::new(Pending::new(catalog.clone(), catalog.clone())),
+            blocks: Mutex::default(),
             cursors,
             calls: OnceLock::new(),
             generations: generation::Generations::default(),
@@ -291,6 +296,7 @@ impl TransactionState {
     /// Forgets what routines have done, after a rollback.
     pub(super) fn forget_nested_changes(&self) {
         *self.host.pending.lock() = Pending::new(self.catalog.clone(), self.before.clone());
+        self.host.blocks.lock().clear();
     }
 }
 

@@ -91,6 +91,7 @@ async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
     let routines = "
         a: CREATE FUNCTION bump(k int) RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = k RETURNING n'
         a: CREATE PROCEDURE nested() LANGUAGE plpgsql AS $$ BEGIN PERFORM bump(2); COMMIT; END $$
+        a: CREATE PROCEDURE pass(n int, INOUT result int) LANGUAGE plpgsql AS $$ BEGIN COMMIT; result := n; END $$
         a: CREATE PROCEDURE atomic() LANGUAGE sql AS 'SELECT bump(2)'
         a: PREPARE add AS UPDATE t SET n = n + $1 WHERE id = 2
         a: PREPARE take AS SELECT n FROM t WHERE id = 2 FOR UPDATE";
@@ -99,6 +100,9 @@ async fn a_statement_restarts_alone_after_a_procedure_has_committed() {
         "FOR k IN 2..4 LOOP UPDATE t SET n = n + 1 WHERE id = k; COMMIT; END LOOP",
         "FOR k IN REVERSE 4..2 LOOP x := bump(k); END LOOP",
         "CALL nested()",
+        "CALL pass(bump(2), x); ASSERT x = 101",
+        "BEGIN PERFORM count(*) FROM t; EXCEPTION WHEN OTHERS THEN END; x := bump(2)",
+        "CREATE TABLE log (); PERFORM count(*) FROM t; x := bump(2)",
         "CALL atomic(); COMMIT",
         "SELECT n INTO x FROM t WHERE id = 2 FOR UPDATE; UPDATE t SET n = x + 1 WHERE id = 2",
         "BEGIN INSERT INTO t VALUES (2); EXCEPTION WHEN unique_violation THEN x := bump(2); END",
@@ -160,7 +164,7 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
         );
         sessions.run(&script).await;
     }
-    // An exception block keeps the snapshot, so its old value must not be written back.
+    // The same within an exception block.
     let (update, execute) = (
         "UPDATE t SET n = x + 1 WHERE id = 2",
         "EXECUTE format('EXECUTE put(%s)', x + 1)",
@@ -179,8 +183,8 @@ async fn each_statement_sees_earlier_commits_after_a_procedure_has_committed() {
                 BEGIN {read}; EXCEPTION WHEN no_data_found THEN END; {write}; END $$ => waits
             b: UPDATE t SET n = 100 WHERE id = 2; DROP TABLE other
             c: ROLLBACK
-            a resumes => error 40001
-            a: SELECT n FROM t WHERE id = 2 => 100"
+            a resumes
+            a: SELECT n FROM t WHERE id = 2 => 101"
         );
         sessions.run(&script).await;
     }
@@ -200,6 +204,99 @@ async fn a_schema_change_obeys_the_lock_timeout_and_the_handlers_of_its_routine(
         b: COMMIT
         a resumes => done
         a: COMMIT; SELECT m FROM t ORDER BY id => 100 200 30 40";
+    read_committed(script).await;
+}
+
+/// The block waits for `c`, while `b` changes the schema. Its handler undoes only its own table.
+#[tokio::test]
+async fn an_exception_block_follows_the_catalog_after_a_procedure_has_committed() {
+    let script = "
+        c: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: DO $$ DECLARE x int; BEGIN COMMIT; CREATE TEMP TABLE own (v int); CREATE TABLE kept (v int); \
+            BEGIN CREATE TABLE undone (); UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n INTO x; \
+                INSERT INTO first VALUES (x); RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END; \
+            INSERT INTO own VALUES (x); INSERT INTO kept TABLE own; INSERT INTO first VALUES (1); COMMIT; \
+            BEGIN UPDATE t SET n = n + 1 WHERE id = 2; RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END; \
+            INSERT INTO second VALUES (2); END $$ => waits
+        b: CREATE TABLE first (v int)
+        b: BEGIN; UPDATE t SET n = 200 WHERE id = 2; CREATE TABLE second (v int)
+        c: COMMIT
+        a waits for b
+        b: COMMIT
+        a resumes
+        b: TABLE kept; TABLE first; TABLE second; SELECT n FROM t WHERE id < 3 ORDER BY id => 101 1 2 100 200
+        b: TABLE undone => error 42P01";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn a_write_obeys_the_lock_timeout_and_the_handlers_of_its_routine() {
+    let script = "
+        a: CREATE FUNCTION bump(k int) RETURNS int LANGUAGE sql AS 'UPDATE t SET n = n + 1 WHERE id = k RETURNING n'
+        a: CREATE FUNCTION hasty(k int) RETURNS int SET lock_timeout = '10ms' RETURN bump(k)
+        a: CREATE FUNCTION try(k int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN bump(k); \
+            EXCEPTION WHEN lock_not_available THEN RETURN -1; END $$
+        a: CREATE FUNCTION add(k int, patience text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN \
+            PERFORM set_config('lock_timeout', patience, true); INSERT INTO t VALUES (k); RETURN 'added'; \
+            EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE; END $$
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1; DELETE FROM t WHERE id = 4; INSERT INTO t VALUES (5)
+        a: SELECT hasty(1) => error 55P03
+        a: BEGIN; SELECT hasty(1) => error 55P03
+        a: ROLLBACK; SET lock_timeout = '10ms'
+        a: SELECT try(1), try(2) => -1|21
+        a: BEGIN; SELECT try(2), try(1); COMMIT => 22|-1
+        a: BEGIN; SELECT bump(1), try(2) => error 55P03
+        a: ROLLBACK; RESET lock_timeout
+        a: SELECT add(4, '10ms'), add(5, '10ms'), add(2, '10ms'), add(6, '10ms') => 55P03|55P03|23505|added
+        c: SELECT add(4, '10min') => waits
+        a: BEGIN; SELECT bump(1), add(7, '10ms') => waits
+        b: COMMIT
+        c resumes => added
+        a resumes => 101|added
+        a: COMMIT; SELECT n FROM t WHERE id < 3 ORDER BY id => 101 22";
+    read_committed(script).await;
+}
+
+/// The waits are well apart, so that the later one is the victim.
+#[tokio::test]
+async fn a_routine_handles_the_deadlock_of_its_write() {
+    let script = "
+        c: BEGIN; UPDATE t SET n = 300 WHERE id = 3
+        b: BEGIN; UPDATE t SET n = 200 WHERE id = 2; SET LOCAL deadlock_timeout = '1min'
+        a: BEGIN; DO $$ BEGIN BEGIN UPDATE t SET n = n + 1 WHERE id = 1; UPDATE t SET n = n + 1 WHERE id = 3; \
+            UPDATE t SET n = n + 1 WHERE id = 2; EXCEPTION WHEN deadlock_detected THEN \
+            UPDATE t SET n = -1 WHERE id = 4; END; END $$ => waits
+        b: UPDATE t SET n = 100 WHERE id = 1 => waits
+        c: SELECT pg_sleep(0.3); ROLLBACK
+        a resumes
+        b resumes
+        b: COMMIT
+        a: COMMIT; SELECT n FROM t ORDER BY id => 100 200 30 -1";
+    read_committed(script).await;
+}
+
+#[tokio::test]
+async fn an_undone_write_waits_but_keeps_no_lock() {
+    let script = "
+        a: CREATE FUNCTION peek(k int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE x int; BEGIN \
+            BEGIN UPDATE t SET n = n + 1 WHERE id = k RETURNING n INTO x; INSERT INTO child VALUES (k, k); \
+            RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END; RETURN x; END $$
+        b: BEGIN; UPDATE t SET n = 100 WHERE id = 1
+        a: BEGIN; SELECT peek(2), peek(1) => waits
+        b: UPDATE t SET n = 200 WHERE id = 3; COMMIT
+        a resumes => 21|101
+        b: BEGIN; LOCK child IN SHARE MODE NOWAIT; SELECT id FROM t ORDER BY id FOR UPDATE NOWAIT; COMMIT => 1 2 3 4
+        b: BEGIN; UPDATE t SET n = 300 WHERE id = 3
+        a: DO $$ BEGIN PERFORM peek(2); UPDATE t SET n = n + 1 WHERE id = 3; END $$ => waits
+        b: UPDATE t SET n = 400 WHERE id = 2; COMMIT
+        a resumes
+        a: SET LOCAL lock_timeout = '1min'
+        b: BEGIN; UPDATE t SET n = 500 WHERE id = 1
+        a: DO $$ BEGIN UPDATE t SET n = 0 WHERE id = 1; RAISE 'undo'; EXCEPTION WHEN OTHERS THEN END $$ => waits
+        b: COMMIT
+        a resumes
+        b: SELECT n FROM t WHERE id < 3 ORDER BY id FOR UPDATE NOWAIT => 500 400
+        b: SELECT FROM t WHERE id = 3 FOR UPDATE NOWAIT => error 55P03";
     read_committed(script).await;
 }
 

@@ -167,6 +167,7 @@ impl TransactionState {
         }
         // A rollback can bring back a table that it has created and dropped.
         let mut catalogs = Vec::from_iter(self.savepoints.iter().map(|saved| saved.catalog.clone()));
+        catalogs.extend(self.host.blocks.lock().iter().map(|block| block.catalog.clone()));
         catalogs.push(self.catalog.clone());
         catalogs.dedup_by(|one, other| Arc::ptr_eq(one, other));
         for own in &catalogs {

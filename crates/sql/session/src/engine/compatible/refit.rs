@@ -43,8 +43,9 @@ impl EngineSession {
             .refit_rows(open, &passes, &self.context, &self.sequences)
             .await;
         open.workspace.set_read_only(self.refuses_all_writes());
+        let is_undoable = !open.savepoints.is_empty() || !open.host.blocks.lock().is_empty();
         match refitted.map_err(as_conflict) {
-            Ok(()) => open.scope.locks.note_refit(!open.savepoints.is_empty()),
+            Ok(()) => open.scope.locks.note_refit(is_undoable),
             Err(error) if error.refusal() == Some(&Refusal::Outdated) => open.scope.locks.abandon_refit(),
             Err(error) => return Err(error),
         }

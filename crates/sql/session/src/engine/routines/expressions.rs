@@ -45,8 +45,9 @@ impl Spi {
         values: &[Datum],
     ) -> SqlResult<(Datum, Shape)> {
         let present = self.present()?;
+        let locks_alone = || self.locks_by_statement() || self.has_own_waits(&present.env.context);
         let simple = match self.expression_in(&present, query, variables) {
-            Expression::Simple(simple) if !(simple.can_wait && self.locks_by_statement()) => simple,
+            Expression::Simple(simple) if !(simple.can_wait && locks_alone()) => simple,
             _ => return Box::pin(self.computed_value(query, variables)).await,
         };
         pace(STATEMENT_ROWS).await;

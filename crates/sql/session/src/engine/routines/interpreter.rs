@@ -1,5 +1,6 @@
 //! What the body of a routine may ask of its call.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use futures::TryFutureExt;
@@ -8,6 +9,7 @@ use meridian_sql_executor::{ExecutionContext, Rows};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::expr::{Env, Fields};
 use meridian_sql_parser::ast::Direction;
+use meridian_sql_parser::plpgsql::Handlers;
 use meridian_sql_plpgsql::{
     self as plpgsql, CachedBody, CallStack, Collected, Expression, Fetched, Reader, Simple, Statement as _,
 };
@@ -15,6 +17,7 @@ use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
+use super::at_once::HandledWaits;
 use super::embedded::require_same_fields;
 use super::statements::Reading;
 use super::{Embedded, Spi, Subtransaction};
@@ -172,16 +175,27 @@ impl plpgsql::Spi for Spi {
             .map(drop)
     }
 
-    fn begin_subtransaction(&self) -> impl Future<Output = SqlResult<Self::Subtransaction>> {
-        self.begin_subtransaction()
+    fn begin_subtransaction(
+        &self,
+        handlers: &Handlers,
+    ) -> impl Future<Output = SqlResult<Self::Subtransaction>> {
+        self.begin_subtransaction(HandledWaits::by(handlers))
     }
 
     fn release(&self, subtransaction: &Self::Subtransaction) -> SqlResult<()> {
         self.release(subtransaction)
     }
 
-    fn roll_back(&self, subtransaction: Self::Subtransaction) -> impl Future<Output = SqlResult<()>> {
-        self.roll_back(subtransaction)
+    fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    fn roll_back(
+        &self,
+        subtransaction: Self::Subtransaction,
+        error: &SqlError,
+    ) -> impl Future<Output = SqlResult<()>> {
+        self.roll_back(subtransaction, error)
     }
 
     fn end_transaction(&self, is_commit: bool, is_chained: bool) -> impl Future<Output = SqlResult<()>> {

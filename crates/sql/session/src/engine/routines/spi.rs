@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
@@ -21,6 +21,7 @@ use meridian_sql_types::stack::{Nested, with_stack};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::Mutex;
 
+use super::at_once::HandledWaits;
 use super::detached::Sandbox;
 use super::generation::Generation;
 use super::transactions::{Control, can_commit};
@@ -42,6 +43,10 @@ pub(crate) struct Spi {
     pub(super) control: Option<Arc<Control>>,
     /// How many of its blocks with handlers are running.
     pub(super) subtransactions: AtomicUsize,
+    /// The most that one of them handles.
+    pub(super) handled_waits: Mutex<HandledWaits>,
+    /// The wait for the locks of earlier writes has failed, which none of them may handle.
+    pub(super) has_failed: AtomicBool,
     /// Whether its statements may write, and see all earlier writes.
     pub(super) is_volatile: bool,
     /// Its statements name all objects with their schemas.
@@ -61,6 +66,8 @@ pub(in crate::engine) struct Level {
     pub(in crate::engine) run: ExecutionContext,
     /// The context without the requests.
     context: Arc<Context>,
+    /// Its running statement locks what it writes, even if the client's does not.
+    pub(super) locks_writes: AtomicBool,
 }
 
 /// What the next statement runs with.
@@ -167,12 +174,14 @@ impl Spi {
         let env = Env::new(base.clone(), env.catalog.clone());
         let has_standard_body = routine.standard_body.is_some();
         let (calls, context) = (host.calls.get_or_init(Arc::default).clone(), base.clone());
-        let level = Arc::new(Level { host, run, context });
+        let level = Arc::new(Level::new(host, run, context));
         Ok(Self {
             calls,
             definer,
             control: None,
             subtransactions: AtomicUsize::new(0),
+            handled_waits: Mutex::new(HandledWaits::None),
+            has_failed: AtomicBool::new(false),
             is_volatile: routine.volatility == Volatility::Volatile,
             has_standard_body,
             first_catalog: env.catalog.clone(),
@@ -186,11 +195,16 @@ impl Spi {
         self.state.lock().level.clone()
     }
 
+    /// The context of the statement that has called it.
+    pub(super) fn caller_context(&self) -> &Arc<Context> {
+        self.caller.as_ref().map_or(&self.base, |(context, _)| context)
+    }
+
     /// Goes on in the transaction of this frame.
     pub(super) fn move_to(&self, host: Arc<RoutineRuntime>, frame: &Frame) {
         host.calls.get_or_init(|| self.calls.clone());
         let (run, context) = (frame.run.continuing(&self.level().run), frame.env.context.clone());
-        let level = Arc::new(Level { host, run, context });
+        let level = Arc::new(Level::new(host, run, context));
         *self.state.lock() = State::new(level, (*frame.env).clone(), Vec::new(), self.has_standard_body);
     }
 
@@ -287,9 +301,19 @@ impl Spi {
 }
 
 impl Level {
+    fn new(host: Arc<RoutineRuntime>, run: ExecutionContext, context: Arc<Context>) -> Self {
+        Self {
+            host,
+            run,
+            context,
+            locks_writes: AtomicBool::new(false),
+        }
+    }
+
     /// The run for a statement of a body.
     pub(super) fn statement_run(&self, is_volatile: bool) -> ExecutionContext {
         let mut run = self.run.for_statement(is_volatile);
+        run.locking.locks_writes |= self.locks_writes.load(Ordering::Relaxed);
         let pending = self.host.pending.lock();
         if pending.has_changed {
             run.committed = Some(pending.committed.clone());

@@ -93,7 +93,7 @@ impl Opened {
         })
     }
 
-    fn counted(mut self, call: Option<Box<NestedCall>>) -> Self {
+    pub(super) fn counted(mut self, call: Option<Box<NestedCall>>) -> Self {
         if let Some(call) = call {
             self.rows = call.follow(self.rows, self.changed);
         }
@@ -233,20 +233,29 @@ impl Spi {
         pace(STATEMENT_ROWS).await;
         let body = statement.tree().and_then(Plannable::of);
         let Some(body) = body.filter(|body| !matches!(body, Plannable::Cursor(_))) else {
-            match statement.tree().filter(|_| self.locks_by_statement()) {
-                Some(tree @ (Tree::Ddl(_) | Tree::Lock(_) | Tree::Explain(_) | Tree::Execute(_))) => {
-                    let has_result = matches!(tree, Tree::Execute(_));
-                    return Box::pin(self.restarting(statement, None, variables, reading, has_result)).await;
+            match statement.tree() {
+                Some(Tree::Ddl(_) | Tree::Lock(_) | Tree::Explain(_) | Tree::Execute(_))
+                    if self.locks_by_statement() =>
+                {
+                    return Box::pin(self.restarting(statement, None, variables, reading)).await;
                 }
-                Some(Tree::Declare(_)) => Box::pin(self.take_snapshot()).await?,
+                Some(Tree::Explain(_) | Tree::Execute(_)) if self.has_own_waits(&self.env()?.context) => {
+                    return Box::pin(self.locking_at_once(statement, None, variables, reading)).await;
+                }
+                Some(Tree::Declare(_)) if self.locks_by_statement() => Box::pin(self.take_snapshot()).await?,
                 _ => {}
             }
             return Box::pin(self.complete(statement, None, variables, reading)).await;
         };
         let (mut planned, mut frame) = self.planned(statement, body, variables).await?;
         if self.restarts_alone(&planned.statement) {
-            let has_result = planned.columns.is_some();
-            return Box::pin(self.restarting(statement, Some(body), variables, reading, has_result)).await;
+            return Box::pin(self.restarting(statement, Some(body), variables, reading)).await;
+        }
+        if self.locks_at_once(&planned.statement, &frame.env, reading) {
+            return Box::pin(self.locking_at_once(statement, Some(body), variables, reading)).await;
+        }
+        if self.may_write_in_arguments(&planned.statement) {
+            return Box::pin(self.call_after_arguments(statement, body, variables)).await;
         }
         if self.needs_snapshot(&planned.statement) {
             Box::pin(self.take_snapshot()).await?;
@@ -332,7 +341,7 @@ impl Spi {
     }
 
     /// The plan of a statement, and the frame in which it runs.
-    async fn planned(
+    pub(super) async fn planned(
         &self,
         statement: &Embedded,
         body: Plannable<'_>,

@@ -6,36 +6,51 @@
 use std::sync::atomic::Ordering;
 
 use meridian_sql_executor::{ConstraintModes, Handling};
-use meridian_sql_types::SqlResult;
 use meridian_sql_types::settings::SettingRequest;
+use meridian_sql_types::{SqlError, SqlResult};
 
+use super::at_once::HandledWaits;
 use super::{Pending, Spi};
 use crate::engine::block::Mark;
+use crate::engine::conflict_queue::has_ended_wait;
 
 /// The state before a block.
 pub(crate) struct Subtransaction {
     mark: Mark,
-    pending: Pending,
+    /// Its position in [`RoutineRuntime::blocks`](super::RoutineRuntime::blocks).
+    depth: usize,
     requests: Vec<SettingRequest>,
     constraints: ConstraintModes,
     next_lock: usize,
-    _handling: Option<Handling>,
+    handled_waits: HandledWaits,
+    handling: Option<Handling>,
 }
 
 impl Spi {
-    pub(crate) async fn begin_subtransaction(&self) -> SqlResult<Subtransaction> {
+    /// Whether one of its own blocks with handlers is running.
+    pub(super) fn is_in_subtransaction(&self) -> bool {
+        self.subtransactions.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) async fn begin_subtransaction(&self, waits: HandledWaits) -> SqlResult<Subtransaction> {
         let level = self.level();
         let scope = &level.run.transaction;
         // The newest savepoint with a name is the one that counts, and these end innermost first.
         let mark = Mark::new("block".to_owned(), &*level.run.txn, scope, &level.host).await?;
         self.subtransactions.fetch_add(1, Ordering::Relaxed);
+        let handled_waits = *self.handled_waits.lock();
+        *self.handled_waits.lock() = handled_waits.max(waits);
+        let pending = level.host.pending.lock().clone();
+        let depth = level.host.blocks.lock().len();
+        level.host.blocks.lock().push(pending);
         Ok(Subtransaction {
             mark,
-            pending: level.host.pending.lock().clone(),
+            depth,
             requests: self.base.requests.lock().clone(),
             constraints: scope.constraints.lock().clone(),
             next_lock: scope.held.mark(),
-            _handling: level.run.handle_duplicates(),
+            handled_waits,
+            handling: level.run.handle_duplicates(),
         })
     }
 
@@ -43,35 +58,49 @@ impl Spi {
     pub(crate) fn release(&self, subtransaction: &Subtransaction) -> SqlResult<()> {
         let level = self.level();
         self.subtransactions.fetch_sub(1, Ordering::Relaxed);
+        *self.handled_waits.lock() = subtransaction.handled_waits;
+        level.host.blocks.lock().truncate(subtransaction.depth);
         level.host.workspace.release(&subtransaction.mark.id)
     }
 
-    /// Rolls a subtransaction back.
-    pub(crate) async fn roll_back(&self, subtransaction: Subtransaction) -> SqlResult<()> {
+    /// Rolls a subtransaction back, but keeps its locks at the owners.
+    pub(super) async fn undo(&self, subtransaction: Subtransaction) -> SqlResult<()> {
         let level = self.level();
-        let Subtransaction {
-            mark,
-            pending,
-            requests,
-            constraints,
-            next_lock,
-            ..
-        } = subtransaction;
-        self.subtransactions.fetch_sub(1, Ordering::Relaxed);
         let scope = &level.run.transaction;
-        mark.undo(&*level.run.txn, scope, &level.host).await?;
-        level.host.workspace.release(&mark.id)?;
-        *level.host.pending.lock() = pending;
-        *self.base.requests.lock() = requests;
-        *scope.constraints.lock() = constraints;
-        level.run.note_caught(&self.base);
-        // A statement that runs again needs its locks, or it could be outdated for ever.
-        match scope.held.take_outdated() {
-            Some(newest) => scope.held.note_outdated(newest),
-            None if level.run.attempt == 0 && !level.run.is_repeated => {
-                scope.held.release_since(next_lock).await
-            }
-            None => {}
+        let saved = level.host.blocks.lock().get(subtransaction.depth).cloned();
+        let undone = subtransaction
+            .mark
+            .undo(&*level.run.txn, scope, &level.host)
+            .await;
+        undone.and(self.release(&subtransaction))?;
+        let saved = saved.ok_or_else(|| SqlError::internal("a block has outlasted an outer one"))?;
+        let pending = &mut *level.host.pending.lock();
+        // A procedure may have taken a newer snapshot.
+        *pending = Pending {
+            committed: pending.committed.clone(),
+            ..saved
+        };
+        *self.base.requests.lock() = subtransaction.requests;
+        *scope.constraints.lock() = subtransaction.constraints;
+        if let Some(handling) = &subtransaction.handling {
+            handling.undo();
+        }
+        Ok(())
+    }
+
+    /// Rolls a subtransaction back, in order to handle an error.
+    pub(crate) async fn roll_back(&self, subtransaction: Subtransaction, error: &SqlError) -> SqlResult<()> {
+        let (level, next_lock) = (self.level(), subtransaction.next_lock);
+        self.undo(subtransaction).await?;
+        let (run, held) = (&level.run, &level.run.transaction.held);
+        run.note_caught(&self.base);
+        // A statement that runs again needs its locks, or it could be outdated for ever. But the
+        // other party of a deadlock needs them now.
+        let is_restarting = (run.attempt > 0 || held.is_outdated()) && !self.locks_by_statement();
+        if run.is_repeated || is_restarting && !has_ended_wait(error) {
+            held.make_spare(next_lock);
+        } else {
+            held.release_undone(next_lock).await;
         }
         Ok(())
     }

@@ -16,18 +16,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::StreamExt;
 use futures::channel::{mpsc, oneshot};
 use futures::future::{Either, select};
+use futures::{StreamExt, TryStreamExt};
 use meridian_sql_binder::Variables;
 use meridian_sql_executor::{Effects, blind_insert};
 use meridian_sql_ir::catalog::Routine;
 use meridian_sql_ir::catalog::routine::Language;
+use meridian_sql_ir::expr::{Expr, Kind, Row};
+use meridian_sql_ir::plan::Plan;
 use meridian_sql_transaction::Workspace;
 use meridian_sql_types::error::{Refusal, state};
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
+use super::at_once::HandledWaits;
 use super::embedded::Planned;
 use super::statements::Reading;
 use super::{Embedded, Opened, RoutineRuntime, Spi};
@@ -38,6 +41,7 @@ use crate::engine::frame::Frame;
 use crate::engine::plans::{Plannable, StatementPlan};
 use crate::engine::replay::NoReplay;
 use crate::engine::statement::Outcome;
+use crate::engine::tracking::NestedCall;
 
 const AFTER_ENDING: NoReplay = NoReplay::Used("a procedure's COMMIT or ROLLBACK");
 
@@ -53,27 +57,9 @@ enum Request {
     /// COMMIT or ROLLBACK.
     End { is_commit: bool, is_chained: bool },
     /// A frame with a new snapshot, for a run of a statement.
-    Start {
-        earlier: Effects,
-        attempt: usize,
-        /// The body has changed the catalog, or may roll back to it, so it cannot follow another.
-        keeps_catalog: bool,
-        /// The body learns values from the statement.
-        has_result: bool,
-    },
+    Start { earlier: Effects, attempt: usize },
     /// The locks of a run that has ended, perhaps with this error.
     Lock(Frame, Option<SqlError>),
-}
-
-/// The snapshots from which a body has learned values in its present transaction.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Results {
-    /// Each was taken for its statement.
-    Fresh,
-    /// The last statement has run in an older one, which a restart would make up for.
-    LastIsOld,
-    /// An earlier statement has. The snapshot stays, so that writing its value back is a conflict.
-    Old,
 }
 
 /// How far CALL or DO has come.
@@ -92,6 +78,18 @@ pub(in crate::engine) fn can_commit(routine: &Routine) -> bool {
     is_plain && routine.language == Language::PlPgSql
 }
 
+/// The arguments in the plan of a CALL.
+fn arguments(plan: &mut Plan) -> &mut [Expr] {
+    match plan {
+        Plan::Project(input, _) | Plan::Snapshot(input) => arguments(input),
+        Plan::Function(scan) => match scan.calls.first_mut().map(|first| &mut first.call.kind) {
+            Some(Kind::Routine { args, .. }) => args,
+            _ => &mut [],
+        },
+        _ => &mut [],
+    }
+}
+
 impl Spi {
     /// Ends the transaction, and goes on in a new one.
     pub(crate) async fn end_transaction(&self, is_commit: bool, is_chained: bool) -> SqlResult<()> {
@@ -99,7 +97,7 @@ impl Spi {
         if self.control.is_none() {
             return Err(refused("invalid transaction termination"));
         }
-        if self.subtransactions.load(Ordering::Relaxed) > 0 {
+        if self.is_in_subtransaction() {
             let verb = if is_commit { "commit" } else { "roll back" };
             return Err(refused(&format!(
                 "cannot {verb} while a subtransaction is active"
@@ -152,7 +150,7 @@ impl Spi {
         let is_exempt = || properties.may_commit || blind_insert(plan).is_some();
         self.locks_by_statement()
             && (properties.writes || properties.locks)
-            && (self.subtransactions.load(Ordering::Relaxed) > 0 || !is_exempt())
+            && (self.is_in_subtransaction() || !is_exempt())
     }
 
     /// Whether a statement that does not restart alone needs [`Self::take_snapshot`]. A value from
@@ -166,19 +164,8 @@ impl Spi {
 
     /// Moves to a new frame and snapshot, for a statement that runs only once.
     pub(super) async fn take_snapshot(&self) -> SqlResult<()> {
-        self.begin_attempt(Effects::default(), 0, true).await
-    }
-
-    async fn begin_attempt(&self, earlier: Effects, attempt: usize, has_result: bool) -> SqlResult<()> {
-        let keeps_catalog =
-            self.subtransactions.load(Ordering::Relaxed) > 0 || self.level().host.pending.lock().has_changed;
-        self.ask(Request::Start {
-            earlier,
-            attempt,
-            keeps_catalog,
-            has_result,
-        })
-        .await
+        let (earlier, attempt) = (Effects::default(), 0);
+        self.ask(Request::Start { earlier, attempt }).await
     }
 
     /// Runs a statement to its end and takes its locks, again while it is outdated.
@@ -188,26 +175,79 @@ impl Spi {
         body: Option<Plannable<'_>>,
         variables: &dyn Variables,
         reading: Reading,
-        has_result: bool,
     ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
+        self.until_current(statement, || self.complete(statement, body, variables, reading))
+            .await
+    }
+
+    /// Whether a statement that does not restart alone needs [`Self::call_after_arguments`].
+    pub(super) fn may_write_in_arguments(&self, planned: &StatementPlan) -> bool {
+        let is_call = |arg: &Expr| arg.any(&mut |node| matches!(node.kind, Kind::Routine { .. }));
+        planned.properties.may_commit
+            && self.locks_by_statement()
+            && arguments(&mut Plan::clone(&planned.plan)).iter().any(is_call)
+    }
+
+    /// Runs the CALL of a procedure that may commit. Its arguments restart like a statement.
+    pub(super) async fn call_after_arguments(
+        &self,
+        statement: &Embedded,
+        body: Plannable<'_>,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Opened, Option<Arc<Planned>>)> {
+        let evaluate = || self.with_arguments(statement, body, variables);
+        let (plan, planned, frame) = self.until_current(statement, evaluate).await?;
+        self.share_control(&frame);
+        let call = NestedCall::begin(&frame, &statement.prepared.statement);
+        let rows: SqlResult<Vec<Row>> = frame.run.rows(&plan, frame.env.clone()).try_concat().await;
+        self.follow_transaction();
+        let mut rows = rows?;
+        rows.retain(|_| planned.columns.is_some());
+        let opened = Opened::listed(planned.columns.clone(), rows);
+        Ok((opened.counted(call), Some(planned)))
+    }
+
+    /// The plan of a CALL with the values of its arguments, and what it runs with.
+    async fn with_arguments(
+        &self,
+        statement: &Embedded,
+        body: Plannable<'_>,
+        variables: &dyn Variables,
+    ) -> SqlResult<(Plan, Arc<Planned>, Frame)> {
+        let (planned, mut frame) = self.planned(statement, body, variables).await?;
+        let mut plan = Plan::clone(&planned.statement.plan);
+        frame.env = frame.env_for(&plan, &planned.statement.properties).await?;
+        for argument in arguments(&mut plan) {
+            let value = frame.run.eval(argument, &[], &frame.env).await?;
+            *argument = Expr::constant(value, argument.ty);
+        }
+        Ok((plan, planned, frame))
+    }
+
+    /// Does the work of a statement in a new snapshot and takes its locks, again while it is
+    /// outdated.
+    async fn until_current<T, F: Future<Output = SqlResult<T>>>(
+        &self,
+        statement: &Embedded,
+        work: impl Fn() -> F,
+    ) -> SqlResult<T> {
         let level = self.level();
         let held = &level.run.transaction.held;
         let (first_lock, mut earlier, mut attempt) = (held.mark(), Effects::default(), 0);
         loop {
-            self.begin_attempt(earlier, attempt, has_result).await?;
+            self.ask(Request::Start { earlier, attempt }).await?;
             let frame = self.frame_for(&statement.prepared, self.present()?);
-            let start = self.begin_subtransaction().await?;
-            let opened = self.complete(statement, body, variables, reading).await;
-            let failure = opened.as_ref().err().cloned();
+            let start = self.begin_subtransaction(HandledWaits::None).await?;
+            let result = work().await;
+            let failure = result.as_ref().err().cloned();
             let locked = self.ask(Request::Lock(frame.clone(), failure)).await;
             frame.run.release_unreported().await?;
-            let outdated = held.take_outdated().inspect(|newest| held.note_outdated(*newest));
-            if outdated.is_none() || locked.as_ref().is_err_and(has_ended_wait) {
+            if !held.is_outdated() || locked.as_ref().is_err_and(has_ended_wait) {
                 self.release(&start)?;
                 held.release_spare().await;
-                return locked.and(opened);
+                return locked.and(result);
             }
-            self.roll_back(start).await?;
+            self.undo(start).await?;
             held.restart_statement(first_lock);
             (earlier, attempt) = (frame.run.take_effects(), attempt + 1);
         }
@@ -216,7 +256,7 @@ impl Spi {
     /// Lets the procedure of a nested CALL or DO end transactions, if this one may.
     pub(super) fn share_control(&self, frame: &Frame) {
         let control = self.control.as_ref();
-        if let Some(control) = control.filter(|_| self.subtransactions.load(Ordering::Relaxed) == 0) {
+        if let Some(control) = control.filter(|_| !self.is_in_subtransaction()) {
             frame.run.control.get_or_init(|| control.clone());
         }
     }
@@ -250,7 +290,6 @@ impl EngineSession {
         });
         frame.run.control.get_or_init(|| control.clone());
         let mut running = pin!(frame.start(plan));
-        let mut results = Results::Fresh;
         loop {
             let (request, done) = match select(running.as_mut(), wanted.next()).await {
                 Either::Left((result, _)) if control.present.lock().is_some() => {
@@ -269,29 +308,14 @@ impl EngineSession {
                     if !self.next_transaction(is_commit, is_chained, contender).await? {
                         return Ok(Progress::Refused);
                     }
-                    results = Results::Fresh;
                     (Effects::default(), 0)
                 }
-                Request::Start {
-                    earlier,
-                    attempt,
-                    keeps_catalog,
-                    has_result,
-                } => {
-                    results = if attempt > 0 {
-                        self.restart_in_body(results, keeps_catalog).await?;
-                        Results::Fresh
-                    } else if results != Results::Fresh {
-                        Results::Old
-                    } else {
-                        // A new snapshot could have another catalog.
-                        let is_fresh = !keeps_catalog && Box::pin(self.refresh()).await?;
-                        if has_result && !is_fresh {
-                            Results::LastIsOld
-                        } else {
-                            Results::Fresh
-                        }
-                    };
+                Request::Start { earlier, attempt } => {
+                    if attempt > 0 {
+                        self.cursors.undo(0, &self.context.objects)?;
+                        self.contention.restarts();
+                    }
+                    Box::pin(self.refresh_in_body()).await?;
                     (earlier, attempt)
                 }
                 Request::Lock(own, failure) => {
@@ -344,15 +368,19 @@ impl EngineSession {
         Ok(true)
     }
 
-    /// Takes the snapshot in which an outdated statement of a body runs again.
-    async fn restart_in_body(&mut self, results: Results, keeps_catalog: bool) -> SqlResult<()> {
-        self.cursors.undo(0, &self.context.objects)?;
-        self.contention.restarts();
-        let version = self.transaction().await?.before.version;
-        let is_fresh = results != Results::Old && Box::pin(self.refresh()).await?;
-        if is_fresh && (!keeps_catalog || self.transaction().await?.before.version == version) {
-            return Ok(());
+    /// Takes the snapshot for a statement of a body. The schema changes of the body follow the new
+    /// catalog, but stay pending, because a handler may yet undo them.
+    async fn refresh_in_body(&mut self) -> SqlResult<()> {
+        let open = self.transaction().await?;
+        open.catalog = open.host.pending.lock().catalog.clone();
+        // A value from an old snapshot could be written back by a statement that restarts.
+        if !self.refresh().await? {
+            return Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint()));
         }
-        Err(Refusal::Outdated.error().hint(AFTER_ENDING.hint()))
+        let open = self.transaction().await?;
+        let mut pending = open.host.pending.lock();
+        pending.catalog = std::mem::replace(&mut open.catalog, open.before.clone());
+        pending.committed = open.before.clone();
+        Ok(())
     }
 }

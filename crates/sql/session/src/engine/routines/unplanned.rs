@@ -126,7 +126,10 @@ impl<'a> RoutineStatement<'a> {
         // The other locks are taken when the client's statement ends. By then the body's timeout
         // and handlers are gone, and perhaps its transaction.
         let has_timeout = Waiting::of(&frame.env.context).timeout_ms > 0;
-        if has_timeout && frame.run.locking.is_read_committed || spi.locks_by_statement() {
+        if has_timeout && frame.run.locking.is_read_committed
+            || spi.has_own_waits(&frame.env.context)
+            || spi.locks_by_statement()
+        {
             let committed = Arc::clone(&host.pending.lock().committed);
             lock_altered(frame, &committed).await?;
         }

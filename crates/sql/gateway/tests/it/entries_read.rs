@@ -1,5 +1,7 @@
 //! How many entries a query reads if it needs few rows, or none.
 
+use std::ops::RangeInclusive;
+
 use tokio_postgres::Client;
 
 use super::server::{Server, rows};
@@ -27,48 +29,50 @@ async fn entries(client: &Client) -> u64 {
     rows(client, counted).await.concat().parse().unwrap()
 }
 
-/// Asserts the rows of a query, and that it reads at most so many entries.
-async fn check(client: &Client, query: &str, expected: &str, most: u64) {
+/// Asserts the rows of a query, and how many entries it reads. The lower bound shows that they are
+/// counted.
+async fn check(client: &Client, query: &str, expected: &str, bounds: RangeInclusive<u64>) {
     let before = entries(client).await;
     assert_eq!(rows(client, query).await.join(" "), expected, "{query}");
     let read = entries(client).await - before;
-    assert!(read <= most, "{read} entries for {query}");
+    assert!(bounds.contains(&read), "{read} entries for {query}");
 }
 
 #[tokio::test]
 async fn a_pushed_filter_is_evaluated_only_until_the_reader_has_its_rows() {
     let (_server, client) = open().await;
     let first = "SELECT id FROM t WHERE tenant = 1";
-    for (query, expected, most) in [
-        (format!("{first} LIMIT 1"), "1", 1),
-        (format!("{first} ORDER BY id LIMIT 2 OFFSET 3"), "4 5", 5),
-        (format!("{first} LIMIT (SELECT 1)"), "1", 1),
-        (format!("{first} UNION ALL {first} LIMIT 1"), "1", 1),
-        (format!("SELECT EXISTS ({first})"), "t", 1),
+    for (query, expected, bounds) in [
+        (format!("{first} AND id % 10 = 0"), "10", ROWS..=ROWS),
+        (format!("{first} LIMIT 1"), "1", 1..=1),
+        (format!("{first} ORDER BY id LIMIT 2 OFFSET 3"), "4 5", 5..=5),
+        (format!("{first} LIMIT (SELECT 1)"), "1", 1..=1),
+        (format!("{first} UNION ALL {first} LIMIT 1"), "1", 1..=1),
+        (format!("SELECT EXISTS ({first})"), "t", 1..=1),
         (
             "SELECT unnest(ARRAY[id]) FROM t WHERE tenant = 1 LIMIT 1".into(),
             "1",
-            1,
+            1..=1,
         ),
         (
             "SELECT id FROM t WHERE tenant = 5000 LIMIT 1".into(),
             "5000",
-            5_000,
+            5_000..=5_000,
         ),
         // Storage cannot tell which of its rows are the last that are needed.
         (
             format!("{first} AND md5(name) = md5('8.') LIMIT 1"),
             "8",
-            ROWS / 2,
+            8..=ROWS / 2,
         ),
         // A page that ends without its rows is not the last.
         (
             format!("{first} AND id > 9 OR tenant = 6000 LIMIT 5"),
             "10 6000",
-            ROWS,
+            ROWS..=ROWS,
         ),
     ] {
-        check(&client, &query, expected, most).await;
+        check(&client, &query, expected, bounds).await;
     }
     let policy = "CREATE ROLE entries_reader; GRANT SELECT ON t TO entries_reader;
         ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON t USING (tenant = 1);
@@ -78,7 +82,7 @@ async fn a_pushed_filter_is_evaluated_only_until_the_reader_has_its_rows() {
         &client,
         "SELECT id FROM t WHERE state = 'new' LIMIT 1",
         "8",
-        ROWS / 2,
+        8..=ROWS / 2,
     )
     .await;
 }
@@ -89,7 +93,7 @@ async fn a_strict_call_with_a_null_parameter_reads_nothing() {
     let function = "CREATE FUNCTION has(j jsonb, k text) RETURNS bool STRICT STABLE LANGUAGE plpgsql
         AS 'BEGIN RETURN j ? k; END'";
     rows(&client, function).await;
-    for (condition, with_value, with_null, most) in [
+    for (condition, with_value, with_null, read) in [
         ("data ->> $1 = 'x'", "7", "", 0),
         ("data ->> nullif($1, '') = 'x'", "7", "", 0),
         ("has(data, $1)", "7", "", 0),
@@ -103,8 +107,8 @@ async fn a_strict_call_with_a_null_parameter_reads_nothing() {
         rows(&client, &prepare).await;
         // Neither plan may serve the other kind of value.
         for _ in 0..2 {
-            check(&client, "EXECUTE p (NULL)", with_null, most).await;
-            check(&client, "EXECUTE p ('k')", with_value, ROWS).await;
+            check(&client, "EXECUTE p (NULL)", with_null, read..=read).await;
+            check(&client, "EXECUTE p ('k')", with_value, 1..=ROWS).await;
         }
         rows(&client, "DEALLOCATE p").await;
     }
@@ -122,14 +126,14 @@ async fn the_values_of_a_query_with_one_row_reach_indexes() {
             SELECT id FROM t, p WHERE name LIKE pat",
         "SELECT (SELECT id FROM t WHERE pat IS NULL OR name LIKE pat) FROM (SELECT ?::text AS pat) p",
     ] {
-        check(&client, &query.replace('?', "'7.%'"), "7", 1).await;
+        check(&client, &query.replace('?', "'7.%'"), "7", 1..=1).await;
         rows(
             &client,
             &format!("PREPARE p (text) AS {}", query.replace('?', "$1")),
         )
         .await;
-        check(&client, "EXECUTE p ('7.%')", "7", 1).await;
-        check(&client, "EXECUTE p ('8.%'); DEALLOCATE p", "8", 1).await;
+        check(&client, "EXECUTE p ('7.%')", "7", 1..=1).await;
+        check(&client, "EXECUTE p ('8.%'); DEALLOCATE p", "8", 1..=1).await;
     }
     let indexes = "CREATE INDEX ON t (id) WHERE state = 'new'; CREATE INDEX ON t ((data ->> 'k')); ANALYZE t";
     rows(&client, indexes).await;
@@ -141,19 +145,30 @@ async fn the_values_of_a_query_with_one_row_reach_indexes() {
             "1",
         ),
     ] {
-        check(&client, &format!("SELECT id FROM t, {query}"), expected, 2).await;
+        check(&client, &format!("SELECT id FROM t, {query}"), expected, 1..=2).await;
     }
-    for (query, expected) in [
-        ("t LEFT JOIN (SELECT 5 AS n) p ON id <> 7 WHERE n IS NULL", "1"),
-        ("(SELECT 5 AS n) p FULL JOIN t ON id = n WHERE n = 5", "1"),
-        ("t, (SELECT 0 AS n LIMIT 0) p WHERE id > 1 / n", "0"),
-        ("t, (VALUES (1), (2)) p (n) WHERE id = n", "2"),
+    for (query, expected, least) in [
+        (
+            "t LEFT JOIN (SELECT 5 AS n) p ON id <> 7 WHERE n IS NULL",
+            "1",
+            ROWS,
+        ),
+        ("(SELECT 5 AS n) p FULL JOIN t ON id = n WHERE n = 5", "1", 0),
+        ("t, (SELECT 0 AS n LIMIT 0) p WHERE id > 1 / n", "0", 0),
+        ("t, (VALUES (1), (2)) p (n) WHERE id = n", "2", 2),
         (
             "(SELECT DISTINCT (SELECT random() WHERE n = 5) FROM t, (SELECT 5 AS n) p WHERE id < 4) r",
             "3",
+            3,
         ),
     ] {
-        check(&client, &format!("SELECT count(*) FROM {query}"), expected, ROWS).await;
+        check(
+            &client,
+            &format!("SELECT count(*) FROM {query}"),
+            expected,
+            least..=ROWS,
+        )
+        .await;
     }
 }
 

@@ -3,16 +3,37 @@
 //! Users can tell what PostgreSQL folds: `1 / 0` fails even for an empty table, and
 //! `1 / x > 0 AND false` never does. So this follows its rules: immutable nodes with constant
 //! arguments are evaluated, except in branches that a constant makes unreachable.
+//!
+//! Earlier passes substitute values in places where PostgreSQL does not. They mark these as
+//! [`substituted`]. A node that fails over such a value stays, and fails only if a row gets there.
+
+use std::cell::Cell;
 
 use meridian_sql_ir::expr::{Env, Expr, Kind};
-use meridian_sql_ir::function::{Implementation, Volatility};
+use meridian_sql_ir::function::{Descriptor, Implementation, Volatility};
 use meridian_sql_ir::logical::Plan;
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
-use meridian_sql_types::{Datum, SqlResult};
+use meridian_sql_types::{Datum, Oid, SqlResult};
 
 /// A result that exceeds its arguments by more is computed at run time, where its memory counts.
 const MAX_GROWTH_BYTES: usize = 1 << 10;
+
+/// The mark of [`substituted`]. It returns its argument.
+static SUBSTITUTED: Descriptor = Descriptor::pure("substituted", &[Oid::ANY], Oid::ANY, |_, args| {
+    Ok(args.first().cloned().unwrap_or_default())
+})
+.with_nulls();
+
+/// Marks a value that a pass puts in the place of a column or of a test of parameters. Folding must
+/// follow that pass, and removes the mark.
+pub(crate) fn substituted(value: Expr) -> Expr {
+    let ty = value.ty;
+    match value.kind {
+        Kind::Var(_) | Kind::Param(_) => value,
+        _ => Expr::call(&SUBSTITUTED, vec![value], ty),
+    }
+}
 
 pub(crate) fn constants(plan: &mut Plan, env: &Env) -> SqlResult<()> {
     let mut result = Ok(());
@@ -30,13 +51,20 @@ pub(crate) fn constants(plan: &mut Plan, env: &Env) -> SqlResult<()> {
 }
 
 pub(crate) fn expression(expr: &mut Expr, env: &Env) -> SqlResult<()> {
-    Folder { env, operand: None }.fold(expr)
+    let folder = Folder {
+        env,
+        operand: None,
+        substitutions: &Cell::new(0),
+    };
+    folder.fold(expr)
 }
 
 struct Folder<'a> {
     env: &'a Env,
-    /// The value of the nearest `Let`, if it is constant.
-    operand: Option<&'a Datum>,
+    /// The value of the nearest `Let` if it is constant, and whether it stems from a substitution.
+    operand: Option<(&'a Datum, bool)>,
+    /// How many substituted values have been folded. It grows during a node that has one.
+    substitutions: &'a Cell<usize>,
 }
 
 impl Folder<'_> {
@@ -55,9 +83,17 @@ impl Folder<'_> {
 
     /// Folds the children, and returns what replaces the node.
     fn simplify(&self, expr: &mut Expr) -> SqlResult<Option<Expr>> {
-        let ty = expr.ty;
+        let (ty, earlier) = (expr.ty, self.substitutions.get());
         match &mut expr.kind {
-            Kind::Operand => Ok(self.operand.map(|value| Expr::constant(value.clone(), ty))),
+            Kind::Call { function, args } if std::ptr::eq(*function, &SUBSTITUTED) => {
+                self.substitutions.set(earlier + 1);
+                args.iter_mut().try_for_each(|value| self.fold(value))?;
+                Ok(args.pop())
+            }
+            Kind::Operand => Ok(self.operand.map(|(value, is_substituted)| {
+                self.substitutions.set(earlier + usize::from(is_substituted));
+                Expr::constant(value.clone(), ty)
+            })),
             Kind::Collate(input, _) => self.fold(input).map(|()| Some(input.take())),
             Kind::And(operands) => self.connective(operands, false),
             Kind::Or(operands) => self.connective(operands, true),
@@ -68,12 +104,9 @@ impl Folder<'_> {
             }
             Kind::Let { value, body } => {
                 self.fold(value)?;
-                let operand = value.as_constant();
-                Folder {
-                    env: self.env,
-                    operand,
-                }
-                .fold(body)?;
+                let is_substituted = self.substitutions.get() > earlier;
+                let operand = value.as_constant().map(|value| (value, is_substituted));
+                Folder { operand, ..*self }.fold(body)?;
                 Ok(operand.map(|_| body.take()))
             }
             Kind::Each { array, body } => {
@@ -93,6 +126,7 @@ impl Folder<'_> {
 
     /// The value of a node that needs all of its children.
     fn evaluate(&self, expr: &mut Expr) -> SqlResult<Option<Datum>> {
+        let earlier = self.substitutions.get();
         let (mut result, mut is_constant, mut has_null, mut bytes) = (Ok(()), true, false, 0);
         expr.for_each_child_mut(&mut |child| {
             if result.is_ok() {
@@ -118,8 +152,11 @@ impl Folder<'_> {
         if !is_constant || expr.own_volatility() != Volatility::Immutable {
             return Ok(None);
         }
-        let value = expr.eval(&[], self.env)?;
-        Ok((size::heap(&value) <= bytes + MAX_GROWTH_BYTES).then_some(value))
+        match expr.eval(&[], self.env) {
+            Ok(value) => Ok((size::heap(&value) <= bytes + MAX_GROWTH_BYTES).then_some(value)),
+            Err(_) if self.substitutions.get() > earlier => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// AND or OR. An operand with the value `deciding` short-circuits it.

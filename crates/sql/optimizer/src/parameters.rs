@@ -24,7 +24,12 @@ pub(crate) fn has_parameter(expr: &Expr) -> bool {
 
 /// Whether an expression has parameters, and would be folded if those were constants.
 pub(crate) fn depends_only_on_parameters(expr: &Expr) -> bool {
-    let varies = expr.any(&mut |node| match &node.kind {
+    is_foldable(expr) && has_parameter(expr)
+}
+
+/// Whether an expression would become a constant if its parameters were constants.
+fn is_foldable(expr: &Expr) -> bool {
+    !expr.any(&mut |node| match &node.kind {
         Kind::Var(_) | Kind::Column(_) | Kind::Outer(..) | Kind::Operand | Kind::Routine { .. } => true,
         Kind::Call { function, .. } | Kind::VariadicCall { function, .. }
             if !matches!(function.implementation, Implementation::Pure(_)) =>
@@ -32,8 +37,7 @@ pub(crate) fn depends_only_on_parameters(expr: &Expr) -> bool {
             true
         }
         _ => node.own_volatility() != Volatility::Immutable,
-    });
-    !varies && has_parameter(expr)
+    })
 }
 
 /// Replaces a node that is a parameter with its value.
@@ -118,9 +122,8 @@ pub(crate) fn decide(plan: &mut Plan, env: &Env, metadata: &dyn Metadata) -> Fac
 
 /// An expression with NULL for its constants and for all that only parameters determine.
 fn shape(expr: &Expr) -> Expr {
-    let is_value = |node: &Expr| node.as_constant().is_some() || depends_only_on_parameters(node);
     let mut shape = expr.clone();
-    shape.replace(&mut |node| is_value(node).then(|| Expr::null(node.ty)));
+    shape.replace(&mut |node| is_foldable(node).then(|| Expr::null(node.ty)));
     shape
 }
 
@@ -145,7 +148,7 @@ impl Decider<'_> {
             return;
         }
         if self.is_null(expr) {
-            *expr = Expr::null(expr.ty);
+            *expr = fold::substituted(Expr::null(expr.ty));
             return;
         }
         inline_operand(expr);
@@ -213,20 +216,25 @@ impl Decider<'_> {
             return None;
         }
         let answer = self.facts.ask(Question::Truth(condition.clone()), self.env)?;
-        condition.kind = Kind::Const(match answer {
+        let value = match answer {
             0 | 1 => Datum::Bool(answer == 1),
             _ => Datum::Null,
-        });
+        };
+        *condition = fold::substituted(Expr::constant(value, condition.ty));
         Some(answer == 1)
     }
 
     fn coalesce(&mut self, args: &mut Vec<Expr>) {
-        while let [first, _, ..] = args.as_slice()
+        let mut nulls = 0;
+        while let Some([first, _, ..]) = args.get_mut(nulls..)
             && depends_only_on_parameters(first)
         {
             match self.facts.ask(Question::IsNull(first.clone()), self.env) {
-                Some(0) => args.truncate(1),
-                Some(_) => drop(args.remove(0)),
+                Some(0) => args.truncate(nulls + 1),
+                Some(_) => {
+                    *first = fold::substituted(Expr::null(first.ty));
+                    nulls += 1;
+                }
                 None => break,
             }
         }

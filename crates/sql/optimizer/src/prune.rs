@@ -10,6 +10,7 @@ use meridian_sql_ir::logical::{
 use meridian_sql_types::Datum;
 use meridian_sql_types::stack::with_stack;
 
+use crate::fold::substituted;
 use crate::properties::{has_effects, has_subquery, is_volatile};
 use crate::rewrite::conditions::count_nodes;
 use crate::rewrite::unique::{drop_dependent_keys, matches_once};
@@ -17,29 +18,28 @@ use crate::rewrite::unique::{drop_dependent_keys, matches_once};
 /// Projections are not merged into larger expressions, which bounds their depth.
 const MAX_MERGED_NODES: usize = 64;
 
-pub(crate) fn columns(relation: &mut Relation) {
-    prune(
-        &mut relation.plan,
-        &mut relation.columns.iter().copied().collect(),
-        false,
-    );
+/// When a plan is pruned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Constant folding follows, and has to know which expressions have moved.
+    BeforeFolding,
+    AfterFolding,
+    /// Also removes the left joins and the keys of GROUP BY that change no row and give no used
+    /// column.
+    AfterRewriting,
 }
 
-/// Also removes the left joins and the keys of GROUP BY that change no row and give no used column.
-pub(crate) fn columns_and_joins(relation: &mut Relation) {
-    prune(
-        &mut relation.plan,
-        &mut relation.columns.iter().copied().collect(),
-        true,
-    );
+pub(crate) fn columns(relation: &mut Relation, stage: Stage) {
+    let mut used = relation.columns.iter().copied().collect();
+    prune(&mut relation.plan, &mut used, stage);
 }
 
 /// Every use of a column is visited before its definition, so one set serves the whole statement.
-fn prune(plan: &mut Plan, used: &mut ColumnSet, uses_keys: bool) {
-    if uses_keys {
+fn prune(plan: &mut Plan, used: &mut ColumnSet, stage: Stage) {
+    if stage == Stage::AfterRewriting {
         drop_determined(plan, used);
     }
-    drop_unused(plan, used);
+    drop_unused(plan, used, stage);
     plan.listed_mut(&mut |id| {
         used.insert(*id);
     });
@@ -53,7 +53,7 @@ fn prune(plan: &mut Plan, used: &mut ColumnSet, uses_keys: bool) {
                     drop_select_list(&mut subquery.query);
                 }
                 used.extend(&subquery.query.columns);
-                with_stack(|| prune(&mut subquery.query.plan, used, uses_keys));
+                with_stack(|| prune(&mut subquery.query.plan, used, stage));
             }
             _ => {}
         });
@@ -61,10 +61,10 @@ fn prune(plan: &mut Plan, used: &mut ColumnSet, uses_keys: bool) {
     match plan {
         // The right input may use the left one.
         Plan::Join(join) => with_stack(|| {
-            prune(&mut join.right, used, uses_keys);
-            prune(&mut join.left, used, uses_keys);
+            prune(&mut join.right, used, stage);
+            prune(&mut join.left, used, stage);
         }),
-        _ => plan.for_each_input_mut(&mut |input| prune(input, used, uses_keys)),
+        _ => plan.for_each_input_mut(&mut |input| prune(input, used, stage)),
     }
     match plan {
         Plan::Project(input, columns) if columns.is_empty() => *plan = input.take(),
@@ -102,12 +102,12 @@ fn drop_determined(plan: &mut Plan, used: &ColumnSet) {
     }
 }
 
-fn drop_unused(plan: &mut Plan, used: &ColumnSet) {
+fn drop_unused(plan: &mut Plan, used: &ColumnSet, stage: Stage) {
     match plan {
         Plan::Project(input, columns) => {
             columns.retain(|(id, expr)| used.contains(id) || is_volatile(expr));
             if let Plan::Project(_, inner) = &mut **input {
-                merge(columns, inner, used);
+                merge(columns, inner, used, stage);
             }
         }
         Plan::Window(_, calls) => calls
@@ -148,7 +148,7 @@ fn drop_select_list(query: &mut Relation) {
 }
 
 /// Moves an inner expression to its only use, where a CASE may spare it.
-fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used: &ColumnSet) {
+fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used: &ColumnSet, stage: Stage) {
     let mut uses = BTreeMap::<ColumnId, usize>::new();
     for (_, expr) in outer.iter() {
         // A subquery may read a column any number of times.
@@ -169,7 +169,10 @@ fn merge(outer: &mut [(ColumnId, Expr)], inner: &mut Vec<(ColumnId, Expr)>, used
     let mut moved: BTreeMap<_, _> = inner.extract_if(.., can_move).collect();
     for (_, expr) in outer {
         expr.replace(&mut |node| match node.kind {
-            Kind::Var(id) => moved.remove(&id).map(|value| substitute(value, node)),
+            Kind::Var(id) => moved.remove(&id).map(|value| match stage {
+                Stage::BeforeFolding => substituted(substitute(value, node)),
+                Stage::AfterFolding | Stage::AfterRewriting => substitute(value, node),
+            }),
             _ => None,
         });
     }

@@ -44,6 +44,7 @@ use meridian_sql_types::SqlResult;
 
 pub(crate) use self::normalize::normalize;
 use crate::properties::has_subquery;
+use crate::prune::Stage;
 use crate::{Metadata, aliases, ctes, fold, prune, pullup, pushdown};
 
 /// Above the columns of the binder and of `ctes`.
@@ -101,7 +102,7 @@ pub(crate) fn standalone(expr: &mut Expr, env: &Env) -> SqlResult<()> {
 /// The passes without a star that keep the ids of the result.
 fn basic_passes(relation: &mut Relation, env: &Env) -> SqlResult<()> {
     let found = Census::of(&relation.plan);
-    prune::columns(relation);
+    prune::columns(relation, Stage::BeforeFolding);
     fold::constants(&mut relation.plan, env)?;
     if found.joins > 0 && (1..=MAX_LIFTED_PROJECTIONS).contains(&found.projections) {
         pullup::projections(&mut relation.plan);
@@ -109,7 +110,7 @@ fn basic_passes(relation: &mut Relation, env: &Env) -> SqlResult<()> {
     pushdown::predicates(&mut relation.plan, false);
     if found.projections > 1 {
         // Filters and joins no longer stand between them.
-        prune::columns(relation);
+        prune::columns(relation, Stage::AfterFolding);
     }
     Ok(())
 }
@@ -123,7 +124,7 @@ struct Rewriter<'a> {
 
 impl Rewriter<'_> {
     fn all_passes(&self, relation: &mut Relation) -> SqlResult<()> {
-        prune::columns(relation);
+        prune::columns(relation, Stage::BeforeFolding);
         let plan = &mut relation.plan;
         fold::constants(plan, self.env)?;
         normalize::conditions(plan, self);
@@ -150,7 +151,7 @@ impl Rewriter<'_> {
             extremes::use_indexes(plan, self);
         }
         if found.projections > 1 || found.has_outer_joins || found.has_aggregates {
-            prune::columns_and_joins(relation);
+            prune::columns(relation, Stage::AfterRewriting);
         }
         if found.has_limits {
             limits::push(&mut relation.plan);

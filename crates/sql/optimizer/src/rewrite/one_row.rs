@@ -10,6 +10,7 @@ use meridian_sql_types::stack::with_stack;
 
 use super::conditions::{count_nodes, is_fixed};
 use super::lateral::is_anchor;
+use crate::fold::substituted;
 use crate::properties::calls_volatile;
 use crate::prune::substitute;
 
@@ -127,7 +128,7 @@ impl Propagator {
                     && let Some(left) = self.budget.checked_sub(count_nodes(value) - 1)
                 {
                     self.budget = left;
-                    *node = substitute(value.clone(), node);
+                    *node = substituted(substitute(value.clone(), node));
                 }
             }
             Kind::Subquery(subquery) => self.subquery(&mut subquery.query.plan),

@@ -9,13 +9,15 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::{Env, Row};
 use meridian_sql_ir::plan::{CteId, Plan};
 use meridian_sql_types::memory::Held;
+use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{SqlError, SqlResult};
 use parking_lot::Mutex;
 
+use crate::locks::Demand;
 use crate::sort::trimmed;
 use crate::spill::{Tape, TapeWriter};
 use crate::tables::KeyTable;
@@ -41,6 +43,8 @@ struct Buffer {
     is_complete: bool,
     /// A reader waits for more rows.
     is_wanted: bool,
+    /// How the newest reader reads.
+    demand: Option<Demand>,
 }
 
 /// What a reader gets next.
@@ -157,7 +161,7 @@ impl ExecutionContext {
         buffer
     }
 
-    pub(crate) fn cte_scan(&self, id: CteId) -> Rows<'_> {
+    pub(crate) fn cte_scan(&self, id: CteId, demand: Option<Demand>) -> Rows<'_> {
         if let Some(rows) = self
             .trigger
             .transition
@@ -175,6 +179,7 @@ impl ExecutionContext {
         produce(move |mut out| async move {
             let buffer =
                 buffer.ok_or_else(|| SqlError::internal("a WITH query is read outside of its scope"))?;
+            buffer.lock().demand = demand;
             let mut read = 0;
             loop {
                 self.flush_spilled().await?;
@@ -199,9 +204,21 @@ impl ExecutionContext {
 
     pub(crate) fn with<'a>(&'a self, id: CteId, query: &'a Plan, body: &'a Plan, env: Arc<Env>) -> Rows<'a> {
         produce(move |mut out| async move {
+            let buffer = self.publish(id, Buffer::default());
+            // The query starts after its first reader, which alone may know how many rows it needs.
+            let start = {
+                let (buffer, env) = (buffer.clone(), env.clone());
+                async move {
+                    let demand = buffer.lock().demand;
+                    if let Some(demand) = demand.filter(|_| count_readers(body, id) == 1) {
+                        self.note_demand(query, demand);
+                    }
+                    self.rows(query, env)
+                }
+            };
             let mut with = With {
-                buffer: self.publish(id, Buffer::default()),
-                query: self.rows(query, env.clone()),
+                buffer,
+                query: stream::once(start).flatten().boxed(),
                 body: self.rows(body, env.clone()),
                 held: self.memory.hold(),
                 newest: self.memory.hold(),
@@ -259,6 +276,16 @@ impl ExecutionContext {
             }
         })
     }
+}
+
+/// How many operators of a plan and of its subqueries read a WITH query.
+fn count_readers(plan: &Plan, id: CteId) -> usize {
+    let mut readers = usize::from(matches!(plan, Plan::Cte(read, _) if *read == id));
+    plan.for_each_input(&mut |input| readers += count_readers(input, id));
+    for subplan in plan.subplans() {
+        readers += with_stack(|| count_readers(&subplan.plan, id));
+    }
+    readers
 }
 
 /// The rows that are new to `seen`, the distinct rows so far, which stay in memory.

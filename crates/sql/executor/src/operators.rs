@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_ir::expr::{Env, Expr, Kind, Row, eval_all};
-use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::plan::{Plan, SetOperation};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::stack::with_stack;
 use meridian_sql_types::{Datum, SqlError, SqlResult};
@@ -95,7 +95,7 @@ impl ExecutionContext {
                 Ok(())
             }),
             Plan::Input => self.input(),
-            Plan::Cte(id, _) => self.cte_scan(*id),
+            Plan::Cte(id, _) => self.cte_scan(*id, self.take_demand(plan)),
             Plan::Function(scan) => self.function_scan(scan, env),
             Plan::ProjectSet(input, scan) => self.project_set(input, scan, env),
             Plan::Filter(input, condition) => self.filter(input, condition, env),
@@ -115,6 +115,12 @@ impl ExecutionContext {
             Plan::Distinct(input, keys) => self.distinct(input, keys, env),
             Plan::FirstGroups(input, limit) => self.first_groups(input, limit, env),
             Plan::Limit(input, limit) => self.limit(input, limit, env),
+            Plan::Set {
+                operation: SetOperation::Union,
+                all: true,
+                inputs,
+                ..
+            } => self.union_all(inputs, self.take_demand(plan), env),
             Plan::Set {
                 operation,
                 padded,

@@ -11,6 +11,7 @@ use meridian_sql_ir::plan::{Plan, SetOperation};
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Datum, SqlResult};
 
+use crate::locks::Demand;
 use crate::sort::{Order, Sorter, trimmed};
 use crate::spill::Spill;
 use crate::stream::Cursor;
@@ -33,6 +34,30 @@ impl ExecutionContext {
         })
     }
 
+    pub(crate) fn union_all<'a>(
+        &'a self,
+        inputs: &'a [Plan],
+        mut demand: Option<Demand>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        produce(move |mut out| async move {
+            for input in inputs {
+                if let Some(demand) = demand {
+                    self.note_demand(input, demand);
+                }
+                let mut rows = self.rows(input, env.clone());
+                while let Some(batch) = rows.try_next().await? {
+                    if let Some(Demand::First(wanted)) = &mut demand {
+                        *wanted = wanted.saturating_sub(batch.len());
+                    }
+                    out.send(batch).await;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// All set operations but UNION ALL.
     pub(crate) fn set<'a>(
         &'a self,
         operation: SetOperation,
@@ -43,12 +68,6 @@ impl ExecutionContext {
     ) -> Rows<'a> {
         produce(move |mut out| async move {
             let rows = |input| self.rows(input, env.clone());
-            if operation == SetOperation::Union && all {
-                for input in inputs {
-                    out.forward(rows(input)).await?;
-                }
-                return Ok(());
-            }
             let mut tallies = Tallies::new(operation, all, Key::Row(padded), self.spill(&env));
             let mut inputs = inputs;
             if operation != SetOperation::Union

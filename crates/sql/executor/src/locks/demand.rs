@@ -2,7 +2,7 @@
 //! rows that the reader never gets to.
 
 use meridian_sql_ir::expr::Expr;
-use meridian_sql_ir::plan::Plan;
+use meridian_sql_ir::plan::{JoinKind, Plan, SetOperation};
 
 use crate::ExecutionContext;
 
@@ -40,11 +40,12 @@ fn clause_id(input: &Plan) -> usize {
 
 impl ExecutionContext {
     /// Comes right before a plan starts. Tells the locking clause that gives it its rows, if there
-    /// is one, how they are read.
+    /// is one, how they are read. The search ends at an operator that can drop rows, because each
+    /// of those would cost a round trip.
     pub fn note_demand(&self, mut plan: &Plan, demand: Demand) {
         // Nothing may act on a row whose lock is deferred.
         let may_act = demand != Demand::All;
-        loop {
+        let noted = loop {
             plan = match plan {
                 Plan::Project(input, exprs) if may_act || !exprs.iter().any(Expr::can_wait) => input,
                 Plan::OneTimeFilter(input, _) | Plan::With { body: input, .. } | Plan::Snapshot(input)
@@ -52,17 +53,31 @@ impl ExecutionContext {
                 {
                     input
                 }
-                Plan::Lock(input, _) => {
-                    self.statement.write_locks.lock().demand = Some((clause_id(input), demand));
-                    return;
+                // A hash join that spills reads all left rows before it returns one.
+                Plan::Join(join)
+                    if may_act
+                        && join.kind == JoinKind::Left
+                        && (join.is_lateral
+                            || join.lookup.as_ref().is_some_and(|lookup| lookup.is_expected)) =>
+                {
+                    &join.left
                 }
+                // These two start their inputs later, and pass the demand on then.
+                Plan::Cte(..)
+                | Plan::Set {
+                    operation: SetOperation::Union,
+                    all: true,
+                    ..
+                } if may_act => break plan,
+                Plan::Lock(input, _) => break &**input,
                 _ => return,
             };
-        }
+        };
+        self.statement.write_locks.lock().demand = Some((clause_id(noted), demand));
     }
 
-    /// What was noted for the locking clause with this input.
-    pub(super) fn take_demand(&self, input: &Plan) -> Option<Demand> {
+    /// What was noted for the locking clause with this input, or for this CTE scan or UNION ALL.
+    pub(crate) fn take_demand(&self, input: &Plan) -> Option<Demand> {
         let noted = &mut self.statement.write_locks.lock().demand;
         let own = noted.take_if(|(id, _)| *id == clause_id(input));
         own.map(|(_, demand)| demand)

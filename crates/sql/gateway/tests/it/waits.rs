@@ -11,6 +11,7 @@ mod exclusion;
 mod far_owners;
 mod groups;
 mod hot_rows;
+mod limited;
 mod lost;
 mod merges;
 mod migrations;

@@ -8,7 +8,10 @@
 //! | session | a record in the store (`session`) |
 //! | transaction, exclusive | deletes the key `x`, and checks the records and the markers |
 //! | transaction, shared | deletes a marker, and checks `x` and the exclusive record |
+//!
+//! These writes also tell the next holder whether its snapshot is outdated (`handover`).
 
+mod handover;
 mod release;
 mod session;
 
@@ -25,7 +28,8 @@ use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 use meridian_types::{KeyRange, LockWait};
 
-pub use self::release::{PendingRelease, finish_releases};
+use self::handover::NO_SNAPSHOT;
+pub use self::release::Releases;
 use self::session::{Record, UnrecordedLock};
 pub use self::session::{SessionLock, SessionLocks};
 use super::ExecutionContext;
@@ -140,6 +144,10 @@ impl ExecutionContext {
         self.statement.advisory_calls.lock().made.push(call);
     }
 
+    fn snapshot_with_own_commits(&self) -> Option<u64> {
+        self.locking.snapshot.filter(|_| !self.locking.is_imported)
+    }
+
     /// Releases the locks that an earlier attempt of the statement has taken and this one has not:
     /// the client does not know of them. Skipped unlocks stay on record, as a later attempt may
     /// reach them.
@@ -147,9 +155,7 @@ impl ExecutionContext {
         let earlier = std::mem::take(&mut self.statement.advisory_calls.lock().earlier);
         for call in net_changes(earlier) {
             match call {
-                AdvisoryCall::Locked(taken) => {
-                    _ = Box::pin(self.session.locks.release(taken, self.since())).await?
-                }
+                AdvisoryCall::Locked(taken) => _ = Box::pin(self.session.locks.release(taken, None)).await?,
                 AdvisoryCall::Unlocked(_) | AdvisoryCall::UnlockedAll => self.note_call(call),
             }
         }
@@ -194,7 +200,12 @@ impl ExecutionContext {
             return Ok(true);
         }
         let began = self.now();
-        let Some((granted, mut early)) = Box::pin(self.queue_for_session(named, waits, env)).await? else {
+        if waits {
+            self.transaction.held.release_tentative(&[]).await;
+        }
+        let seen_through = Box::pin(self.seen_through(named)).await;
+        let queued = self.queue_for_session(named, waits, seen_through, env);
+        let Some((granted, mut early)) = Box::pin(queued).await? else {
             return Ok(false);
         };
         let mut has_followed = false;
@@ -220,21 +231,45 @@ impl ExecutionContext {
             }
             has_followed = true;
         };
-        let granted_after = locks.hold(named, granted, record.claim, self.since());
-        let mut newest = if record.proves_snapshot { 0 } else { granted_after };
+        let is_seen = record.proves_snapshot || Some(granted.newest) <= seen_through;
+        let mut newest = if is_seen { 0 } else { granted.newest };
         if has_followed {
             // The last holder has not released the lock, so the grant knows nothing of its work.
             newest = newest.max(self.since() + 1);
         }
+        let current = self.locking.snapshot.filter(|snapshot| newest <= *snapshot);
+        let seen_from = current.or(record.at).unwrap_or(NO_SNAPSHOT);
+        locks.hold(named, granted, record.claim, seen_from);
         self.note_call(call);
-        if self.locking.snapshot.is_some_and(|snapshot| newest > snapshot) {
-            // The snapshot lacks what the last holder did. If it cannot advance, the commit fails.
-            self.transaction.held.note_outdated(newest);
-            if !self.is_read_only {
-                self.txn.check_at_commit(locks.holder_key(named)).await?;
-            }
+        if self.locking.snapshot.is_some() && current.is_none() {
+            self.note_unseen_work(locks.holder_key(named), newest).await?;
         }
         Ok(true)
+    }
+
+    /// The snapshot lacks what the last holder did. If it cannot advance, the commit fails, because
+    /// the new record has changed the key `holder`.
+    async fn note_unseen_work(&self, holder: Bytes, newest: u64) -> SqlResult<()> {
+        self.transaction.held.note_outdated(newest);
+        if self.is_read_only {
+            return Ok(());
+        }
+        if !self.locking.is_read_committed {
+            self.transaction.outdated_holders.lock().insert(holder.clone());
+        }
+        self.txn.check_at_commit(holder).await
+    }
+
+    /// Awaits the releases of a lock on this node. Returns the timestamp up to which the snapshot has
+    /// the work of its holders, unless it is known to be outdated.
+    async fn seen_through(&self, named: SessionLock) -> Option<u64> {
+        let handover = self.session.locks.releases.finish(named, self.since()).await;
+        self.locking.snapshot?;
+        // After an error the grant decides. One that lasts is reported by the record.
+        handover
+            .seen_through(&*self.session.store, &*self.txn)
+            .await
+            .ok()?
     }
 
     /// Takes a session's lock at its owner, with its record if the same round trip can write that.
@@ -243,6 +278,7 @@ impl ExecutionContext {
         &self,
         named: SessionLock,
         waits: bool,
+        seen_through: Option<u64>,
         env: &Env,
     ) -> SqlResult<Option<(UnrecordedLock, Option<Record>)>> {
         let (locks, held) = (&self.session.locks, &self.transaction.held);
@@ -252,10 +288,6 @@ impl ExecutionContext {
             tenure: Tenure::Firm,
             ..Waiting::of(&env.context)
         };
-        if waits {
-            held.release_tentative(&[]).await;
-        }
-        let was_just_released = locks.releases.finish(named.name).await;
         let queued = async {
             let _shown = waits.then(|| env.context.backend.show_wait(WaitEvent::Advisory));
             locks.queue(named, traces(named.name), waiting).await
@@ -267,21 +299,21 @@ impl ExecutionContext {
         };
         let is_upgrade = !named.is_shared && (locks.has(shared) || held.has(&shared.at_owner()));
         let may_record_early = !is_upgrade && Feature::WeakLocks.is_enabled(&*self.txn);
-        let (granted, record) = match self.locking.snapshot.filter(|_| may_record_early) {
-            Some(snapshot) => {
-                // A release that was under way is newer than the snapshot, as the grant tells.
-                let unchanged = (!was_just_released).then_some(snapshot);
-                let own = locks.own_release(named.name, snapshot);
-                let since = own.map(|released| released.max(snapshot)).or(unchanged);
-                locks.record_beside(queued, named, since, self.now()).await
-            }
-            None => (queued.await, None),
+        let (granted, record) = match may_record_early && self.locking.snapshot.is_some() {
+            true => locks.record_beside(queued, named, seen_through, self.now()).await,
+            false => (queued.await, None),
         };
         Ok(granted?.map(|granted| (granted, record)))
     }
 
     async fn lock_for_transaction(&self, named: SessionLock, waits: bool, env: &Env) -> SqlResult<bool> {
-        self.session.locks.releases.finish(named.name).await;
+        // Under READ COMMITTED no deletion is harmless: the commit may check from an earlier snapshot.
+        let snapshot = if self.locking.is_read_committed {
+            NO_SNAPSHOT
+        } else {
+            self.since()
+        };
+        let handover = self.session.locks.releases.finish(named, snapshot).await;
         let (name, began, held) = (named.name, self.now(), &self.transaction.held);
         let (queued, mark) = (vec![named.at_owner()], held.mark());
         if waits {
@@ -299,7 +331,10 @@ impl ExecutionContext {
         {
             return Ok(false);
         }
-        while !self.session.locks.is_free(named, self.now()).await? {
+        let cleared_at = loop {
+            if let Some(at) = self.session.locks.clear_expired(named, self.now()).await? {
+                break at;
+            }
             if !waits {
                 held.release(&queued, mark).await;
                 return Ok(false);
@@ -308,25 +343,25 @@ impl ExecutionContext {
             self.locking
                 .snapshot
                 .inspect(|snapshot| held.note_outdated(snapshot + 1));
+        };
+        if self
+            .locking
+            .snapshot
+            .is_some_and(|snapshot| cleared_at > snapshot)
+        {
+            held.note_outdated(cleared_at);
         }
         if self.is_read_only {
             return Ok(true);
         }
-        let part = |part| keys::advisory(name, part);
-        self.txn.check_at_commit(part(b'h')).await?;
-        if named.is_shared {
+        handover.check_at_commit(&*self.txn).await?;
+        let trace = if named.is_shared {
             let marker = meridian_sql_types::random::identifier().to_be_bytes();
-            self.txn.check_at_commit(part(b'x')).await?;
-            self.txn
-                .delete(Bytes::from([&part(b'm')[..], &marker].concat()))
-                .await?;
+            Bytes::from([&keys::advisory(name, b'm')[..], &marker].concat())
         } else {
-            // The key of the lock lies between these two. Within a checked range it would not let
-            // the lock's next holder refuse the commit (R24).
-            self.txn.check_range(part(b'm'), part(b'n')).await?;
-            self.txn.check_range(part(b's'), part(b't')).await?;
-            self.txn.delete(part(b'x')).await?;
-        }
+            keys::advisory(name, b'x')
+        };
+        self.txn.delete(trace).await?;
         Ok(true)
     }
 
@@ -349,8 +384,16 @@ impl ExecutionContext {
         if self.is_repeated {
             return Ok(false);
         }
-        let was_held = self.session.locks.release(named, self.since()).await?;
+        let was_held = self
+            .session
+            .locks
+            .release(named, self.snapshot_with_own_commits())
+            .await?;
         if was_held {
+            if !self.session.locks.has(named) {
+                let holder = self.session.locks.holder_key(named);
+                self.transaction.outdated_holders.lock().remove(&holder);
+            }
             self.note_call(call);
         } else {
             let mode = if named.is_shared {
@@ -368,7 +411,11 @@ impl ExecutionContext {
 
     async fn advisory_unlock_all(&self) -> SqlResult<Datum> {
         if !self.repeats(AdvisoryCall::UnlockedAll) && !self.is_repeated {
-            self.session.locks.release_all().await?;
+            self.session
+                .locks
+                .release_all(self.snapshot_with_own_commits())
+                .await?;
+            self.transaction.outdated_holders.take();
             self.note_call(AdvisoryCall::UnlockedAll);
         }
         Ok(void())

@@ -106,7 +106,7 @@ mod write;
 
 pub use access::{may_read, may_read_columns};
 pub use acting::Acting;
-pub use advisory::{PendingRelease, SessionLock, SessionLocks, finish_releases, is_lock_function};
+pub use advisory::{Releases, SessionLock, SessionLocks, is_lock_function};
 pub use batches::BATCH_BYTES;
 pub use checks::Checks;
 pub use chunks::Chunks;

@@ -104,6 +104,9 @@ pub struct TransactionScope {
     /// The keys of roles, databases and settings that schema changes have looked at, each with the
     /// snapshot of the last one. A single role has the key of its lock.
     pub consulted: Mutex<BTreeMap<Bytes, u64>>,
+    /// The holder keys of the session's advisory locks whose earlier holders have done work that
+    /// its only snapshot lacks.
+    pub outdated_holders: Seldom<BTreeSet<Bytes>>,
     /// The users with whose rights it has changed roles.
     pub role_authors: Mutex<BTreeSet<String>>,
     /// What it has assumed in place of the grants that it has not awaited.
@@ -136,6 +139,7 @@ impl TransactionScope {
     pub fn new(held: Arc<HeldLocks>) -> Self {
         Self {
             consulted: Mutex::default(),
+            outdated_holders: Seldom::default(),
             role_authors: Mutex::default(),
             pending_sequences: PendingSequences::default(),
             deferred: Seldom::default(),

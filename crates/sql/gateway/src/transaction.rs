@@ -46,6 +46,7 @@ pub(crate) struct ClientTransaction {
     /// sent, so that the commit fails if the change could not be.
     needs_commit: AtomicBool,
     has_ended: AtomicBool,
+    committed_at: OnceLock<u64>,
 }
 
 impl ClientTransaction {
@@ -75,6 +76,7 @@ impl ClientTransaction {
         Ok(Self {
             needs_commit: AtomicBool::new(traced.is_some()),
             has_ended: AtomicBool::new(false),
+            committed_at: OnceLock::new(),
             observer: OnceLock::new(),
             traced,
             txn: Arc::new(txn),
@@ -149,7 +151,7 @@ impl ClientTransaction {
             None => None,
         };
         let committed = self.txn.commit_reporting(writes, checks, on_commit);
-        committed.await.map_err(error)?;
+        _ = self.committed_at.set(committed.await.map_err(error)?.timestamp.0);
         if let Some((observer, txn)) = self.observer.get().zip(attached) {
             for key in txn.repeated_additions() {
                 observer.repeated(&key.0);
@@ -329,6 +331,10 @@ impl Validation for ClientTransaction {
             self.txn.end();
             Ok(())
         })
+    }
+
+    fn committed_at(&self) -> Option<u64> {
+        self.committed_at.get().copied()
     }
 
     fn first_change(

@@ -367,6 +367,12 @@ pub trait Validation: Send + Sync {
         checks: ChecksSince,
         on_commit: OnCommit<'a>,
     ) -> BoxFuture<'a, SqlResult<()>>;
+    /// The timestamp of its commit, once that has succeeded. `None`: it does not tell.
+    fn committed_at(&self) -> Option<u64> {
+        None
+    }
+    /// Writes of a key up to this timestamp need be no conflict for a check of that key alone.
+    fn set_floor(&self, _key: Bytes, _floor: u64) {}
     /// A key among these that was written or deleted after `since`, up to the snapshot, with the
     /// timestamp of that write. Storage answers, so `since` may be as old as a pinned snapshot.
     /// `keys` and `ranges` are ascending. Needs [`ClusterVersion::LARGE_TRANSACTIONS`].

@@ -119,9 +119,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use meridian_sql_executor::{
-    EngineScope, PendingRelease, Sequences, SessionLocks, TempSpace, finish_releases,
-};
+use meridian_sql_executor::{EngineScope, Releases, Sequences, SessionLocks, TempSpace};
 use meridian_sql_ir::catalog::{Catalog, Database};
 use meridian_sql_ir::liveness::Liveness;
 use meridian_sql_ir::store::Store;
@@ -223,8 +221,8 @@ pub struct Engine {
     queue: notifications::Queue,
     hub: Arc<notifications::Hub>,
     jobs: jobs::DatabaseJobs,
-    /// The advisory locks whose release is not finished.
-    pending_releases: Arc<Mutex<Vec<PendingRelease>>>,
+    /// Those of the advisory locks of its sessions.
+    releases: Releases,
 }
 
 impl Engine {
@@ -328,7 +326,7 @@ impl Engine {
             sessions: AtomicUsize::new(0),
             admission: admission::Admission::default(),
             presence: presence::Presence::default(),
-            pending_releases: Arc::default(),
+            releases: Releases::default(),
         })
     }
 
@@ -364,7 +362,7 @@ impl Engine {
             self.store.clone(),
             self.liveness.clone(),
             context.session_id,
-            self.pending_releases.clone(),
+            self.releases.clone(),
         );
         locks.backend = Some(context.backend.clone());
         locks.observer = Some(recorder);
@@ -381,7 +379,7 @@ impl Engine {
             if self.liveness.claim_count() > 0 {
                 self.jobs.sessions.wake();
             }
-            let mut result = finish_releases(&self.pending_releases).await;
+            let mut result = self.releases.finish_all().await;
             result = result.and(self.transactions.end_leases().await);
             result = result.and(self.claim_temporary().await);
             result = result.and(self.show_progress().await);

@@ -9,7 +9,7 @@
 //!
 //! A released lock has no claim, so its record expires if the deletion fails or hangs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Either, Shared, join_all, select};
 use meridian_sql_ir::catalog::keys::AdvisoryLock;
-use meridian_sql_ir::store::{Attempts, Store};
+use meridian_sql_ir::store::{Attempts, Store, Validation};
 use meridian_sql_types::SqlResult;
 use meridian_types::LockerId;
 use parking_lot::Mutex;
 
-use super::session::{AtOwner, Owner, SessionLock, TRY};
-use crate::locks::{Tenure, Waiting};
+use super::handover::{Deletion, Deletions, Handover};
+use super::session::{AtOwner, Owner, SessionLock};
 
 /// How many records one transaction deletes.
 const CHUNK: usize = 1_000;
@@ -34,11 +34,16 @@ const MAX_UNAWAITED: usize = 1_024;
 /// The end of a release. The first poll starts its task.
 type Completion = Shared<BoxFuture<'static, SqlResult<()>>>;
 
-/// The unfinished releases of one database on this node, with ascending numbers.
-pub(crate) struct Releases(pub(super) Arc<Mutex<Vec<PendingRelease>>>);
+/// The releases of one database on this node.
+#[derive(Clone, Default)]
+pub struct Releases {
+    /// Their numbers ascend.
+    pending: Arc<Mutex<Vec<PendingRelease>>>,
+    deletions: Arc<Mutex<Deletions>>,
+}
 
 /// What a session has left to a release that is not finished.
-pub struct PendingRelease {
+struct PendingRelease {
     number: u64,
     names: BTreeSet<AdvisoryLock>,
     lockers: Vec<LockerId>,
@@ -52,38 +57,16 @@ pub(super) struct Release {
     pub(super) records: Vec<SessionLock>,
     /// What holds each of them at its owner. Empty if the session has ended.
     pub(super) at_owners: Vec<AtOwner>,
-    /// Set if the locks were taken in the present snapshot: that snapshot, and where to note them.
-    pub(super) within: Option<(u64, Arc<OwnReleases>)>,
-}
-
-/// The locks that a session has taken and released in one snapshot, with the timestamps of the
-/// releases. Taking such a lock again must not mistake these for the work of another holder.
-#[derive(Default)]
-pub(super) struct OwnReleases(Mutex<(u64, BTreeMap<AdvisoryLock, u64>)>);
-
-impl OwnReleases {
-    pub(super) fn timestamp(&self, name: AdvisoryLock, snapshot: u64) -> Option<u64> {
-        let (known, all) = &*self.0.lock();
-        all.get(&name).copied().filter(|_| *known == snapshot)
-    }
-
-    /// The release of an earlier snapshot may end after that of a later one.
-    fn note(&self, name: AdvisoryLock, snapshot: u64, timestamp: u64) {
-        let (known, all) = &mut *self.0.lock();
-        if snapshot > *known {
-            *known = snapshot;
-            all.clear();
-        }
-        if snapshot == *known {
-            all.insert(name, timestamp);
-        }
-    }
+    /// For each of them, a snapshot that has the work of its earlier holders.
+    pub(super) seen_from: Vec<u64>,
+    /// A snapshot that has the commits of the session. Without one, that of the deletion serves.
+    pub(super) snapshot: Option<u64>,
 }
 
 impl Release {
     /// `on_far` learns if all owners are in other regions.
-    async fn run(self, on_far: oneshot::Sender<()>) -> SqlResult<()> {
-        let mut deletion = pin!(delete_records(&*self.store, self.owner, &self.records));
+    async fn run(self, on_far: oneshot::Sender<()>, deletions: &Mutex<Deletions>) -> SqlResult<()> {
+        let mut deletion = pin!(self.delete(deletions));
         let result = match select(deletion.as_mut(), pin!(self.has_only_far_owners())).await {
             Either::Left((result, _)) => result,
             Either::Right((are_far, deletion)) => {
@@ -93,9 +76,6 @@ impl Release {
                 deletion.await
             }
         };
-        if result.is_ok() {
-            self.note_timestamps().await;
-        }
         join_all(self.at_owners.iter().map(|at_owner| at_owner.held.release_all())).await;
         result
     }
@@ -109,23 +89,19 @@ impl Release {
         true
     }
 
-    async fn note_timestamps(&self) {
-        let Some((snapshot, own)) = &self.within else {
-            return;
-        };
-        let waiting = Waiting {
-            wait: TRY,
-            tenure: Tenure::Firm,
-            timeout_ms: 0,
-        };
-        for (named, at_owner) in self.records.iter().zip(&self.at_owners) {
-            let asked = at_owner
-                .held
-                .take(vec![named.at_owner()], super::traces(named.name), waiting);
-            if let Ok(Some(grant)) = asked.await {
-                own.note(named.name, *snapshot, grant.newest.0);
+    async fn delete(&self, deletions: &Mutex<Deletions>) -> SqlResult<()> {
+        for (records, seen_from) in self.records.chunks(CHUNK).zip(self.seen_from.chunks(CHUNK)) {
+            let Some(deleted) = delete_records(&*self.store, self.owner, records).await? else {
+                continue;
+            };
+            let snapshot = self.snapshot.unwrap_or(deleted.snapshot);
+            let mut deletions = deletions.lock();
+            for (position, holder) in deleted.holders {
+                let (at, seen_from) = (deleted.at, snapshot.max(seen_from[position]));
+                deletions.note(holder, Deletion { at, seen_from });
             }
         }
+        Ok(())
     }
 }
 
@@ -133,7 +109,7 @@ impl Releases {
     /// Starts a release, and awaits it unless its owners are in other regions.
     pub(super) async fn start(&self, release: Release) -> SqlResult<()> {
         let (on_far, is_far) = oneshot::channel();
-        let has_room = self.0.lock().len() < MAX_UNAWAITED;
+        let has_room = self.pending.lock().len() < MAX_UNAWAITED;
         match select(self.add(release, on_far), is_far).await {
             Either::Left((result, _)) => result,
             Either::Right((Ok(()), _)) if has_room => Ok(()),
@@ -141,7 +117,7 @@ impl Releases {
         }
     }
 
-    /// Leaves a release to [`finish_releases`], or to the next who takes one of its locks.
+    /// Leaves a release to [`Self::finish_all`], or to the next who takes one of its locks.
     pub(super) fn leave(&self, release: Release) {
         drop(self.add(release, oneshot::channel().0));
     }
@@ -149,21 +125,22 @@ impl Releases {
     fn add(&self, release: Release, on_far: oneshot::Sender<()>) -> Completion {
         let names = release.records.iter().map(|named| named.name).collect();
         let lockers = release.at_owners.iter().map(|at_owner| at_owner.id).collect();
-        let mut left = self.0.lock();
-        let number = left.last().map_or(0, |last| last.number + 1);
-        let (unfinished, store) = (Arc::downgrade(&self.0), release.store.clone());
+        let mut pending = self.pending.lock();
+        let number = pending.last().map_or(0, |last| last.number + 1);
+        let (unfinished, store) = (Arc::downgrade(&self.pending), release.store.clone());
+        let deletions = self.deletions.clone();
         let task = async move {
-            let result = release.run(on_far).await;
+            let result = release.run(on_far, &deletions).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, "advisory locks could not be released, and are left to expire");
             }
             if let Some(unfinished) = unfinished.upgrade() {
-                unfinished.lock().retain(|left| left.number != number);
+                unfinished.lock().retain(|other| other.number != number);
             }
             result
         };
         let completion = async move { store.spawn(task.boxed()).await }.boxed().shared();
-        left.push(PendingRelease {
+        pending.push(PendingRelease {
             number,
             names,
             lockers,
@@ -172,58 +149,75 @@ impl Releases {
         completion
     }
 
-    /// Awaits the releases of a lock, whatever their results. Returns whether there were any.
-    pub(super) async fn finish(&self, name: AdvisoryLock) -> bool {
-        let completions = completions(&self.0, |left| left.names.contains(&name));
-        !join_all(completions).await.is_empty()
+    /// Awaits the releases of a lock, whatever their results. Then tells what those of this node
+    /// mean for a statement with this snapshot.
+    pub(super) async fn finish(&self, named: SessionLock, snapshot: u64) -> Handover {
+        join_all(self.completions(|release| release.names.contains(&named.name))).await;
+        self.deletions.lock().handover(named, snapshot)
+    }
+
+    /// Starts the releases of sessions that have ended, and awaits these and all others.
+    pub async fn finish_all(&self) -> SqlResult<()> {
+        join_all(self.completions(|_| true)).await.into_iter().collect()
     }
 
     /// The lockers whose locks are released, although owners may still list them.
     pub(crate) fn lockers(&self) -> BTreeSet<LockerId> {
-        let left = self.0.lock();
-        left.iter().flat_map(|left| &left.lockers).copied().collect()
+        let pending = self.pending.lock();
+        pending
+            .iter()
+            .flat_map(|release| &release.lockers)
+            .copied()
+            .collect()
+    }
+
+    fn completions(&self, is_wanted: impl Fn(&PendingRelease) -> bool) -> Vec<Completion> {
+        let pending = self.pending.lock();
+        let wanted = pending.iter().filter(|release| is_wanted(release));
+        wanted.map(|release| release.completion.clone()).collect()
     }
 }
 
-fn completions(
-    left: &Mutex<Vec<PendingRelease>>,
-    is_wanted: impl Fn(&PendingRelease) -> bool,
-) -> Vec<Completion> {
-    let left = left.lock();
-    let wanted = left.iter().filter(|left| is_wanted(left));
-    wanted.map(|left| left.completion.clone()).collect()
+/// A transaction that has deleted records.
+pub(super) struct Deleted {
+    /// Their positions among the wanted ones, and their holder keys.
+    holders: Vec<(usize, Bytes)>,
+    /// That of its first attempt.
+    snapshot: u64,
+    at: u64,
 }
 
-/// Starts the releases of sessions that have ended, and awaits these and all others.
-pub async fn finish_releases(left: &Mutex<Vec<PendingRelease>>) -> SqlResult<()> {
-    let completions = completions(left, |_| true);
-    join_all(completions).await.into_iter().collect()
-}
-
-/// Deletes the records of a session, except those that another session has taken.
+/// Deletes up to [`CHUNK`] records of a session, except those that another session has taken.
+/// `None`: there are none, or the store tells no timestamps.
 pub(super) async fn delete_records(
     store: &dyn Store,
     owner: Owner,
     records: &[SessionLock],
-) -> SqlResult<()> {
-    for chunk in records.chunks(CHUNK) {
-        let keys: Vec<[Bytes; 2]> = chunk.iter().map(|named| named.record_keys(&owner)).collect();
-        let mut attempts = Attempts::unlimited();
-        loop {
-            let txn = store.begin(attempts.begin).await?;
-            // Taking a record over writes both of its keys, so that conflicts with this.
-            let holders = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
-            for ([holder, stamp], found) in keys.iter().zip(holders.await?) {
-                if found.as_deref() == Some(&owner[..]) {
-                    txn.delete(holder.clone()).await?;
-                    txn.delete(stamp.clone()).await?;
-                }
-            }
-            match txn.commit().await {
-                Err(error) if attempts.retry_after(&error) => {}
-                result => break result?,
+) -> SqlResult<Option<Deleted>> {
+    let keys: Vec<[Bytes; 2]> = records.iter().map(|named| named.record_keys(&owner)).collect();
+    let (mut attempts, mut snapshot) = (Attempts::unlimited(), None);
+    loop {
+        let txn = store.begin(attempts.begin).await?;
+        // Taking a record over writes both of its keys, so that conflicts with this.
+        let found = txn.get(keys.iter().map(|[holder, _]| holder.clone()).collect(), false);
+        let mut holders = Vec::new();
+        for (position, ([holder, stamp], found)) in keys.iter().zip(found.await?).enumerate() {
+            if found.as_deref() == Some(&owner[..]) {
+                txn.delete(holder.clone()).await?;
+                txn.delete(stamp.clone()).await?;
+                holders.push((position, holder.clone()));
             }
         }
+        snapshot = snapshot.or(txn.validation().and_then(Validation::snapshot));
+        match txn.commit().await {
+            Err(error) if attempts.retry_after(&error) => continue,
+            result => result?,
+        }
+        let times = snapshot.zip(txn.validation().and_then(Validation::committed_at));
+        return Ok(times.map(|(snapshot, at)| Deleted {
+            holders,
+            snapshot,
+            at,
+        }));
     }
-    Ok(())
 }

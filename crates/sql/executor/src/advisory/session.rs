@@ -39,9 +39,9 @@ use meridian_sql_types::random::Random;
 use meridian_sql_types::session::Notice;
 use meridian_sql_types::{Seldom, SqlError, SqlResult};
 use meridian_types::{KeyRange, Lock, LockMode, LockOutcome, LockRequest, LockWait, LockerId};
-use parking_lot::Mutex;
 
-use super::release::{OwnReleases, PendingRelease, Release, Releases, delete_records};
+use super::handover::{NO_SNAPSHOT, excluding_traces};
+use super::release::{Release, Releases, delete_records};
 use crate::locks::{HeldLocks, Waiting, lock_on};
 use crate::slots::Slots;
 
@@ -110,7 +110,6 @@ pub struct SessionLocks {
     next_scope: AtomicU64,
     owner: Owner,
     held: Seldom<BTreeMap<SessionLock, Held>>,
-    own_releases: Arc<OwnReleases>,
     warnings: Seldom<Vec<Notice>>,
     /// Those of all sessions of its database.
     pub(crate) releases: Releases,
@@ -120,8 +119,8 @@ pub struct SessionLocks {
 struct Held {
     count: u64,
     claim: Claim,
-    /// The snapshot of the statement that took it.
-    snapshot: u64,
+    /// A snapshot that has the work of its earlier holders.
+    seen_from: u64,
     at_owner: AtOwner,
 }
 
@@ -153,7 +152,7 @@ impl AtOwner {
 pub(super) struct UnrecordedLock {
     at_owner: AtOwner,
     /// The newest write of an earlier holder.
-    newest: u64,
+    pub(super) newest: u64,
 }
 
 /// The record of a lock.
@@ -163,6 +162,12 @@ pub(super) struct Record {
     pub(super) has_followed: bool,
     /// Its commit has proven that the statement's snapshot lacks no work of earlier holders.
     pub(super) proves_snapshot: bool,
+    /// The timestamp of its commit. That snapshot has the work of all earlier holders.
+    pub(super) at: Option<u64>,
+}
+
+fn committed_at(txn: &dyn Transaction) -> Option<u64> {
+    txn.validation()?.committed_at()
 }
 
 /// Whether a claim has been without a renewal for half of its term.
@@ -171,13 +176,8 @@ pub(super) fn is_stale(claim: &Claim, now: i64) -> bool {
 }
 
 impl SessionLocks {
-    /// For a new session. `left`: where its locks stay until they are released.
-    pub fn new(
-        store: Arc<dyn Store>,
-        liveness: Arc<Liveness>,
-        session: u64,
-        left: Arc<Mutex<Vec<PendingRelease>>>,
-    ) -> Self {
+    /// For a new session.
+    pub fn new(store: Arc<dyn Store>, liveness: Arc<Liveness>, session: u64, releases: Releases) -> Self {
         Self {
             slots: Slots::new(store.clone(), session),
             store,
@@ -189,9 +189,8 @@ impl SessionLocks {
             next_scope: AtomicU64::new(1),
             owner: Random::default().bytes(),
             held: Seldom::default(),
-            own_releases: Arc::default(),
             warnings: Seldom::default(),
-            releases: Releases(left),
+            releases,
         }
     }
 
@@ -298,6 +297,13 @@ impl SessionLocks {
         }
     }
 
+    /// A commit of the session may yet take effect, so no snapshot is known to have its work.
+    pub fn note_doubtful_commit(&self) {
+        for held in self.held.lock().values_mut() {
+            held.seen_from = NO_SNAPSHOT;
+        }
+    }
+
     /// Takes a lock once more, if the session holds it.
     pub(super) fn take_again(&self, named: SessionLock) -> bool {
         self.held
@@ -309,11 +315,6 @@ impl SessionLocks {
 
     pub(super) fn has(&self, named: SessionLock) -> bool {
         self.held.is_used_and(|held| held.contains_key(&named))
-    }
-
-    /// When the session has released a lock that it had taken in this snapshot.
-    pub(super) fn own_release(&self, name: AdvisoryLock, snapshot: u64) -> Option<u64> {
-        self.own_releases.timestamp(name, snapshot)
     }
 
     /// Takes the lock at its owner. `None`: it is not free.
@@ -337,36 +338,25 @@ impl SessionLocks {
         granted.at_owner.held.release_all().await;
     }
 
-    /// Keeps a lock that is recorded. Returns the newest write of an earlier holder.
-    pub(super) fn hold(
-        &self,
-        named: SessionLock,
-        granted: UnrecordedLock,
-        claim: Claim,
-        snapshot: u64,
-    ) -> u64 {
+    /// Keeps a lock that is recorded. The snapshot `seen_from` has the work of its earlier holders.
+    pub(super) fn hold(&self, named: SessionLock, granted: UnrecordedLock, claim: Claim, seen_from: u64) {
         let held = Held {
             count: 1,
             claim,
-            snapshot,
+            seen_from,
             at_owner: granted.at_owner,
         };
         self.held.lock().insert(named, held);
         self.watcher.wake();
-        if self.own_release(named.name, snapshot) == Some(granted.newest) {
-            0
-        } else {
-            granted.newest
-        }
     }
 
-    /// The keys and stamps of the expired records in the way. `None`: one has not expired.
-    async fn obstacles(
+    /// Deletes the records in the way. Returns whether there are any. `None`: one has not expired.
+    async fn delete_expired(
         &self,
         txn: &dyn Transaction,
         named: SessionLock,
         now: i64,
-    ) -> SqlResult<Option<Vec<([Bytes; 2], Stamp)>>> {
+    ) -> SqlResult<Option<bool>> {
         let [exclusive, shared] = [false, true].map(|is_shared| SessionLock { is_shared, ..named });
         let part = |part| keys::advisory(named.name, part);
         let (mut others, record) = (Vec::new(), exclusive.record_keys(&[]));
@@ -388,13 +378,32 @@ impl SessionLocks {
                 return Ok(None);
             }
         }
-        Ok(Some(others))
+        let has_expired = !others.is_empty();
+        for (record, stamp) in others {
+            stamp.revoke(txn).await?;
+            for key in record {
+                txn.delete(key).await?;
+            }
+        }
+        Ok(Some(has_expired))
     }
 
-    /// Whether no other session has a record that excludes this lock.
-    pub(super) async fn is_free(&self, named: SessionLock, now: i64) -> SqlResult<bool> {
-        let txn = self.store.begin(Begin::default()).await?;
-        Ok(self.obstacles(&*txn, named, now).await?.is_some())
+    /// Deletes the expired records that exclude a lock, so that their holders leave a trace. Returns
+    /// the timestamp of that, or 0 if there are none. `None`: the lock is not free.
+    pub(super) async fn clear_expired(&self, named: SessionLock, now: i64) -> SqlResult<Option<u64>> {
+        let mut attempts = Attempts::unlimited();
+        loop {
+            let txn = self.store.begin(attempts.begin).await?;
+            match self.delete_expired(&*txn, named, now).await? {
+                None => return Ok(None),
+                Some(false) => return Ok(Some(0)),
+                Some(true) => {}
+            }
+            match txn.commit().await {
+                Err(error) if attempts.retry_after(&error) => {}
+                result => break result.map(|()| Some(committed_at(&*txn).unwrap_or_default())),
+            }
+        }
     }
 
     /// Writes the record of a lock in a transaction. `None`: the lock is not free.
@@ -411,16 +420,9 @@ impl SessionLocks {
             )
             .hint("Release some, or use pg_advisory_xact_lock."));
         }
-        let Some(expired) = self.obstacles(txn, named, now).await? else {
+        let Some(has_followed) = self.delete_expired(txn, named, now).await? else {
             return Ok(None);
         };
-        let has_followed = !expired.is_empty();
-        for (record, stamp) in expired {
-            stamp.revoke(txn).await?;
-            for key in record {
-                txn.delete(key).await?;
-            }
-        }
         let part = |part| keys::advisory(named.name, part);
         match named.is_shared {
             true => txn.check_at_commit(part(b'h')).await?,
@@ -434,20 +436,21 @@ impl SessionLocks {
             claim,
             has_followed,
             proves_snapshot: false,
+            at: None,
         }))
     }
 
     /// Records a lock that its owner has granted. `None`: the lock is not free.
     pub(super) async fn record(&self, named: SessionLock, now: i64) -> SqlResult<Option<Record>> {
         let mut attempts = Attempts::unlimited();
-        let record = loop {
+        let (record, at) = loop {
             let txn = self.store.begin(attempts.begin).await?;
             let Some(record) = self.write_record(&*txn, named, now).await? else {
                 return Ok(None);
             };
             match txn.commit().await {
                 Err(error) if attempts.retry_after(&error) => {}
-                result => break result.map(|()| record)?,
+                result => break result.map(|()| (record, committed_at(&*txn)))?,
             }
         };
         let [holder, stamp] = named.record_keys(&self.owner);
@@ -457,6 +460,7 @@ impl SessionLocks {
         };
         Ok(Some(Record {
             claim: record.claim.or_renewing(old),
+            at,
             ..record
         }))
     }
@@ -487,13 +491,9 @@ impl SessionLocks {
         let Some(checked_since) = since.or(validation.snapshot()) else {
             return Ok(None);
         };
-        let part = |part| keys::advisory(named.name, part);
-        // Within a checked range, the key of the lock would not let its holder refuse the commit.
-        let single = vec![part(b'h'), part(b'q'), part(b'x')];
-        let ranges = match named.is_shared {
-            true => Vec::new(),
-            false => vec![(part(b'm'), part(b'n')), (part(b's'), part(b't'))],
-        };
+        let (mut single, ranges) = excluding_traces(named);
+        single.push(named.at_owner().key.0);
+        single.sort();
         validation.set_commit_options(CommitOptions {
             locker: Some(locker),
             fails_if_locked: true,
@@ -503,6 +503,7 @@ impl SessionLocks {
         validation.commit_with(Vec::new(), checks, &|| ()).await?;
         Ok(Some(Record {
             proves_snapshot: since.is_some(),
+            at: committed_at(&*txn),
             ..record
         }))
     }
@@ -539,20 +540,19 @@ impl SessionLocks {
         join(granted, recorded).await
     }
 
-    fn release_of(&self, locks: impl IntoIterator<Item = (SessionLock, Held)>) -> Release {
-        let locks = locks.into_iter().map(|(named, held)| (named, held.at_owner));
-        let (records, at_owners) = locks.unzip();
+    fn release_of(&self, locks: BTreeMap<SessionLock, Held>, snapshot: Option<u64>) -> Release {
         Release {
             store: self.store.clone(),
             owner: self.owner,
-            records,
-            at_owners,
-            within: None,
+            records: locks.keys().copied().collect(),
+            seen_from: locks.values().map(|held| held.seen_from).collect(),
+            at_owners: locks.into_values().map(|held| held.at_owner).collect(),
+            snapshot,
         }
     }
 
-    /// Releases a lock once. Returns whether the session had it.
-    pub(super) async fn release(&self, named: SessionLock, snapshot: u64) -> SqlResult<bool> {
+    /// Releases a lock once. Returns whether the session had it. `snapshot`: one with its commits.
+    pub(super) async fn release(&self, named: SessionLock, snapshot: Option<u64>) -> SqlResult<bool> {
         let released = {
             let mut held = self.held.lock();
             let Some(found) = held.get_mut(&named) else {
@@ -567,21 +567,17 @@ impl SessionLocks {
         let Some(released) = released else {
             return Ok(false);
         };
-        let is_same_snapshot = snapshot > 0 && released.snapshot == snapshot;
-        let release = Release {
-            within: is_same_snapshot.then(|| (snapshot, self.own_releases.clone())),
-            ..self.release_of([(named, released)])
-        };
+        let release = self.release_of([(named, released)].into(), snapshot);
         self.releases.start(release).await.map(|()| true)
     }
 
-    /// Releases all locks.
-    pub async fn release_all(&self) -> SqlResult<()> {
+    /// Releases all locks. `snapshot`: one with the commits of the session.
+    pub async fn release_all(&self, snapshot: Option<u64>) -> SqlResult<()> {
         let locks = self.held.take();
         if locks.is_empty() {
             return Ok(());
         }
-        self.releases.start(self.release_of(locks)).await
+        self.releases.start(self.release_of(locks, snapshot)).await
     }
 }
 
@@ -589,7 +585,8 @@ impl Drop for SessionLocks {
     fn drop(&mut self) {
         let locks = self.held.take();
         if !locks.is_empty() {
-            let mut release = self.release_of(locks);
+            // A commit of the session may still be under way.
+            let mut release = self.release_of(locks, Some(NO_SNAPSHOT));
             // The owners must not keep the locks until a job has started the release.
             release.at_owners.clear();
             self.releases.leave(release);

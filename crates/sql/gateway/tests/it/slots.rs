@@ -7,8 +7,8 @@ use std::sync::Arc;
 use meridian_postgres::client::Connection;
 use meridian_sql::Context;
 use meridian_sql::conninfo::Conninfo;
-use meridian_sql::execute::SessionLocks;
 use meridian_sql::execute::slots::{NewSlot, PLUGIN};
+use meridian_sql::execute::{Releases, SessionLocks};
 use meridian_sql::liveness::Liveness;
 use meridian_sql::publisher::Publisher;
 use meridian_sql_gateway::ClientStore;
@@ -37,8 +37,8 @@ async fn a_consumer_that_has_lost_its_lock_to_another_confirms_nothing() {
     let cluster = Embedded::start(Layout::WITHOUT_SQL).await;
     let store = Arc::new(ClientStore::new(cluster.store()));
     let liveness = Liveness::new(store.clone(), Arc::new(|| 0), || ());
-    let [a, b] =
-        [1, 2].map(|session| SessionLocks::new(store.clone(), liveness.clone(), session, Arc::default()));
+    let [a, b] = [1, 2]
+        .map(|session| SessionLocks::new(store.clone(), liveness.clone(), session, Releases::default()));
     let new = NewSlot {
         name: "s",
         plugin: PLUGIN,

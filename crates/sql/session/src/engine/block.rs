@@ -189,6 +189,11 @@ impl Mark {
         host: &RoutineRuntime,
     ) -> SqlResult<()> {
         txn.rollback_to(self.id.clone()).await?;
+        // The advisory locks of the session stay, and so must the checks that they have added.
+        for holder in scope.outdated_holders.read(Clone::clone).unwrap_or_default() {
+            let snapshot = host.workspace.snapshot().unwrap_or_default();
+            host.workspace.check_key_since(holder, snapshot);
+        }
         scope.locks.release_since(self.locks);
         host.statistics.restore(self.samples.clone());
         host.cursors.close_since(&self.cursors);

@@ -144,6 +144,7 @@ impl EngineSession {
                 Ok(Some(Refusal::LocksUnavailable.error()))
             }
             Err(error) => {
+                self.locks.note_doubtful_commit();
                 // It may be committed, so it must not be rolled back.
                 if let Some(open) = self.take_ended() {
                     open.release_locks().await;

@@ -144,7 +144,7 @@ impl Engine {
             self.store.clone(),
             self.liveness.clone(),
             session,
-            self.pending_releases.clone(),
+            self.releases.clone(),
         ));
         let held = Arc::new(locks.new_holder());
         self.open_for(
@@ -290,6 +290,7 @@ impl Engine {
         run.locking = Locking {
             snapshot: open.locking_snapshot(),
             since: open.workspace.snapshot().unwrap_or_default(),
+            is_imported: open.begin.at.is_some(),
             is_read_committed: open.is_read_committed(),
             locks_writes: open.locks_writes(),
             packs_beyond: open.packs_beyond(),

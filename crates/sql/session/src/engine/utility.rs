@@ -313,7 +313,7 @@ impl EngineSession {
             // Pools send DISCARD ALL between their clients, which still need the shared plans.
             self.plans.discard_statements();
             self.listener = None;
-            self.locks.release_all().await?;
+            self.locks.release_all(None).await?;
         }
         if what == Plans {
             self.discard_plans();

@@ -203,6 +203,10 @@ impl Validation for Workspace {
         .boxed()
     }
 
+    fn set_floor(&self, key: Bytes, floor: u64) {
+        Self::set_floor(self, key, floor);
+    }
+
     fn first_change(
         &self,
         since: u64,

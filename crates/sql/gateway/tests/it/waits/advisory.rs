@@ -1,5 +1,17 @@
 //! Advisory locks of sessions and of transactions, exclusive and shared.
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_sql::catalog::keys::{self, AdvisoryLock};
+use meridian_sql::execute::lock_on;
+use meridian_sql::store::{Begin, Locker, Store, read_range};
+use meridian_sql_gateway::ClientStore;
+use meridian_types::{LockMode, LockRequest, LockWait, LockerId};
+use tokio::time::timeout;
+use tokio_postgres::Client;
+
 use super::script::{Sessions, by_default, read_committed};
 use crate::embedded::Layout;
 use crate::nodes::answer;
@@ -173,25 +185,87 @@ async fn an_unlock_takes_effect_once_although_the_second_of_three_runs_skips_it(
     }
 }
 
-/// Two nodes. The second is so far from the only owner that a release outlasts several statements.
-async fn near_and_far() -> [Server; 2] {
-    let layout = Layout {
-        delay_ms: 10,
-        cut_objects: 0,
-        ..Layout::TWO_NODES
-    };
-    Server::nodes(layout).await
+const NO_REPLAY: &str = "BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT 1 FROM t WHERE false";
+const WRITE: &str = "INSERT INTO t VALUES (1); COMMIT";
+const LISTED: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+
+/// A key of the lock with the number 1.
+fn part(part: u8) -> bytes::Bytes {
+    let (has_two_parts, number) = (false, 1);
+    keys::advisory(
+        AdvisoryLock {
+            has_two_parts,
+            number,
+        },
+        part,
+    )
+}
+
+/// Two nodes with the table `t`. The second is far from the only owner.
+struct Regions {
+    store: ClientStore,
+    near: Client,
+    far: [Client; 2],
+    _nodes: [Server; 2],
+}
+
+impl Regions {
+    async fn start() -> Self {
+        let layout = Layout {
+            delay_ms: 10,
+            cut_objects: 0,
+            ..Layout::TWO_NODES
+        };
+        let nodes = Server::nodes(layout).await;
+        let near = nodes[0].connect().await;
+        assert_eq!(answer(&near, "CREATE TABLE t (n int)").await, "");
+        Self {
+            store: ClientStore::new(nodes[0].cluster.store()),
+            near,
+            far: [nodes[1].connect().await, nodes[1].connect().await],
+            _nodes: nodes,
+        }
+    }
+
+    /// Lets the first far session release the lock. That stays pending until the result unlocks,
+    /// because it keeps every commit from deleting the record.
+    async fn release(&self, text: &str) -> Arc<dyn Locker> {
+        let txn = self.store.begin(Begin::only_reading()).await.unwrap();
+        let record = read_range(&*txn, (part(b'a'), part(b'z'))).await.unwrap();
+        let locks = record
+            .into_iter()
+            .map(|(key, _)| lock_on(key, LockMode::ForUpdate));
+        let request = LockRequest {
+            locks: locks.collect(),
+            watched: Vec::new(),
+            wait: LockWait::Patiently,
+            is_firm: true,
+        };
+        let obstacle = self.store.locker(LockerId { session: 1, scope: 1 }).unwrap();
+        obstacle.lock(request).await.unwrap();
+        self.far[0].batch_execute(text).await.unwrap();
+        let tried = "SELECT pg_try_advisory_xact_lock(1)";
+        assert_eq!(answer(&self.near, tried).await, "f", "{text} is pending");
+        obstacle
+    }
+}
+
+/// The answer to statements that wait for the release behind this obstacle.
+async fn after_release(obstacle: Arc<dyn Locker>, client: &Client, text: &str) -> String {
+    let mut answered = pin!(answer(client, text));
+    let early = timeout(Duration::from_millis(100), &mut answered).await;
+    assert!(early.is_err(), "{text} gives {early:?} before the release");
+    obstacle.unlock_all().await;
+    answered.await
 }
 
 #[tokio::test]
 async fn a_node_sees_a_lock_free_while_its_release_is_under_way() {
-    let [_near, far] = near_and_far().await;
-    let (holder, other) = (far.connect().await, far.connect().await);
-    let listed = "SELECT count(*) = 0 FROM pg_locks WHERE locktype = 'advisory'";
+    let regions = Regions::start().await;
+    let [holder, other] = &regions.far;
     let tried = "SELECT pg_try_advisory_lock(1) AND pg_advisory_unlock(1)";
     let tried_for_transaction = "SELECT pg_try_advisory_xact_lock(1)";
     for (lock, release, check) in [
-        ("lock", "SELECT pg_advisory_unlock(1)", listed),
         ("lock", "SELECT pg_advisory_unlock(1)", tried),
         ("lock", "SELECT pg_advisory_unlock_all()", tried_for_transaction),
         (
@@ -202,31 +276,106 @@ async fn a_node_sees_a_lock_free_while_its_release_is_under_way() {
         ("lock_shared", "DISCARD ALL", tried),
     ] {
         let take = format!("SELECT pg_try_advisory_{lock}(1)");
-        assert_eq!(answer(&holder, &take).await, "t");
-        holder.batch_execute(release).await.unwrap();
-        assert_eq!(answer(&other, check).await, "t", "{release}; {check}");
+        assert_eq!(answer(holder, &take).await, "t");
+        let obstacle = regions.release(release).await;
+        let listed = format!(
+            "{LISTED} AND pid = {}",
+            answer(holder, "SELECT pg_backend_pid()").await
+        );
+        assert_eq!(answer(&regions.near, &listed).await, "1");
+        assert_eq!(answer(other, &listed).await, "0");
+        assert_eq!(after_release(obstacle, other, check).await, "t", "{release}");
     }
 }
 
 #[tokio::test]
 async fn a_release_under_way_spares_the_next_lock_of_its_session() {
-    let [near, far] = near_and_far().await;
-    let (holder, other) = (far.connect().await, near.connect().await);
-    let again = "SELECT pg_advisory_unlock(1); SELECT pg_try_advisory_lock(1)";
-    assert_eq!(answer(&holder, "CREATE TABLE t (n int)").await, "");
-    assert_eq!(answer(&holder, "SELECT pg_try_advisory_lock(1)").await, "t");
-    assert_eq!(answer(&holder, again).await, "t t");
-    // These commits check the record.
-    for _ in 0..3 {
-        assert_eq!(answer(&holder, "INSERT INTO t VALUES (1)").await, "");
+    let regions = Regions::start().await;
+    let (holder, tried) = (&regions.far[0], "SELECT pg_try_advisory_lock(1)");
+    assert_eq!(answer(holder, &format!("{NO_REPLAY}; {tried}")).await, "t");
+    let obstacle = regions.release("SELECT pg_advisory_unlock(1)").await;
+    assert_eq!(after_release(obstacle, holder, tried).await, "t");
+    assert_eq!(answer(holder, WRITE).await, "");
+    // This commit checks the record.
+    assert_eq!(answer(holder, "INSERT INTO t VALUES (1)").await, "");
+    assert_eq!(answer(&regions.near, tried).await, "f");
+}
+
+#[tokio::test]
+async fn a_block_that_begins_during_a_release_can_lock_and_write() {
+    let regions = Regions::start().await;
+    for (held, release, session, taken) in [
+        ("lock", "SELECT pg_advisory_unlock(1)", 0, "lock"),
+        ("lock", "DISCARD ALL", 1, "lock_shared"),
+        ("lock", "SELECT pg_advisory_unlock_all()", 1, "xact_lock"),
+        ("lock_shared", "SELECT pg_advisory_unlock_shared(1)", 1, "lock"),
+        ("lock_shared", "SELECT pg_advisory_unlock_all()", 0, "xact_lock"),
+    ] {
+        let [holder, next] = [0, session].map(|session| &regions.far[session]);
+        let work = format!("SELECT pg_advisory_{held}(1); INSERT INTO t VALUES (1)");
+        assert_eq!(answer(holder, &work).await, "");
+        let obstacle = regions.release(release).await;
+        assert_eq!(answer(next, NO_REPLAY).await, "");
+        obstacle.unlock_all().await;
+        let work = format!("SELECT pg_advisory_{taken}(1); {WRITE}");
+        assert_eq!(answer(next, &work).await, "", "{held}, {taken}");
+        assert_eq!(answer(next, "SELECT pg_advisory_unlock_all()").await, "");
     }
-    assert_eq!(answer(&other, "SELECT pg_try_advisory_lock(1)").await, "f");
-    let without_replay = format!(
-        "BEGIN; SAVEPOINT s; ROLLBACK TO s; SELECT pg_try_advisory_lock(2);
-         {}; INSERT INTO t VALUES (2); COMMIT",
-        again.replace('1', "2")
-    );
-    assert_eq!(answer(&holder, &without_replay).await, "t t t");
+}
+
+#[tokio::test]
+async fn a_block_that_cannot_see_the_work_of_a_holder_commits_no_writes() {
+    let mut sessions = Sessions::by_default().await;
+    let work = "UPDATE t SET n = n + 1 WHERE id = 1";
+    let release = "SELECT pg_advisory_unlock_all()";
+    for taken in [
+        "SELECT pg_advisory_lock(1)",
+        "SELECT pg_advisory_xact_lock(1)",
+        "SAVEPOINT t; SELECT pg_advisory_lock(1); ROLLBACK TO t",
+        "DO $$ BEGIN PERFORM pg_advisory_lock(1); RAISE 'undone'; EXCEPTION WHEN others THEN END $$",
+    ] {
+        // In the last two, the block's own session releases the lock last, and has done no work.
+        for (held, other) in [
+            ("a: SELECT pg_advisory_lock(1)", "a"),
+            (
+                "a: SELECT pg_advisory_lock_shared(1)
+              c: SELECT pg_advisory_lock_shared(1)",
+                "a",
+            ),
+            (
+                "b: SELECT pg_advisory_lock_shared(1)
+              c: SELECT pg_advisory_lock_shared(1)",
+                "b",
+            ),
+        ] {
+            let script = format!(
+                "{held}
+                 c: {NO_REPLAY}
+                 {other}: {work}
+                 {other}: {release}
+                 c: {release}
+                 c: {taken}
+                 c: INSERT INTO t VALUES (5); COMMIT => error 40001
+                 c: {release}"
+            );
+            sessions.run(&script).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_block_that_cannot_see_the_work_of_an_expired_holder_commits_no_writes() {
+    let regions = Regions::start().await;
+    let next = &regions.near;
+    for taken in ["xact_lock", "xact_lock_shared", "lock"] {
+        // A record without a stamp has expired.
+        let txn = regions.store.begin(Begin::default()).await.unwrap();
+        txn.put(part(b'h'), "a dead session".into()).await.unwrap();
+        txn.commit().await.unwrap();
+        assert_eq!(answer(next, NO_REPLAY).await, "");
+        let work = format!("SELECT pg_advisory_{taken}(1); {WRITE}");
+        assert_eq!(answer(next, &work).await, "error 40001", "{taken}");
+    }
 }
 
 #[tokio::test]

@@ -309,6 +309,10 @@ impl Validation for DatabaseTransaction {
         .boxed()
     }
 
+    fn committed_at(&self) -> Option<u64> {
+        self.inner.validation()?.committed_at()
+    }
+
     fn first_change(
         &self,
         since: u64,

@@ -6,6 +6,7 @@
 //! | `enforced` | what the commit writes and checks for them, so that their holders conflict anyway |
 //! | `rows` | the operator for FOR UPDATE and the other locking clauses |
 //! | `demand` | how many rows it locks at a time |
+//! | `candidates` | the rows that it leaves for a cursor to lock |
 //! | `writes` | the locks that READ COMMITTED takes for what it writes |
 //! | `speculative` | those of them that ON CONFLICT must not hold while it waits |
 //! | `unawaited` | those of them that a statement need not await |
@@ -15,6 +16,7 @@
 //! | `exports` | exported snapshots, whose proof is a lock |
 //! | `view` | `pg_locks` and `pg_blocking_pids` |
 
+mod candidates;
 mod demand;
 mod enforced;
 pub(crate) mod exports;
@@ -39,6 +41,7 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use meridian_types::{Grant, Key, KeyRange, Lock, LockMode, LockWait, Timestamp};
 
+pub use self::candidates::Candidates;
 pub use self::demand::Demand;
 pub use self::enforced::{LockedRow, LockedTable, Locks, MAX_MARKED_ROWS, SchemaLock, TableUse};
 pub use self::group::NeededLocks;

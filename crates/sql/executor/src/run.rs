@@ -269,6 +269,8 @@ pub struct ExecutionContext {
     pub(crate) results: ResultCache,
     pub(crate) prefetched: Prefetched,
     pub(crate) batch_rows: OnceLock<usize>,
+    /// While it computes the rows of a cursor that locks: their keys so far.
+    pub(crate) candidates: Mutex<Option<Box<crate::Candidates>>>,
 }
 
 impl ExecutionContext {
@@ -358,6 +360,7 @@ impl ExecutionContext {
             results: ResultCache::default(),
             prefetched: Prefetched::default(),
             batch_rows: OnceLock::new(),
+            candidates: Mutex::default(),
         }
     }
 

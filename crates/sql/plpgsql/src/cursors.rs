@@ -5,7 +5,7 @@ use meridian_sql_parser::plpgsql::{Slot, Source, Sql, Target};
 use meridian_sql_types::{Datum, Oid, SqlError, SqlResult};
 
 use super::locals::Locals;
-use super::spi::Spi;
+use super::spi::{Reader, Spi};
 use super::trace::in_statement;
 
 impl<S: Spi> Locals<'_, S> {
@@ -28,6 +28,7 @@ impl<S: Spi> Locals<'_, S> {
         slot: Slot,
         source: &Source,
         scroll: Option<bool>,
+        reader: Reader,
     ) -> SqlResult<String> {
         let name = self.named_cursor(slot)?;
         if name.is_none() {
@@ -35,9 +36,14 @@ impl<S: Spi> Locals<'_, S> {
         }
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let opening = self
-            .spi
-            .open_cursor(name, query, variables, scroll != Some(false), in_statement);
+        let opening = self.spi.open_cursor(
+            name,
+            query,
+            variables,
+            scroll != Some(false),
+            reader,
+            in_statement,
+        );
         let name = opening.await?;
         drop(ready);
         self.assign(slot, (Datum::text(name.as_str()), Oid::REFCURSOR.into()))

@@ -79,19 +79,20 @@ impl Loop {
                 return Self::counting([next, last, step], *is_reverse);
             }
             Iteration::Rows(source) => {
-                let reader = match has_exit(&locals.body.program.code, start) {
-                    true => Reader::LoopWithExit,
-                    false => Reader::WholeLoop,
-                };
-                let (columns, rest) = locals.open(source, reader).await?;
+                let (columns, rest) = locals
+                    .open(source, Some(loop_reader(&locals.body.program.code, start)))
+                    .await?;
                 let batch = Vec::new().into_iter();
                 Items::Rows { batch, rest, columns }
             }
-            Iteration::Cursor { cursor, query } => Items::Cursor {
-                variable: *cursor,
-                is_unnamed: locals.value(*cursor)?.is_null(),
-                name: locals.open_cursor(*cursor, query, None).await?,
-            },
+            Iteration::Cursor { cursor, query } => {
+                let reader = loop_reader(&locals.body.program.code, start);
+                Items::Cursor {
+                    variable: *cursor,
+                    is_unnamed: locals.value(*cursor)?.is_null(),
+                    name: locals.open_cursor(*cursor, query, None, reader).await?,
+                }
+            }
             Iteration::Elements { array, slice, target } => elements(locals, *array, *slice, target).await?,
         };
         Ok(Self {
@@ -252,17 +253,31 @@ impl Loop {
     }
 }
 
-/// Whether the body of the loop at this address can leave it without an error.
-fn has_exit(code: &[Instruction], start: usize) -> bool {
+/// How the loop at this address reads its rows.
+fn loop_reader(code: &[Instruction], start: usize) -> Reader {
     let Some(Op::Next { to: end, .. }) = code.get(start).map(|first| &first.op) else {
-        return true;
+        return cursor_reader(code);
     };
     let inside = start..*end;
     let body = code.get(inside.clone()).unwrap_or_default();
-    body.iter().any(|instruction| match &instruction.op {
+    let may_stop = body.iter().any(|instruction| match &instruction.op {
         Op::Jump { to, .. } => !inside.contains(to),
         op => matches!(op, Op::Return(_)),
-    })
+    });
+    Reader {
+        may_stop,
+        ..cursor_reader(body)
+    }
+}
+
+/// How code reads a cursor that it opens.
+pub(super) fn cursor_reader(code: &[Instruction]) -> Reader {
+    let may_commit =
+        |instruction: &Instruction| matches!(instruction.op, Op::EndTransaction { .. } | Op::Call(_));
+    Reader {
+        may_stop: true,
+        may_commit: code.iter().any(may_commit),
+    }
 }
 
 fn is_record(declared: &Shape) -> bool {

@@ -215,7 +215,8 @@ impl<'a, S: Spi> Machine<'a, S> {
                 query,
                 scroll,
             } => {
-                return Box::pin(locals.open_cursor(*cursor, query, *scroll))
+                let reader = super::loops::cursor_reader(&locals.body.program.code);
+                return Box::pin(locals.open_cursor(*cursor, query, *scroll, reader))
                     .await
                     .map(drop);
             }

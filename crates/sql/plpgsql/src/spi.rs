@@ -16,15 +16,13 @@ use meridian_sql_types::{Datum, Oid, SqlError, SqlResult, Type};
 
 use super::{CachedBody, CallStack};
 
-/// Who reads the rows of [`Spi::open`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Reader {
-    /// RETURN QUERY.
-    Result,
-    /// A loop that only an error ends before the last row.
-    WholeLoop,
-    /// A loop with EXIT or RETURN.
-    LoopWithExit,
+/// What may happen before the last row of a query is read. By default, only an error.
+#[derive(Clone, Copy, Default)]
+pub struct Reader {
+    /// The body may stop reading, as with EXIT or RETURN.
+    pub may_stop: bool,
+    /// It may end the transaction.
+    pub may_commit: bool,
 }
 
 /// The environment of one call of a routine.
@@ -97,12 +95,12 @@ pub trait Spi: Sized + Sync + 'static {
     ) -> impl Future<Output = SqlResult<u64>> + Send;
 
     /// Begins a statement whose rows show no later writes, whenever they are read. A loop skips
-    /// the locked rows that its body has changed.
+    /// the locked rows that its body has changed. `of_loop` is `None` for RETURN QUERY.
     fn open(
         &self,
         statement: &Self::Statement,
         variables: &dyn Variables,
-        reader: Reader,
+        of_loop: Option<Reader>,
     ) -> impl Future<Output = SqlResult<(Fields, Rows<'static>)>> + Send;
 
     /// Opens a cursor, and returns its name. Without a name, it gets a new one. `place` gives an
@@ -113,6 +111,7 @@ pub trait Spi: Sized + Sync + 'static {
         query: &Self::Statement,
         variables: &dyn Variables,
         is_scrollable: bool,
+        reader: Reader,
         place: fn(SqlError, &str) -> SqlError,
     ) -> impl Future<Output = SqlResult<String>> + Send;
 

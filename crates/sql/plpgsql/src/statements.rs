@@ -129,10 +129,14 @@ impl<S: Spi> Locals<'_, S> {
     }
 
     /// Begins a statement whose rows are read one by one.
-    pub(super) async fn open(&self, source: &Source, reader: Reader) -> SqlResult<(Fields, Rows<'static>)> {
+    pub(super) async fn open(
+        &self,
+        source: &Source,
+        of_loop: Option<Reader>,
+    ) -> SqlResult<(Fields, Rows<'static>)> {
         let ready = self.ready(source).await?;
         let (query, variables) = ready.query(self.spi)?;
-        let opened = self.spi.open(query, variables, reader).await;
+        let opened = self.spi.open(query, variables, of_loop).await;
         opened.map_err(|error| in_statement(error, query.text()))
     }
 

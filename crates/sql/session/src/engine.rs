@@ -14,6 +14,7 @@
 //! | `schema_change` | DDL within a transaction |
 //! | `copy`, `cursor`, `explain`, `lock_table`, `maintenance`, `set` | those statements |
 //! | `transaction`, `modes` | the state of a transaction; its isolation level and access mode |
+//! | `locked_rows` | locks the rows of cursors and portals when they are fetched |
 //! | `block` | transaction blocks and savepoints |
 //! | `commit`, `retry`, `replay` | commits a transaction, and retries it after a conflict |
 //! | `locks` | makes holders of locks conflict |
@@ -78,6 +79,7 @@ mod jobs;
 mod limits;
 mod loaded;
 mod lock_table;
+mod locked_rows;
 mod locks;
 mod maintenance;
 mod modes;

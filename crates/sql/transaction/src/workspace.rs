@@ -437,6 +437,29 @@ impl Workspace {
         epoch
     }
 
+    /// The first epoch of the following writes.
+    pub fn begin_epoch(&self) -> u64 {
+        self.buffer.begin_epoch()
+    }
+
+    /// For each of these keys, whether it has a write from this epoch on that is not undone. Empty
+    /// if the transaction has written nothing.
+    pub async fn written_from(&self, keys: &[Bytes], epoch: u64) -> SqlResult<Vec<bool>> {
+        let written = self.buffer.get(keys, None, false).await?.into_iter();
+        Ok(written
+            .map(|found| found.is_some_and(|version| version.epoch >= epoch))
+            .collect())
+    }
+
+    /// Begins another transaction, which reads one of the earlier snapshots of this one.
+    pub async fn begin_reader(&self, snapshot: u64) -> SqlResult<Arc<Self>> {
+        let begin = Begin {
+            at: Some(snapshot),
+            ..Begin::only_reading()
+        };
+        self.shared.begin(begin, Vec::new()).await
+    }
+
     /// An epoch of the last statement that has written a key, or else of the first that has had it
     /// checked. What a commit adds does not count.
     pub async fn epoch_of(&self, key: &Bytes) -> SqlResult<Option<u64>> {

@@ -296,6 +296,10 @@ pub trait Session: Send {
     /// [`Session::execute`] may then commit it, before the client gets any result.
     fn expect_sync(&mut self) {}
 
+    /// The client reads only so many rows of the next statement at first; 0: all. A locking clause
+    /// then leaves the others unlocked until they are read.
+    fn expect_row_limit(&mut self, _limit: usize) {}
+
     /// Whether it wants [`Session::expect_upcoming`] before it executes this statement.
     fn wants_upcoming(&self, _statement: &Statement) -> bool {
         false

@@ -34,7 +34,7 @@ impl Demand {
 }
 
 /// Tells the locking clause with this input from the others of its statement.
-fn clause_id(input: &Plan) -> usize {
+pub(super) fn clause_id(input: &Plan) -> usize {
     std::ptr::from_ref(input).addr()
 }
 

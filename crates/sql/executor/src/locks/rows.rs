@@ -17,7 +17,7 @@ use crate::rows::row_key;
 use crate::{BATCH, ExecutionContext, Rows, produce};
 
 /// How many candidates SKIP LOCKED offers the owner beyond those that it wants.
-const SPARE_CANDIDATES: usize = 32;
+pub(super) const SPARE_CANDIDATES: usize = 32;
 
 /// The locks of rows that have yet to be asked for.
 #[derive(Default)]
@@ -88,42 +88,69 @@ impl<'a> Clause<'a> {
 }
 
 impl ExecutionContext {
-    pub(crate) fn lock_rows<'a>(&'a self, input: &'a Plan, locks: &'a [RowLock], env: Arc<Env>) -> Rows<'a> {
-        let demand = self.take_demand(input);
-        if locks.iter().all(|lock| lock.wait != LockWait::Skip) {
-            return produce(move |mut out| async move {
-                let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
-                let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
-                let mut input = self.rows(input, env.clone());
-                let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
-                let (is_deferred, mut sent) = (demand == Some(Demand::All), 0);
-                while let Some(mut batch) = input.try_next().await? {
-                    while !batch.is_empty() {
-                        let asked = demand.and_then(|demand| demand.after(sent));
-                        let rest = batch.split_off(batch.len().min(asked.unwrap_or(usize::MAX)));
-                        self.note_rows(&clauses, &batch, &mut waited, &mut tried, &env)
-                            .await?;
-                        if !is_deferred || waited.locks.len() + tried.locks.len() >= MAX_BATCH_KEYS {
-                            self.lock_all(std::mem::take(&mut waited), std::mem::take(&mut tried), &env)
-                                .await?;
-                        }
-                        sent += batch.len();
-                        out.send(std::mem::replace(&mut batch, rest)).await;
-                    }
-                }
-                self.lock_all(waited, tried, &env).await
-            });
-        }
+    /// Locks the rows of a plan.
+    pub(super) fn lock_input<'a>(
+        &'a self,
+        input: &'a Plan,
+        locks: &'a [RowLock],
+        demand: Option<Demand>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
         match input {
             // Skipped rows do not count against LIMIT.
-            Plan::Limit(candidates, limit) => {
+            Plan::Limit(candidates, limit) if locks.iter().any(|lock| lock.wait == LockWait::Skip) => {
                 let rows = self.limit_of(limit, env.clone(), move |wanted| {
-                    self.skip_locked(candidates, locks, wanted, demand, env)
+                    self.lock_each(self.rows(candidates, env.clone()), locks, wanted, demand, env)
                 });
                 self.measured(input, rows)
             }
-            input => self.skip_locked(input, locks, None, demand, env),
+            input => self.lock_each(self.rows(input, env.clone()), locks, None, demand, env),
         }
+    }
+
+    /// Locks rows. `wanted`: how many of them the LIMIT of a SKIP LOCKED needs.
+    pub(super) fn lock_each<'a>(
+        &'a self,
+        mut input: Rows<'a>,
+        locks: &'a [RowLock],
+        wanted: Option<u64>,
+        demand: Option<Demand>,
+        env: Arc<Env>,
+    ) -> Rows<'a> {
+        if locks.iter().any(|lock| lock.wait == LockWait::Skip) {
+            return self.skip_locked(input, locks, wanted, demand, env);
+        }
+        produce(move |mut out| async move {
+            let clauses: Vec<_> = locks.iter().map(|lock| Clause::new(lock, self, &env)).collect();
+            let clauses: Vec<&Clause<'_>> = clauses.iter().collect();
+            let (mut waited, mut tried) = (Wanted::default(), Wanted::default());
+            let (locks_at_end, mut sent) = (demand == Some(Demand::All), 0);
+            while let Some(mut batch) = input.try_next().await? {
+                while !batch.is_empty() {
+                    let asked = demand.and_then(|demand| demand.after(sent));
+                    let rest = batch.split_off(batch.len().min(asked.unwrap_or(usize::MAX)));
+                    self.note_rows(&clauses, &batch, &mut waited, &mut tried, &env)
+                        .await?;
+                    if !locks_at_end || waited.locks.len() + tried.locks.len() >= MAX_BATCH_KEYS {
+                        self.lock_all(std::mem::take(&mut waited), std::mem::take(&mut tried), &env)
+                            .await?;
+                    }
+                    sent += batch.len();
+                    out.send(std::mem::replace(&mut batch, rest)).await;
+                }
+            }
+            self.lock_all(waited, tried, &env).await
+        })
+    }
+
+    /// Takes only the locks on the tables.
+    pub(super) async fn lock_intentions(&self, locks: &[RowLock], env: &Env) -> SqlResult<()> {
+        let mut intentions = Vec::new();
+        for clause in locks.iter().map(|lock| Clause::new(lock, self, env)) {
+            self.keep_definition(&clause.lock.table).await?;
+            intentions.extend((!clause.is_private).then(|| clause.intention()));
+        }
+        self.wait_for(intentions, Vec::new(), env).await
     }
 
     /// Adds the locks of a batch, row by row as in PostgreSQL. `tried` gets those with NOWAIT.
@@ -250,7 +277,7 @@ impl ExecutionContext {
     /// Without that or a demand, it locks few at first, in case the reader stops.
     fn skip_locked<'a>(
         &'a self,
-        input: &'a Plan,
+        mut input: Rows<'a>,
         locks: &'a [RowLock],
         wanted: Option<u64>,
         demand: Option<Demand>,
@@ -266,7 +293,6 @@ impl ExecutionContext {
             self.transaction
                 .held
                 .retain_uncovered(&mut intentions, Tenure::Promised);
-            let mut input = self.rows(input, env.clone());
             let (mut candidates, mut sent, mut newest_skipped) = (VecDeque::new(), 0, 0);
             loop {
                 if candidates.is_empty() {

@@ -3,6 +3,7 @@
 mod advisory;
 mod builds;
 mod compatible;
+mod cursors;
 mod deadlocks;
 mod default_mode;
 mod deferred;

@@ -288,6 +288,7 @@ impl Connection {
         }
         let timeout_ms = self.statement_timeout_ms();
         let channel = &mut self.channel;
+        channel.session.expect_row_limit(limit);
         let running = async {
             Ok(match channel.execute(prepared.clone(), parameters).await? {
                 Execution::Done(tag) => (Progress::Used, Some(tag)),

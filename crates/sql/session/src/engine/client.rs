@@ -55,6 +55,8 @@ pub struct EngineSession {
     pub(super) block: Block,
     pub(super) modes: Modes,
     pub(super) arrival: Arrival,
+    /// See [`Session::expect_row_limit`].
+    pub(super) row_limit: usize,
     pub(super) portals: BTreeMap<u64, OpenPortal>,
     pub(super) next_portal: u64,
     /// The portal whose rows are being read. An error or a cancellation ends it.
@@ -115,6 +117,7 @@ impl EngineSession {
             open: None,
             block: Block::default(),
             arrival: Arrival::Pipelined,
+            row_limit: 0,
             portals: BTreeMap::new(),
             next_portal: 1,
             reading: None,

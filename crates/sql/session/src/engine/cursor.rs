@@ -8,7 +8,7 @@
 
 mod client;
 mod current;
-mod locked_rows;
+mod loop_rows;
 mod memory;
 mod moves;
 mod plan;
@@ -28,12 +28,13 @@ use meridian_sql_types::session::{CursorDeclaration, CursorName, ResultColumn};
 use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 use parking_lot::{Mutex, MutexGuard};
 
-pub(super) use self::locked_rows::LoopRows;
+pub(super) use self::loop_rows::LoopRows;
 use self::moves::Moves;
 pub(super) use self::plan::CursorPlan;
 pub(super) use self::routine::DefinerCall;
 pub(super) use self::rows::CountedRows;
 use self::rows::{CursorRows, Keeping, Source};
+use super::locked_rows::{Changes, LockedRows};
 use super::portal::OpenPortal;
 use super::replay::NoReplay;
 
@@ -93,6 +94,8 @@ pub(super) struct Cursor {
     origin: Origin,
     /// The row at which it stands, from 1; 0: before the first one.
     position: usize,
+    /// How many of the rows up to there a locking clause has skipped.
+    skipped: usize,
     /// The mark of the moves when it was opened, if that was in this run of the transaction.
     moves: Option<usize>,
     /// Its tables stay in use until the transaction ends that has opened it.
@@ -106,6 +109,8 @@ pub(super) struct CursorQuery {
     plan: CursorPlan,
     /// The side for which the visible columns are computed.
     planned_for: Caller,
+    /// For a query that locks. Such a cursor moves only forward.
+    locked: Option<Arc<LockedRows>>,
     /// A reader takes the rows out. After its error or cancellation they stay lost.
     rows: Mutex<Option<CursorRows>>,
     _surplus: Option<Surplus>,
@@ -129,7 +134,16 @@ impl CursorQuery {
 
     /// Whether the replay log lacks the checksum of its rows.
     fn is_unread_result(&self) -> bool {
-        self.has_source(|source| matches!(source, Source::Portal(portal, _) if portal.step.is_some()))
+        self.has_source(|source| matches!(source, Source::Portal(portal) if portal.step.is_some()))
+    }
+}
+
+impl Cursor {
+    /// What must be claimed before it moves: the number of the first row, and how many.
+    fn to_claim(&self, direction: Direction) -> Option<(&LockedRows, (usize, usize))> {
+        let (locked, returned) = (self.query.locked.as_ref()?, self.position - self.skipped);
+        let (_, last) = position::forward(returned, direction)?;
+        Some((locked, (self.position, last - returned)))
     }
 }
 
@@ -175,6 +189,7 @@ impl Cursors {
             query: Arc::new(query),
             origin,
             position: 0,
+            skipped: 0,
             uses_tables: true,
             moves: Some(state.moves.mark()),
         };
@@ -255,40 +270,60 @@ impl Cursors {
     pub(super) fn any_portal(&self, mut test: impl FnMut(u64, &OpenPortal) -> bool) -> bool {
         self.lock().open.values().any(|cursor| {
             cursor.query.has_source(|source| match (cursor.origin, source) {
-                (Origin::Client(number), Source::Portal(portal, _)) => test(number, portal),
+                (Origin::Client(number), Source::Portal(portal)) => test(number, portal),
                 _ => false,
             })
         })
     }
 
     /// Moves a cursor, and returns how many rows it has passed. They go into the result, where
-    /// they may have hidden columns.
+    /// they may have hidden columns. `changes`: what has come of [`Cursor::to_claim`].
     async fn fetch(
         &self,
         name: &str,
-        direction: Direction,
+        (direction, mut changes): (Direction, Changes),
         caller: Caller,
         context: &Arc<Context>,
         mut result: Option<&mut CountedRows>,
     ) -> SqlResult<usize> {
-        let Cursor { query, position, .. } = self.used(name, caller)?;
-        let is_scrollable = query.declaration.is_scrollable;
+        let Cursor {
+            query,
+            position,
+            skipped,
+            origin,
+            ..
+        } = self.used(name, caller)?;
+        if !changes.is_empty() && !matches!(origin, Origin::Routine(_)) {
+            // A replay reads the whole cursor where it was declared.
+            self.forbid_replay(NoReplay::Used("a locking cursor whose rows have changed"));
+        }
+        let (is_scrollable, skips) = (query.declaration.is_scrollable, changes.skipped());
         if position == 0 && query.has_source(|source| matches!(source, Source::Portal(..))) {
             // Its operators are about to take their memory.
             self.check_room(&context.memory)?;
         }
         let mut rows = query.take_rows(name)?;
         rows.start(context).await?;
-        let moved = if let Some((first, last)) = position::forward(position, direction) {
+        let moved = if let Some((first, last)) = position::forward(position - skipped, direction) {
+            let returns_all = first < last;
+            let last = last.saturating_add(skipped + skips);
+            let (first, left_out) = if returns_all {
+                (position + 1, skips)
+            } else {
+                (last, 0)
+            };
             rows.copy(first..=last.min(rows.count), result.as_deref_mut())?;
-            rows.read((first, last), self, caller, result).await?;
+            rows.read((first, last), caller, result.as_deref_mut()).await?;
+            if let Some(result) = result {
+                changes.apply(&mut result.rows, first - 1);
+            }
             Ok((
                 last.min(rows.count + 1),
-                (last.min(rows.count) + 1).saturating_sub(first),
+                (last.min(rows.count) + 1).saturating_sub(first + left_out),
             ))
         } else {
             if matches!(direction, Direction::Absolute(..0)) && is_scrollable {
-                rows.read((0, usize::MAX), self, caller, None).await?;
+                rows.read((0, usize::MAX), caller, None).await?;
             }
             let step = position::step(position, rows.count, direction);
             let stays = match direction {
@@ -312,7 +347,7 @@ impl Cursors {
         if let Some(cursor) = self.lock().open.get_mut(name)
             && Arc::ptr_eq(&cursor.query, &query)
         {
-            cursor.position = position;
+            (cursor.position, cursor.skipped) = (position, skipped + skips);
         }
         Ok(count)
     }
@@ -330,7 +365,7 @@ impl Cursors {
             origin,
             position,
             moves,
-            uses_tables: _,
+            ..
         } = self.get(name)?;
         if !matches!(origin, Origin::Routine(_)) {
             self.forbid_replay(NoReplay::Used("WHERE CURRENT OF"));

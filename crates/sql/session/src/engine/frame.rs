@@ -229,6 +229,12 @@ impl Frame {
         }
     }
 
+    /// The same for a statement that may run.
+    pub(super) async fn enter(&self, planned: &StatementPlan) -> SqlResult<Arc<Env>> {
+        self.check_access_mode(&planned.properties)?;
+        self.env_for(&planned.plan, &planned.properties).await
+    }
+
     fn stream(&self, plan: Arc<Plan>, env: Arc<Env>, to: Destination) -> Rows<'static> {
         let run = self.run.clone();
         produce(move |mut out| async move {
@@ -245,15 +251,13 @@ impl Frame {
 
     /// Runs a plan that returns no rows.
     pub(super) async fn execute(&self, planned: &StatementPlan) -> SqlResult<()> {
-        self.check_access_mode(&planned.properties)?;
-        let env = self.env_for(&planned.plan, &planned.properties).await?;
+        let env = self.enter(planned).await?;
         self.run.execute(&planned.plan, env).await
     }
 
     /// Starts a plan whose result goes to a routine.
     pub(super) async fn open(&self, planned: &StatementPlan) -> SqlResult<Rows<'static>> {
-        self.check_access_mode(&planned.properties)?;
-        let env = self.env_for(&planned.plan, &planned.properties).await?;
+        let env = self.enter(planned).await?;
         Ok(self.stream(planned.plan.clone(), env, Destination::Routine))
     }
 
@@ -272,8 +276,8 @@ impl Frame {
             self.run.execute(plan, env).await?;
             return Ok(Outcome::Done(command.tag(0, Some(&self.run))));
         }
-        // All rows are written and locked before the first one is returned, however many the client
-        // reads. The statement can run again until then.
+        // All rows are written and locked before the first one is returned. The statement can run
+        // again until then.
         let rows = if properties.writes || properties.locks && self.run.locking.snapshot.is_some() {
             self.run.buffered(self.run.rows(plan, env), &self.env).await?
         } else {

@@ -38,6 +38,7 @@ pub(super) use self::shared::SharedTemplates;
 use super::cursor::CursorPlan;
 use super::frame::Frame;
 use super::inlining::inline_functions;
+use super::locked_rows::query_to_recheck;
 use super::routines::can_commit;
 use super::statement::Command;
 use super::statistics::{Assumptions, Shown, StatementMetadata, has_choice, scanned_tables};
@@ -100,6 +101,8 @@ pub(super) struct Properties {
     /// Its name if it changes or locks rows of a table that is not temporary.
     pub(super) permanent_write: Option<&'static str>,
     pub(super) cursor: Option<CursorPlan>,
+    /// Its query, if a cursor or portal can lock its rows when they are fetched.
+    pub(super) recheck: Option<Arc<logical::Query>>,
     pub(super) shown: Shown,
     /// Whether it reads or writes a table, or calls a routine of a user.
     pub(super) uses_user_objects: bool,
@@ -221,6 +224,7 @@ impl Properties {
             locks,
             permanent_write,
             cursor: None,
+            recheck: None,
             shown: Shown::Nothing,
             uses_user_objects,
             implied_reads,
@@ -267,9 +271,6 @@ impl Bound {
             properties.cursor = Some(CursorPlan::of_query(&mut query, binder));
         }
         if let Plannable::Cursor(declare) = body {
-            // Such a cursor takes rows from a queue one by one.
-            let skips = |clause: &ast::Locking| clause.wait == ast::LockWait::Skip;
-            properties.locks &= !declare.query.locking.iter().any(skips);
             properties.cursor = Some(CursorPlan::new(
                 declare,
                 &mut query,
@@ -282,6 +283,10 @@ impl Bound {
                 properties.writes |= matches!(&node.kind, Kind::Routine { callee, .. }
                     if callee.routine.volatility == Volatility::Volatile);
             });
+        }
+        if properties.locks && matches!(to, Destination::Client | Destination::RoutineCursor) {
+            properties.recheck = query_to_recheck(&mut query);
+            properties.bytes *= 1 + usize::from(properties.recheck.is_some());
         }
         Ok(Self {
             query,

@@ -13,6 +13,7 @@ use meridian_sql_types::{Context, Datum, SqlError, SqlResult};
 
 use super::client::EngineSession;
 use super::frame::Frame;
+use super::locked_rows::{Changes, LockedRows};
 use super::plans::Properties;
 use super::replay::Checksum;
 use super::statement::Command;
@@ -44,6 +45,43 @@ pub(super) struct OpenPortal {
     pub(super) looks_ahead: bool,
     /// Whether `rows` come from a temporary file, and so need no snapshot.
     pub(super) is_spooled: bool,
+    /// For a query that locks.
+    pub(super) parts: Option<Box<Parts>>,
+}
+
+/// How far the client has read a query that locks, counted in its candidates.
+pub(super) struct Parts {
+    pub(super) locked: Arc<LockedRows>,
+    passed: usize,
+    claimed: usize,
+    /// Of those that are claimed and not passed.
+    changes: Changes,
+}
+
+impl Parts {
+    pub(super) fn new(locked: Arc<LockedRows>) -> Self {
+        Self {
+            locked,
+            passed: 0,
+            claimed: 0,
+            changes: Changes::default(),
+        }
+    }
+
+    /// Adds a claim of so many rows.
+    pub(super) fn add(&mut self, wanted: usize, changes: Changes) {
+        self.claimed = wanted.saturating_add(self.passed + changes.skipped());
+        self.changes = changes;
+    }
+
+    /// The limit of a read that passes only claimed candidates.
+    fn bound(&self, limit: usize) -> usize {
+        match self.claimed - self.passed {
+            _ if self.claimed == usize::MAX => limit,
+            left if limit == 0 => left,
+            left => left.min(limit),
+        }
+    }
 }
 
 impl OpenPortal {
@@ -61,6 +99,7 @@ impl OpenPortal {
             held: None,
             looks_ahead: true,
             is_spooled: false,
+            parts: None,
         }
     }
 
@@ -109,6 +148,7 @@ impl OpenPortal {
 
     /// Takes at most `limit` rows; with 0, any number.
     pub(super) async fn read(&mut self, limit: usize) -> SqlResult<Batch> {
+        let limit = self.parts.as_ref().map_or(limit, |parts| parts.bound(limit));
         let mut has_ended = self.has_ended && self.failure.is_none();
         let mut bytes = 0;
         let wanted = limit.saturating_add(self.looks_ahead.into());
@@ -132,12 +172,22 @@ impl OpenPortal {
                 }
             }
         }
-        let rows: Vec<_> = match limit > 0 && self.ready.len() > limit {
+        let mut rows: Vec<_> = match limit > 0 && self.ready.len() > limit {
             true => self.ready.drain(..limit).collect(),
             false => std::mem::take(&mut self.ready).into(),
         };
         if self.ready.is_empty() && self.command == Command::Select && rows.len() <= limit {
             self.held = None;
+        }
+        if let Some(parts) = &mut self.parts {
+            let first = parts.passed;
+            parts.passed += rows.len();
+            parts.changes.apply(&mut rows, first);
+        }
+        if self.hashes_rows {
+            self.checksum.add(&rows);
+        } else {
+            self.checksum.rows += rows.len() as u64;
         }
         let done = (has_ended && self.ready.is_empty())
             .then(|| self.command.tag(self.checksum.rows, self.run.as_deref()));
@@ -186,11 +236,6 @@ impl OpenPortal {
                 // A row that repeats a large value is small, but takes long to hash.
                 if let (Some(run), bytes @ 1..) = (&self.run, sending_bytes(rows, None)) {
                     run.memory.hold().set(bytes)?;
-                }
-                if self.hashes_rows {
-                    self.checksum.add(rows);
-                } else {
-                    self.checksum.rows += rows.len() as u64;
                 }
             }
             None => self.has_ended = true,
@@ -259,7 +304,7 @@ impl EngineSession {
     /// The result of a point query, which is never replayed and so needs no checksum.
     pub(super) fn ready_rows(&mut self, rows: Vec<Vec<Datum>>, held: Option<Held>) -> Execution {
         let mut portal = OpenPortal::new(stream::empty().boxed(), Command::Select);
-        portal.checksum.rows = rows.len() as u64;
+        portal.hashes_rows = false;
         (portal.ready, portal.has_ended, portal.held) = (rows.into(), true, held);
         self.add_portal(portal)
     }
@@ -311,6 +356,19 @@ impl EngineSession {
     /// Reads rows for the client, which gets their text one at a time.
     pub(super) async fn read_to_send(&mut self, portal: Portal, limit: usize) -> SqlResult<Batch> {
         self.sending.clear();
+        let parts = self.portals.get(&portal.0).and_then(|open| open.parts.as_ref());
+        if let Some(parts) = parts.filter(|parts| parts.passed == parts.claimed) {
+            let wanted = if limit == 0 { usize::MAX } else { limit };
+            let (locked, part) = (parts.locked.clone(), (parts.passed, wanted));
+            let changes = Box::pin(self.claim_rows(&locked, part)).await?;
+            if let Some(parts) = self
+                .portals
+                .get_mut(&portal.0)
+                .and_then(|open| open.parts.as_mut())
+            {
+                parts.add(wanted, changes);
+            }
+        }
         let Some(open) = self.portals.get_mut(&portal.0) else {
             return Err(SqlError::new(
                 state::INVALID_CURSOR_NAME,

@@ -18,9 +18,10 @@ use super::commit::Committed;
 use super::conflict_queue::{Contender, has_ended_wait};
 use super::frame::{Frame, parameter_values};
 use super::group::is_plain;
+use super::locked_rows::LockedRows;
 use super::modes::takes_snapshot;
 use super::plans::{Plannable, StatementPlan, changed_meanwhile};
-use super::portal::{OpenPortal, sendable};
+use super::portal::{OpenPortal, Parts, sendable};
 use super::replay::{Step, checksum_of};
 use super::routines::Progress;
 use super::transaction::{TransactionState, no_transaction};
@@ -319,6 +320,7 @@ impl EngineSession {
             Some(self.statement_start().await?)
         };
         let is_procedure = matches!(plan.properties.command, Command::Utility(_));
+        let mut parts = None;
         let started = if is_procedure && self.block.is_autocommit() && !self.has_portals() {
             match Box::pin(self.run_procedure(frame, plan, contender)).await? {
                 Progress::Atomic(started) => started,
@@ -327,6 +329,12 @@ impl EngineSession {
                 }
                 Progress::Refused => return Ok(Attempted::Restart),
             }
+        } else if let Some(first) = self.first_part(plan, body) {
+            let started = Box::pin(self.start_in_parts(frame, plan, first)).await;
+            started.map(|(rows, first_part)| {
+                parts = first_part;
+                Outcome::Rows(rows, Command::Select)
+            })
         } else {
             if plan.properties.locks && frame.run.locking.snapshot.is_some() {
                 frame.run.note_demand(&plan.plan, Demand::All);
@@ -361,8 +369,44 @@ impl EngineSession {
             }
             return Ok(Attempted::MustCommit(outcome));
         }
-        self.finish_plan(frame, plan, outcome, is_load)
-            .map(Attempted::Done)
+        let execution = self.finish_plan(frame, plan, outcome, is_load)?;
+        if let Execution::Rows(portal) = &execution
+            && let Some(portal) = self.portals.get_mut(&portal.0)
+        {
+            portal.parts = parts;
+        }
+        Ok(Attempted::Done(execution))
+    }
+
+    /// For a query that locks and is read in parts: how many rows the client wants with it.
+    fn first_part(&self, plan: &StatementPlan, body: Plannable<'_>) -> Option<usize> {
+        let first = match (body, &plan.properties.cursor) {
+            (Plannable::Cursor(declare), Some(cursor)) if !declare.hold && !cursor.is_scrollable => 0,
+            (Plannable::Dml(_), _) if self.row_limit > 0 && self.depth == 0 => self.row_limit,
+            _ => return None,
+        };
+        (!plan.properties.writes).then_some(first)
+    }
+
+    /// Starts such a query, and locks these rows.
+    async fn start_in_parts(
+        &mut self,
+        frame: &Frame,
+        plan: &StatementPlan,
+        first: usize,
+    ) -> SqlResult<(Rows<'static>, Option<Box<Parts>>)> {
+        let workspace = &self.open.as_ref().ok_or_else(no_transaction)?.workspace;
+        let (rows, locked) = LockedRows::open(frame, plan, workspace, true).await?;
+        let Some(locked) = locked else {
+            return Ok((rows, None));
+        };
+        if first == 0 {
+            locked.lock_tables(frame).await?;
+        }
+        let changes = locked.claim(frame, workspace, (0, first)).await?;
+        let mut parts = Box::new(Parts::new(locked));
+        parts.add(first, changes);
+        Ok((rows, Some(parts)))
     }
 
     /// Takes the locks for what a plan has written.

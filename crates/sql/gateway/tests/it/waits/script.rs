@@ -179,6 +179,11 @@ impl Sessions {
         self.servers[0].verify().await;
     }
 
+    /// How to connect to the node of `a`.
+    pub fn config(&self) -> &str {
+        &self.configs[0]
+    }
+
     pub fn client(&self, name: &str) -> &Client {
         &self.sessions[name].client
     }

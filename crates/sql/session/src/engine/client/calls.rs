@@ -136,6 +136,7 @@ impl Session for EngineSession {
             }
             self.cursors.forget_undo();
             let mut result = self.run_statement(prepared, parameters, 0).await;
+            self.row_limit = 0;
             if result.as_ref().is_err_and(|error| self.takes_back(error)) {
                 return Err(misdescribed());
             }
@@ -155,6 +156,10 @@ impl Session for EngineSession {
         if !self.is_in_block() && (self.open.is_none() || !self.block.has_begun) {
             self.arrival = Arrival::Alone;
         }
+    }
+
+    fn expect_row_limit(&mut self, limit: usize) {
+        self.row_limit = limit;
     }
 
     fn wants_upcoming(&self, statement: &Statement) -> bool {

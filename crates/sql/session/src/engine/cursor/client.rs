@@ -12,10 +12,10 @@ use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, Execution, Prepared};
 use meridian_sql_types::{Datum, SqlError, SqlResult};
 
-use super::locked_rows::LockedRows;
 use super::{Caller, CountedRows, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source};
 use crate::engine::client::EngineSession;
 use crate::engine::describe::result_columns;
+use crate::engine::locked_rows::Changes;
 use crate::engine::locks::changed_tables;
 use crate::engine::plans::{Plannable, check_result_type};
 use crate::engine::portal::OpenPortal;
@@ -60,11 +60,12 @@ impl EngineSession {
         let source = self.portals.remove(&portal.0);
         let mut source = source.ok_or_else(|| SqlError::internal("a cursor has no portal"))?;
         source.looks_ahead = !plan.has_effects;
-        let held = || self.cursors.hold(&self.engine.memory_in(&self.context.memory));
+        let locked = source.parts.take().map(|parts| parts.locked);
+        let held = self.cursors.hold(&self.engine.memory_in(&self.context.memory));
         let rows = CursorRows {
-            source: Source::Portal(Box::new(source), LockedRows::new(plan.locked.clone(), held())),
+            source: Source::Portal(Box::new(source)),
             count: 0,
-            kept: CountedRows::new(held()),
+            kept: CountedRows::new(held),
             keeping: match (*hold || *scroll == Some(true), plan.is_scrollable) {
                 (true, _) => Keeping::All,
                 (false, true) => Keeping::WhileFew,
@@ -79,6 +80,7 @@ impl EngineSession {
             columns: result_columns(planned.columns.clone()),
             plan: plan.clone(),
             planned_for: Caller::Client,
+            locked,
             rows: Some(rows).into(),
             _surplus: surplus,
         };
@@ -97,16 +99,21 @@ impl EngineSession {
         direction: Direction,
         is_move: bool,
     ) -> SqlResult<Execution> {
-        let query = self.cursors.get(name)?.query;
+        let cursor = self.cursors.used(name, Caller::Client)?;
+        let query = &cursor.query;
         let columns = &query.columns;
         check_result_type(prepared, columns.iter().map(|column| (&column.name, column.ty)))?;
+        let changes = match cursor.to_claim(direction) {
+            Some((locked, part)) => Box::pin(self.claim_rows(locked, part)).await?,
+            None => Changes::default(),
+        };
         let mut result = CountedRows::new(self.engine.memory_in(&self.context.memory).hold());
         let wanted = (!is_move).then_some(&mut result);
         let count = self
             .cursors
-            .fetch(name, direction, Caller::Client, &self.context, wanted)
+            .fetch(name, (direction, changes), Caller::Client, &self.context, wanted)
             .await?;
-        self.follow_cursor(&query)?;
+        self.follow_cursor(query)?;
         if is_move {
             return Ok(Execution::Done(format!("MOVE {count}")));
         }
@@ -140,8 +147,7 @@ impl EngineSession {
 
     async fn materialize(&mut self, name: &str, query: &CursorQuery) -> SqlResult<()> {
         let mut rows = query.take_rows(name)?;
-        rows.read((0, usize::MAX), &self.cursors, Caller::Client, None)
-            .await?;
+        rows.read((0, usize::MAX), Caller::Client, None).await?;
         *query.rows.lock() = Some(rows);
         self.follow_cursor(query)
     }
@@ -176,7 +182,7 @@ impl EngineSession {
     pub(in crate::engine) async fn read_cursors_ahead(&mut self, mut room: usize, is_write: bool) {
         for (_, query) in self.streaming_cursors() {
             let mut rows = query.rows.lock().take();
-            if let Some(Source::Portal(portal, locked)) = rows.as_mut().map(|rows| &mut rows.source) {
+            if let Some(Source::Portal(portal)) = rows.as_mut().map(|rows| &mut rows.source) {
                 let memory = self.engine.memory_in(&self.context.memory);
                 if is_write && query.plan.is_volatile && portal.is_reading() {
                     // Its routines see what is written until FETCH, but not in a replay.
@@ -184,12 +190,6 @@ impl EngineSession {
                     portal.read_ahead(&mut 0, memory).await;
                 } else {
                     portal.read_ahead(&mut room, memory).await;
-                }
-                if let Some(open) = &self.open
-                    && let Err(error) = locked.note(portal.ready.make_contiguous(), &*open.txn).await
-                {
-                    portal.ready.clear();
-                    portal.failure = Some(error);
                 }
             }
             *query.rows.lock() = rows;
@@ -200,7 +200,7 @@ impl EngineSession {
     pub(in crate::engine) async fn spool_cursors(&mut self, env: &Env) {
         for (_, query) in self.streaming_cursors() {
             let mut rows = query.rows.lock().take();
-            if let Some(Source::Portal(portal, _)) = rows.as_mut().map(|rows| &mut rows.source) {
+            if let Some(Source::Portal(portal)) = rows.as_mut().map(|rows| &mut rows.source) {
                 portal.spool(env).await;
             }
             *query.rows.lock() = rows;

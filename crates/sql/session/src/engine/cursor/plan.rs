@@ -10,7 +10,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::error::state;
 use meridian_sql_types::{Oid, SqlError, SqlResult};
 
-use super::current::{KeyedTable, RowKeys};
+use super::current::RowKeys;
 use crate::engine::describe::fields_of;
 
 /// What a cursor knows about its query.
@@ -20,14 +20,13 @@ pub(in crate::engine) struct CursorPlan {
     /// instead, as for `regclass`, the value is a hidden column.
     pub(super) fields: Fields,
     pub(super) values: Vec<usize>,
-    pub(super) is_scrollable: bool,
+    pub(in crate::engine) is_scrollable: bool,
     /// Whether it calls a volatile routine, and locks nothing.
     pub(super) is_volatile: bool,
     /// Whether it calls any volatile function, also a built-in one.
     pub(super) has_effects: bool,
     /// The tables that it reads.
     pub(super) tables: Vec<Oid>,
-    pub(super) locked: Vec<KeyedTable>,
     pub(super) keys: Arc<RowKeys>,
 }
 
@@ -73,10 +72,6 @@ impl CursorPlan {
         });
         let values = values.collect();
         let Self { keys, tables, .. } = Self::of_query(query, binder);
-        let locked = match declare.query.locking.is_empty() || !keys.is_locking {
-            true => Vec::new(),
-            false => keys.tables.clone(),
-        };
         let is_scrollable = declare.scroll.unwrap_or_else(|| scrolls_by_default(&query.plan));
         let mut is_volatile = false;
         let mut has_effects = false;
@@ -92,7 +87,6 @@ impl CursorPlan {
             is_volatile: is_volatile && !keys.is_locking,
             has_effects,
             tables,
-            locked,
             keys,
         })
     }

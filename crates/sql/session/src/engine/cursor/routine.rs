@@ -10,7 +10,7 @@ use std::sync::Arc;
 use meridian_sql_binder::Variables;
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_parser::ast::{self, Direction};
-use meridian_sql_plpgsql::{Spi as _, Statement as _};
+use meridian_sql_plpgsql::{Reader, Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::session::{CursorDeclaration, Prepared};
 use meridian_sql_types::{Context, SqlError, SqlResult};
@@ -19,6 +19,7 @@ use super::memory::stays_with_statement;
 use super::plan::check_declaration;
 use super::{Caller, CountedRows, Cursor, CursorQuery, CursorRows, Cursors, Keeping, Origin, Source, State};
 use crate::engine::describe::computed_column;
+use crate::engine::locked_rows::Changes;
 use crate::engine::replay::NoReplay;
 use crate::engine::routines::{CursorResult, Embedded, RoutineStatement, Spi};
 
@@ -104,10 +105,12 @@ impl Spi {
         &self,
         query: &Embedded,
         variables: &dyn Variables,
+        reader: Reader,
     ) -> SqlResult<CursorResult> {
         let env = self.env()?;
         let is_within_definer = self.level().host.cursors.lock().is_definer(&env.context.user);
-        self.cursor_result(query, variables, is_within_definer).await
+        self.cursor_result(query, variables, reader, is_within_definer)
+            .await
     }
 
     /// Makes a cursor of the results of a query, and returns its name.
@@ -115,7 +118,12 @@ impl Spi {
         &self,
         name: Option<String>,
         prepared: &Prepared,
-        CursorResult { plan, rows, unread }: CursorResult,
+        CursorResult {
+            plan,
+            rows,
+            unread,
+            locked,
+        }: CursorResult,
         is_scrollable: bool,
         declare: Option<&ast::Declare>,
     ) -> SqlResult<String> {
@@ -131,7 +139,7 @@ impl Spi {
             statement: prepared.statement.clone(),
             is_holdable: declare.is_some_and(|declare| declare.hold),
             is_binary: declare.is_some_and(|declare| declare.binary),
-            is_scrollable,
+            is_scrollable: is_scrollable && locked.is_none(),
             created_at: context.statement_time,
         };
         let taken = context.objects.add_cursor(&name, declaration.clone()).ok();
@@ -164,6 +172,7 @@ impl Spi {
             columns: plan.fields.iter().map(column).collect(),
             plan,
             planned_for: Caller::Routine,
+            locked,
             rows: Some(rows).into(),
             _surplus: surplus,
         };
@@ -181,11 +190,24 @@ impl Spi {
         is_move: bool,
     ) -> SqlResult<(Fields, Vec<Row>, u64)> {
         let cursors = self.level().host.cursors.clone();
-        let query = cursors.get(name)?.query;
+        let cursor = cursors.used(name, Caller::Routine)?;
+        let query = &cursor.query;
+        let changes = match cursor.to_claim(direction) {
+            Some((locked, part)) => {
+                let (frame, workspace) = (self.frame()?, self.level().host.workspace.clone());
+                if cursor.position > 0 {
+                    Box::pin(locked.lock_ahead(&frame, cursor.position)).await?;
+                }
+                Box::pin(locked.claim(&frame, &workspace, part)).await?
+            }
+            None => Changes::default(),
+        };
         let mut result = CountedRows::new(self.hold());
         let wanted = (!is_move).then_some(&mut result);
         let env = self.env()?;
-        let count = Box::pin(cursors.fetch(name, direction, Caller::Routine, &env.context, wanted)).await?;
+        let count =
+            Box::pin(cursors.fetch(name, (direction, changes), Caller::Routine, &env.context, wanted))
+                .await?;
         for row in &mut result.rows {
             *row = query
                 .plan
@@ -206,7 +228,11 @@ impl RoutineStatement<'_> {
         let tree = ast::Statement::Dml(ast::Dml::Query(declare.query.clone()));
         let prepared = &self.frame.prepared;
         let query = Embedded::new(prepared.statement.text.clone(), tree);
-        let rows = self.spi.cursor_rows(&query, self.variables).await?;
+        let reader = Reader {
+            may_stop: true,
+            may_commit: true,
+        };
+        let rows = self.spi.cursor_rows(&query, self.variables, reader).await?;
         let name = Some(declare.name.value.clone());
         let is_scrollable = declare.scroll != Some(false);
         self.spi

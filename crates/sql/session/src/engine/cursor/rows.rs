@@ -6,10 +6,8 @@ use meridian_sql_ir::expr::Row;
 use meridian_sql_types::memory::{Held, size};
 use meridian_sql_types::{Context, Datum, SqlResult};
 
-use super::locked_rows::LockedRows;
-use super::{Caller, Cursors};
+use super::Caller;
 use crate::engine::portal::{Ending, OpenPortal};
-use crate::engine::replay::NoReplay;
 use crate::engine::routines::Unread;
 
 /// A cursor without SCROLL can go back only until it has read so much. Most of them stream a large
@@ -18,7 +16,7 @@ const IMPLICIT_SCROLL_BYTES: usize = 4 << 20;
 
 /// Where the rows come from that a cursor has not read yet.
 pub(super) enum Source {
-    Portal(Box<OpenPortal>, LockedRows),
+    Portal(Box<OpenPortal>),
     Unread(Unread),
     /// There are none. The replay log may have yet to learn that.
     Exhausted(Option<Ending>),
@@ -127,21 +125,14 @@ impl CursorRows {
     pub(super) async fn read(
         &mut self,
         (first, last): (usize, usize),
-        cursors: &Cursors,
         caller: Caller,
         mut result: Option<&mut CountedRows>,
     ) -> SqlResult<()> {
         while self.count < last
-            && let Source::Portal(portal, locked) = &mut self.source
+            && let Source::Portal(portal) = &mut self.source
         {
             let limit = if last == usize::MAX { 0 } else { last - self.count };
-            let mut batch = portal.read(limit).await?;
-            if let Some(run) = &portal.run
-                && locked.skip_changed(&mut batch.rows, &*run.txn).await?
-            {
-                // A replay reads the whole cursor where it was declared.
-                cursors.forbid_replay(NoReplay::Used("a locking cursor whose rows it has changed"));
-            }
+            let batch = portal.read(limit).await?;
             if let Some(tag) = batch.done {
                 // A routine has ruled a replay out, so the log needs no checksum.
                 self.source = Source::Exhausted(portal.ending(&tag).filter(|_| caller == Caller::Client));

@@ -130,12 +130,11 @@ impl plpgsql::Spi for Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-        reader: Reader,
+        of_loop: Option<Reader>,
     ) -> SqlResult<(Fields, Rows<'static>)> {
-        let opened = match reader {
-            Reader::Result => self.begin(statement, variables, Reading::Streaming).await?.0,
-            Reader::WholeLoop => self.begin_loop(statement, variables, Reading::Streaming).await?,
-            Reader::LoopWithExit => self.begin_loop(statement, variables, Reading::UntilExit).await?,
+        let opened = match of_loop {
+            Some(reader) => self.begin_loop(statement, variables, reader).await?,
+            None => self.begin(statement, variables, Reading::Streaming).await?.0,
         };
         Ok((opened.columns.unwrap_or_default(), opened.rows))
     }
@@ -146,9 +145,10 @@ impl plpgsql::Spi for Spi {
         query: &Embedded,
         variables: &dyn Variables,
         is_scrollable: bool,
+        reader: Reader,
         place: fn(SqlError, &str) -> SqlError,
     ) -> SqlResult<String> {
-        let result = self.cursor_rows(query, variables).await;
+        let result = self.cursor_rows(query, variables, reader).await;
         let result = result.map_err(|error| place(error, query.text()))?;
         self.add_cursor(name, &query.prepared, result, is_scrollable, None)
     }

@@ -9,7 +9,7 @@ use meridian_sql_executor::{Demand, Rows, produce};
 use meridian_sql_ir::expr::{Fields, Row};
 use meridian_sql_ir::store::{STATEMENT_ROWS, pace};
 use meridian_sql_parser::ast::{Dml, Statement as Tree};
-use meridian_sql_plpgsql::{Collected, Spi as _, Statement as _};
+use meridian_sql_plpgsql::{Collected, Reader, Spi as _, Statement as _};
 use meridian_sql_types::error::state;
 use meridian_sql_types::memory::Held;
 use meridian_sql_types::session::Prepared;
@@ -20,6 +20,7 @@ use super::spi::Present;
 use super::{Embedded, Spi};
 use crate::engine::cursor::{CountedRows, CursorPlan, LoopRows};
 use crate::engine::frame::Frame;
+use crate::engine::locked_rows::LockedRows;
 use crate::engine::plans::Plannable;
 use crate::engine::statement::Command;
 use crate::engine::tracking::NestedCall;
@@ -31,6 +32,8 @@ pub(crate) struct Opened {
     pub(crate) rows: Rows<'static>,
     /// How many rows it has changed, if it is of a kind that does.
     pub(crate) changed: Option<u64>,
+    /// For the query of a cursor that locks.
+    pub(crate) locked: Option<Arc<LockedRows>>,
 }
 
 /// The rows for a cursor, or the query that will give them.
@@ -38,6 +41,7 @@ pub(in crate::engine) struct CursorResult {
     pub(in crate::engine) plan: CursorPlan,
     pub(in crate::engine) rows: CountedRows,
     pub(in crate::engine) unread: Option<Unread>,
+    pub(in crate::engine) locked: Option<Arc<LockedRows>>,
 }
 
 /// How a body reads the rows of a statement.
@@ -53,6 +57,10 @@ pub(super) enum Reading {
     Streaming,
     /// The same, by a loop that may end early.
     UntilExit,
+    /// By a loop whose rows outlast their snapshot.
+    Buffered,
+    /// Through a cursor that locks, perhaps only the rows that are fetched.
+    Locking { may_defer: bool },
 }
 
 /// A query that has its plan and its view of the tables, and has not begun.
@@ -68,6 +76,7 @@ impl Unread {
             columns: planned.columns.clone(),
             rows: frame.open(&planned.statement).await?,
             changed: None,
+            locked: None,
         };
         let Collected { rows, held, .. } = opened.collect(frame.run.memory.hold(), usize::MAX).await?;
         Ok(CountedRows { rows, held })
@@ -106,6 +115,7 @@ impl Opened {
             columns,
             rows: stream::iter((!rows.is_empty()).then_some(Ok(rows))).boxed(),
             changed: None,
+            locked: None,
         }
     }
 }
@@ -123,7 +133,16 @@ fn first_batches(mut rows: Rows<'static>, mut limit: usize) -> Rows<'static> {
     })
 }
 
+fn has_locking_clause(statement: &Embedded) -> bool {
+    matches!(statement.tree(), Some(Tree::Dml(Dml::Query(query))) if !query.locking.is_empty())
+}
+
 impl Spi {
+    /// Whether a query may be read in another transaction or snapshot than that of its beginning.
+    fn outlasts_snapshot(&self, reader: Reader) -> bool {
+        self.control.is_some() && reader.may_commit || self.locks_by_statement()
+    }
+
     pub(super) fn frame_for(&self, prepared: &Arc<Prepared>, present: Present) -> Frame {
         let level = self.level();
         Frame {
@@ -137,15 +156,17 @@ impl Spi {
         }
     }
 
-    /// Runs the query of a cursor. With `may_defer` a plain query is only planned.
+    /// Runs the query of a cursor. With `may_stay_unread` a plain query is only planned.
     pub(in crate::engine) async fn cursor_result(
         &self,
         query: &Embedded,
         variables: &dyn Variables,
-        may_defer: bool,
+        reader: Reader,
+        may_stay_unread: bool,
     ) -> SqlResult<CursorResult> {
         query.is_for_cursor.store(true, Ordering::Relaxed);
-        if may_defer && let Some(body @ Plannable::Dml(Dml::Query(_))) = query.tree().and_then(Plannable::of)
+        if may_stay_unread
+            && let Some(body @ Plannable::Dml(Dml::Query(_))) = query.tree().and_then(Plannable::of)
         {
             let (planned, frame) = self.planned(query, body, variables).await?;
             let (plan, properties) = (&planned.statement.plan, &planned.statement.properties);
@@ -156,10 +177,18 @@ impl Spi {
                     plan: properties.cursor.clone().unwrap_or_default(),
                     rows: CountedRows::new(self.hold()),
                     unread: Some(Unread(planned, frame)),
+                    locked: None,
                 });
             }
         }
-        let (opened, planned) = self.begin(query, variables, Reading::Eagerly).await?;
+        let reading = if has_locking_clause(query) {
+            let may_defer = reader.may_stop && !self.outlasts_snapshot(reader);
+            Reading::Locking { may_defer }
+        } else {
+            Reading::Eagerly
+        };
+        let (mut opened, planned) = self.begin(query, variables, reading).await?;
+        let locked = opened.locked.take();
         let Collected {
             columns, rows, held, ..
         } = opened.collect(self.hold(), usize::MAX).await?;
@@ -168,6 +197,7 @@ impl Spi {
             plan: plan.unwrap_or_else(|| CursorPlan::of_fields(columns.unwrap_or_default())),
             rows: CountedRows { rows, held },
             unread: None,
+            locked,
         })
     }
 
@@ -176,9 +206,14 @@ impl Spi {
         &self,
         statement: &Embedded,
         variables: &dyn Variables,
-        reading: Reading,
+        reader: Reader,
     ) -> SqlResult<Opened> {
-        if matches!(statement.tree(), Some(Tree::Dml(Dml::Query(query))) if !query.locking.is_empty()) {
+        let reading = match reader.may_stop {
+            _ if self.outlasts_snapshot(reader) => Reading::Buffered,
+            true => Reading::UntilExit,
+            false => Reading::Streaming,
+        };
+        if has_locking_clause(statement) {
             // The plan of a cursor also returns the keys of the locked rows.
             statement.is_for_cursor.store(true, Ordering::Relaxed);
         }
@@ -192,7 +227,7 @@ impl Spi {
                 Some(_) => Demand::First(1),
                 None => Demand::Loop,
             };
-            let own = LoopRows::new(cursor, self.level().host.workspace.clone(), self.hold())?;
+            let own = LoopRows::new(cursor, self.level().host.workspace.clone());
             opened.rows = own.unchanged(opened.rows, demand, self.is_open());
         }
         Ok(opened)
@@ -309,22 +344,31 @@ impl Spi {
             false => NestedCall::begin(frame, &statement.prepared.statement),
         };
         let is_kept = matches!(reading, Reading::Streaming | Reading::UntilExit);
+        let mut locked = None;
         let rows: Rows<'static> = if is_change && planned.columns.is_none() {
             let done = frame.execute(&planned.statement).await;
             self.follow_transaction();
             done?;
             stream::empty().boxed()
-        } else if is_change || !is_query || is_kept && self.control.is_some() {
-            // The rows of a loop outlast a transaction that its body ends.
+        } else if is_change || !is_query || reading == Reading::Buffered {
             let rows = frame.open(&planned.statement).await?;
             let all = frame.run.buffered(rows, &frame.env).await;
             self.follow_transaction();
             all?
+        } else if let Reading::Locking { may_defer } = reading {
+            let workspace = self.level().host.workspace.clone();
+            let (rows, found) =
+                Box::pin(LockedRows::open(frame, &planned.statement, &workspace, may_defer)).await?;
+            if let Some(found) = &found {
+                Box::pin(found.lock_ahead(frame, 0)).await?;
+            }
+            locked = found;
+            rows
         } else {
             match reading {
                 Reading::First(rows) => frame.run.note_demand(plan, Demand::First(rows)),
                 Reading::UntilExit => frame.run.note_demand(plan, Demand::Loop),
-                Reading::Eagerly | Reading::AsValue | Reading::Streaming => {}
+                _ => {}
             }
             let rows = frame.open(&planned.statement).await?;
             if is_kept {
@@ -336,6 +380,7 @@ impl Spi {
             columns: planned.columns.clone(),
             rows,
             changed: (is_change && !is_query).then(|| frame.run.affected.load(Ordering::Relaxed)),
+            locked,
         };
         Ok(opened.counted(call))
     }

@@ -208,6 +208,7 @@ impl<'a> RoutineStatement<'a> {
             columns: (is_query || !nested.planned.columns.is_empty())
                 .then(|| fields_of(&nested.planned.columns)),
             changed: None,
+            locked: None,
         };
         Ok("EXECUTE")
     }

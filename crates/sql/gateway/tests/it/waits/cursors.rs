@@ -1,0 +1,163 @@
+//! A cursor or portal locks a row when it is fetched, and returns it as it is by then.
+
+use tokio_postgres::Transaction;
+
+use super::script::{Sessions, connect, read_committed};
+
+const FREE: &str = "SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED";
+
+#[tokio::test]
+async fn a_cursor_locks_and_awaits_only_the_rows_that_it_passes() {
+    let script = format!(
+        "
+        b: BEGIN; SELECT FROM t WHERE id = 4 FOR UPDATE
+        a: BEGIN; DECLARE k CURSOR FOR SELECT id FROM t ORDER BY id FOR UPDATE
+        c: {FREE} => 1 2 3
+        c: BEGIN; LOCK t NOWAIT => error 55P03
+        c: ROLLBACK
+        a: FETCH k => 1
+        a: UPDATE t SET n = 0 WHERE CURRENT OF k
+        c: {FREE} => 2 3
+        a: FETCH ABSOLUTE 3 k => 3
+        c: {FREE}
+        a: FETCH ALL k => waits
+        b: COMMIT
+        a resumes => 4
+        a: COMMIT; SELECT n FROM t ORDER BY id => 0 20 30 40"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_fetch_rechecks_a_row_that_another_has_changed() {
+    read_committed(
+        "
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n + 1 FROM t WHERE n > 0 ORDER BY id FOR UPDATE
+        b: DELETE FROM t WHERE id = 1; UPDATE t SET n = 0 WHERE id = 2; INSERT INTO t VALUES (5, 50)
+        b: BEGIN; UPDATE t SET n = 300 WHERE id = 3
+        a: FETCH k => waits
+        b: COMMIT
+        a resumes => 301
+        a: UPDATE t SET n = n + 1 WHERE CURRENT OF k
+        b: UPDATE t SET n = 400 WHERE id = 4
+        a: SELECT n FROM t WHERE id = 4 => 400
+        a: FETCH 5 k => 401
+        a: COMMIT; SELECT n FROM t ORDER BY id => 0 301 400 50",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_recheck_keeps_the_rows_of_a_join_apart() {
+    read_committed(
+        "
+        a: INSERT INTO child VALUES (1, 1), (2, 2), (3, 2), (4, 3)
+        a: BEGIN; DECLARE k CURSOR FOR SELECT n + c.id FROM t JOIN child c ON parent = t.id ORDER BY c.id FOR NO KEY UPDATE OF t
+        a: FETCH k => 11
+        b: UPDATE t SET n = 200 WHERE id = 2; DELETE FROM child WHERE id = 4
+        a: FETCH k => 202
+        a: FETCH ALL k => 203 34
+        a: COMMIT",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_cursor_takes_one_job_of_a_queue_at_a_time() {
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let script = format!(
+            "
+            a: BEGIN; DECLARE k CURSOR FOR {FREE}; FETCH k => 1
+            a: DELETE FROM t WHERE CURRENT OF k
+            b: BEGIN; DECLARE k CURSOR FOR {FREE}; FETCH k => 2
+            b: DELETE FROM t WHERE CURRENT OF k
+            a: FETCH k => 3
+            b: FETCH ALL k => 4
+            a: FETCH k
+            a: COMMIT
+            b: COMMIT; SELECT id FROM t ORDER BY id => 3 4"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_cursor_skips_the_rows_that_its_transaction_has_written() {
+    for mut sessions in [Sessions::read_committed().await, Sessions::by_default().await] {
+        let routine = "DO $$ DECLARE k CURSOR FOR SELECT id FROM t ORDER BY id FOR UPDATE; x int; \
+            k2 CURSOR FOR TABLE t ORDER BY id FOR SHARE; \
+            BEGIN OPEN k; DELETE FROM t WHERE id < 3; FETCH k INTO x; ASSERT x = 3, x; \
+            FOR r IN k2 LOOP DELETE FROM t; ASSERT r.id = 3; END LOOP; END $$";
+        let script = format!(
+            "
+            a: BEGIN; UPDATE t SET n = 1 WHERE id = 1; DECLARE k CURSOR FOR SELECT id FROM t ORDER BY id FOR UPDATE
+            a: UPDATE t SET n = n WHERE id = 2; SAVEPOINT s; DELETE FROM t WHERE id = 3; ROLLBACK TO s
+            a: FETCH 2 k => 1 3
+            a: FETCH ABSOLUTE 3 k => 4
+            a: ROLLBACK; BEGIN; {routine}; ROLLBACK"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_routine_locks_few_rows_beyond_those_that_it_fetches() {
+    let open = "CREATE FUNCTION head(k refcursor, count int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE x int; \
+        BEGIN OPEN k FOR SELECT n FROM t ORDER BY id FOR UPDATE; \
+        FOR i IN 1..count LOOP FETCH k INTO x; END LOOP; RETURN x; END $$";
+    let next = "CREATE FUNCTION next(k refcursor) RETURNS int LANGUAGE plpgsql \
+        AS $$ DECLARE x int; BEGIN FETCH k INTO x; RETURN x; END $$";
+    let script = format!(
+        "
+        a: {open}; {next}
+        a: BEGIN; SELECT head('k', 2) => 20
+        c: {FREE} => 3 4
+        b: BEGIN; UPDATE t SET n = 300 WHERE id = 3
+        a: SELECT next('k') => waits
+        b: COMMIT
+        a resumes => 300
+        a: FETCH k => 40
+        a: COMMIT
+        b: BEGIN; SELECT FROM t WHERE id = 4 FOR UPDATE
+        a: DO $$ DECLARE k CURSOR FOR TABLE t ORDER BY id FOR UPDATE; BEGIN FOR r IN k LOOP EXIT; END LOOP; END $$"
+    );
+    read_committed(&script).await;
+}
+
+#[tokio::test]
+async fn a_loop_of_a_procedure_stops_locking_at_its_exit() {
+    read_committed(
+        "
+        a: INSERT INTO t SELECT generate_series(5, 100)
+        b: BEGIN; SELECT FROM t WHERE id = 100 FOR UPDATE
+        a: DO $$ DECLARE x int; BEGIN FOR x IN SELECT id FROM t ORDER BY id FOR UPDATE LOOP EXIT; END LOOP; COMMIT; END $$",
+    )
+    .await;
+}
+
+async fn fetch(transaction: &Transaction<'_>, portal: &tokio_postgres::Portal, limit: i32) -> Vec<i32> {
+    let rows = transaction.query_portal(portal, limit).await.unwrap();
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+#[tokio::test]
+async fn a_portal_locks_the_rows_of_each_part() {
+    for wait in ["", "SKIP LOCKED"] {
+        let mut sessions = Sessions::read_committed().await;
+        let mut client = connect(sessions.config()).await;
+        let transaction = client.transaction().await.unwrap();
+        let query = format!("SELECT n FROM t WHERE n > $1 ORDER BY id FOR UPDATE {wait}");
+        let portal = transaction.bind(&query, &[&0]).await.unwrap();
+        assert_eq!(fetch(&transaction, &portal, 1).await, [10]);
+        transaction
+            .batch_execute("UPDATE t SET n = 1 WHERE id = 1")
+            .await
+            .unwrap();
+        let script = format!("b: {FREE} => 2 3 4\nb: UPDATE t SET n = 100 * (id - 2) WHERE id IN (2, 3)");
+        sessions.run(&script).await;
+        assert_eq!(fetch(&transaction, &portal, 1).await, [100]);
+        sessions.run("b: UPDATE t SET n = 400 WHERE id = 4").await;
+        assert_eq!(fetch(&transaction, &portal, 0).await, [400]);
+        transaction.commit().await.unwrap();
+    }
+}

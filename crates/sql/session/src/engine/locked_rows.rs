@@ -1,0 +1,322 @@
+//! Locks the rows of a cursor or portal when they are fetched, as PostgreSQL does.
+//!
+//! The query has computed its [`Candidates`] in the snapshot of its beginning. A fetch *claims* the
+//! next ones: it locks them, like a statement that restarts if it is outdated, and then checks each.
+//!
+//! | since the beginning, the row was | the fetch |
+//! |---|---|
+//! | not written | returns it |
+//! | written by its own transaction, or deleted | skips it |
+//! | updated by another one | runs the query again for that row alone |
+//!
+//! A claim changes nothing here, so undoing a fetch only takes its position back.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use meridian_sql_executor::{BATCH, Candidates, Effects, Rows};
+use meridian_sql_ir::catalog::{Catalog, Table};
+use meridian_sql_ir::expr::{Env, Expr, Row};
+use meridian_sql_ir::logical::{Plan, Query};
+use meridian_sql_ir::store::Transaction;
+use meridian_sql_transaction::Workspace;
+use meridian_sql_types::error::{Refusal, state};
+use meridian_sql_types::session::Prepared;
+use meridian_sql_types::{Oid, SqlError, SqlResult};
+
+use super::client::EngineSession;
+use super::conflict_queue::has_ended_wait;
+use super::frame::Frame;
+use super::plans::StatementPlan;
+use super::transaction::no_transaction;
+
+/// The rows of a locking query that is read in parts. They are numbered from 0.
+pub(crate) struct LockedRows {
+    candidates: Box<Candidates>,
+    workspace: Weak<Workspace>,
+    /// The first epoch of the transaction's later writes.
+    epoch: u64,
+    /// `None`: the query has locked all its rows.
+    recheck: Option<Recheck>,
+    prepared: Arc<Prepared>,
+}
+
+/// A query as it began.
+struct Recheck {
+    query: Arc<Query>,
+    env: Arc<Env>,
+    search_path: Arc<[Oid]>,
+    snapshot: u64,
+    /// Reads that snapshot, once the transaction has left it.
+    reader: OnceLock<Arc<Workspace>>,
+}
+
+/// The candidates that do not stay as they are, by their numbers. `None`: it is skipped.
+#[derive(Default)]
+pub(super) struct Changes(BTreeMap<usize, Option<Row>>);
+
+impl Changes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn skipped(&self) -> usize {
+        self.0.values().filter(|row| row.is_none()).count()
+    }
+
+    /// Applies them to successive candidates, of which the first has this number.
+    pub(super) fn apply(&mut self, rows: &mut Vec<Row>, first: usize) {
+        let mut numbers = first..;
+        rows.retain_mut(
+            |row| match numbers.next().and_then(|number| self.0.remove(&number)) {
+                Some(changed) => changed.map(|changed| *row = changed).is_some(),
+                None => true,
+            },
+        );
+    }
+}
+
+/// The locking clause at the top of a query.
+fn clause_of(plan: &mut Plan) -> Option<&mut Plan> {
+    match plan {
+        Plan::Project(input, _) | Plan::With(_, input) => clause_of(input),
+        Plan::Lock(..) => Some(plan),
+        _ => None,
+    }
+}
+
+/// A copy of a query for its rechecks, if its locking clause can be deferred. It cannot if a row
+/// that is never locked would have effects, or if a skipped one would count against a LIMIT.
+pub(super) fn query_to_recheck(query: &mut Query) -> Option<Arc<Query>> {
+    if !matches!(clause_of(&mut query.plan)?, Plan::Lock(input, _) if !matches!(**input, Plan::Limit(..))) {
+        return None;
+    }
+    let (mut clauses, mut has_effects) = (0, false);
+    query.plan.visit(&mut |operator| {
+        clauses += usize::from(matches!(operator, Plan::Lock(..)));
+        has_effects |= matches!(operator, Plan::Modify(_));
+    });
+    query
+        .plan
+        .visit_exprs(&mut |node| has_effects |= node.is_volatile_node());
+    (clauses == 1 && !has_effects).then(|| Arc::new(query.clone()))
+}
+
+impl LockedRows {
+    /// Computes the rows of a query. Unless it is `may_defer`, that also locks them all.
+    pub(super) async fn open(
+        frame: &Frame,
+        planned: &StatementPlan,
+        workspace: &Arc<Workspace>,
+        may_defer: bool,
+    ) -> SqlResult<(Rows<'static>, Option<Arc<Self>>)> {
+        let query = planned.properties.recheck.clone().filter(|_| may_defer);
+        let env = frame.enter(planned).await?;
+        let opening = frame
+            .run
+            .open_candidates(&planned.plan, query.is_some(), env.clone());
+        let (rows, candidates) = opening.await?;
+        let locked = candidates.map(|candidates| Self {
+            recheck: query.filter(|_| candidates.is_deferred()).map(|query| Recheck {
+                query,
+                env,
+                search_path: frame.search_path.clone(),
+                snapshot: frame.run.locking.since,
+                reader: OnceLock::new(),
+            }),
+            candidates,
+            workspace: Arc::downgrade(workspace),
+            epoch: workspace.begin_epoch(),
+            prepared: frame.prepared.clone(),
+        });
+        Ok((rows, locked.map(Arc::new)))
+    }
+
+    /// For a client's cursor that has just been opened.
+    pub(super) async fn lock_tables(&self, frame: &Frame) -> SqlResult<()> {
+        match self.recheck {
+            Some(_) => self.candidates.lock_tables(&frame.run, &frame.env).await,
+            None => Ok(()),
+        }
+    }
+
+    /// For a routine's cursor that has passed so many candidates, or has just been opened. Its
+    /// fetches are not worth a round trip each, so it locks as many rows ahead as it has passed.
+    pub(super) async fn lock_ahead(&self, frame: &Frame, passed: usize) -> SqlResult<()> {
+        if !self.candidates.always_waits() {
+            return self.lock_tables(frame).await;
+        }
+        if self.recheck.is_some() && (passed == 0 || passed.is_power_of_two()) {
+            let ahead = passed.max(1);
+            self.candidates
+                .lock(&frame.run, passed, ahead, &frame.env)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Claims candidates from the number `next` on, until `wanted` remain. The result is void if
+    /// the frame's statement is outdated afterwards.
+    pub(super) async fn claim(
+        &self,
+        frame: &Frame,
+        workspace: &Arc<Workspace>,
+        (mut next, mut wanted): (usize, usize),
+    ) -> SqlResult<Changes> {
+        let mut changes = Changes::default();
+        if !std::ptr::eq(self.workspace.as_ptr(), Arc::as_ptr(workspace)) {
+            let what = "the cursor has ended with its transaction";
+            let ended =
+                || SqlError::new(state::INVALID_CURSOR_NAME, what).hint("Open it again after COMMIT.");
+            return self.recheck.as_ref().map_or(Ok(changes), |_| Err(ended()));
+        }
+        let count = self.candidates.keys().len();
+        while wanted > 0 && next < count {
+            let taken = self.candidates.lock(&frame.run, next, wanted, &frame.env).await?;
+            let end = (taken.last().filter(|_| taken.len() == wanted)).map_or(count, |last| last + 1);
+            let busy = (next..end).filter(|number| taken.binary_search(number).is_err());
+            changes.0.extend(busy.map(|number| (number, None)));
+            for numbers in taken.chunks(BATCH) {
+                let changed = self.check(frame, workspace, numbers).await?;
+                wanted -= numbers.len() - changed.skipped();
+                changes.0.extend(changed.0);
+            }
+            next = end;
+        }
+        Ok(changes)
+    }
+
+    /// Finds what has become of candidates that are locked.
+    async fn check(
+        &self,
+        frame: &Frame,
+        workspace: &Arc<Workspace>,
+        numbers: &[usize],
+    ) -> SqlResult<Changes> {
+        let stored = |number: usize| self.candidates.stored_keys(number).map(move |key| (number, key));
+        let (owners, keys): (Vec<usize>, Vec<Bytes>) = numbers.iter().copied().flat_map(stored).unzip();
+        let written = owners
+            .iter()
+            .zip(workspace.written_from(&keys, self.epoch).await?);
+        let mut changes: BTreeMap<_, _> = written
+            .filter_map(|(number, is_written)| is_written.then_some((*number, None)))
+            .collect();
+        let has_moved = |recheck: &&Recheck| Some(recheck.snapshot) != workspace.snapshot();
+        if let Some(recheck) = self.recheck.as_ref().filter(has_moved) {
+            let before = recheck.read(workspace, keys.clone()).await?;
+            let now = workspace.committed().get(keys, false).await?;
+            for ((number, before), now) in owners.iter().zip(before).zip(now) {
+                if before != now && !changes.contains_key(number) {
+                    let row = match now {
+                        Some(_) => Box::pin(recheck.row(frame, &self.candidates, *number)).await?,
+                        None => None,
+                    };
+                    changes.insert(*number, row);
+                }
+            }
+        }
+        Ok(Changes(changes))
+    }
+}
+
+impl Recheck {
+    /// The committed values that the query has seen.
+    async fn read(&self, workspace: &Workspace, keys: Vec<Bytes>) -> SqlResult<Vec<Option<Bytes>>> {
+        let reader = if let Some(reader) = self.reader.get() {
+            reader
+        } else {
+            let reader = workspace.begin_reader(self.snapshot).await?;
+            self.reader.get_or_init(|| reader)
+        };
+        reader.committed().get(keys, false).await
+    }
+
+    /// What the query now returns in place of one candidate.
+    async fn row(&self, fetching: &Frame, candidates: &Candidates, number: usize) -> SqlResult<Option<Row>> {
+        let (mut has_join, mut is_readable) = (false, true);
+        self.query.plan.visit(&mut |operator| match operator {
+            Plan::Join(..) => has_join = true,
+            Plan::Scan(table, _) => is_readable &= is_stored_alike(table, &fetching.env.catalog),
+            _ => {}
+        });
+        if !is_readable {
+            let cause = "A table that the query reads has been altered since its first row.";
+            return Err(Refusal::Outdated.error().detail(cause));
+        }
+        let Some(key) = candidates.keys().get(number) else {
+            return Err(SqlError::internal("a candidate has no key"));
+        };
+        let frame = Frame {
+            run: Arc::new(fetching.run.nested()),
+            env: self.env.clone(),
+            search_path: self.search_path.clone(),
+            ..fetching.clone()
+        };
+        let (plan, _) = frame.optimize(self.query_for(key, &frame)?)?;
+        let rows: Vec<Row> = frame.run.rows(&plan, frame.env.clone()).try_concat().await?;
+        // A join can have several candidates for one locked row, and each takes one of the results.
+        let stored: Vec<Bytes> = candidates.stored_keys(number).collect();
+        let is_same = |other: &usize| candidates.stored_keys(*other).eq(stored.iter().cloned());
+        let earlier = (0..number).take_while(|_| has_join).filter(is_same);
+        Ok(rows.into_iter().nth(earlier.count()))
+    }
+
+    /// The query with a filter for these keys in place of its locking clause.
+    fn query_for(&self, key: &Row, frame: &Frame) -> SqlResult<Query> {
+        let mut query = Query::clone(&self.query);
+        if let Some(clause) = clause_of(&mut query.plan)
+            && let Plan::Lock(input, locks) = clause.take()
+        {
+            let mut binder = frame.binder("");
+            let columns = locks.into_iter().flat_map(|lock| lock.key);
+            let conditions = columns.zip(key).map(|(column, value)| {
+                let value = Expr::constant(value.clone(), column.ty);
+                binder.operator("=", Some(column), value)
+            });
+            *clause = input.filter(Expr::all(conditions.collect::<SqlResult<_>>()?));
+        }
+        Ok(query)
+    }
+}
+
+/// Whether a plan for an earlier definition of a table still finds its rows. Readers lock no table.
+fn is_stored_alike(table: &Table, catalog: &Catalog) -> bool {
+    catalog.table(table.oid).is_some_and(|now| {
+        let mut indexes = table.indexes.iter();
+        now.storage == table.storage
+            && indexes.all(|index| now.indexes.iter().any(|kept| kept.id == index.id))
+    })
+}
+
+impl EngineSession {
+    /// [`LockedRows::claim`] for the client, again while it is outdated.
+    pub(super) async fn claim_rows(
+        &mut self,
+        locked: &LockedRows,
+        part: (usize, usize),
+    ) -> SqlResult<Changes> {
+        // SKIP LOCKED would also skip the rows that have changed since an old snapshot.
+        if locked.recheck.is_some() && locked.candidates.skips() && self.is_read_committed() {
+            self.refresh().await?;
+        }
+        let open = self.open.as_ref().ok_or_else(no_transaction)?;
+        let (workspace, held) = (open.workspace.clone(), open.scope.held.clone());
+        let (first_lock, mut attempt) = (held.mark(), 0);
+        loop {
+            let frame = self.frame_after(&locked.prepared, [], Effects::default(), attempt)?;
+            let start = self.statement_start().await?;
+            let changes = locked.claim(&frame, &workspace, part).await;
+            if changes.as_ref().is_err_and(has_ended_wait) {
+                return self.forget_start(start).and(changes);
+            }
+            if !self.restarts(start).await? {
+                held.release_spare().await;
+                return changes;
+            }
+            held.restart_statement(first_lock);
+            attempt += 1;
+        }
+    }
+}

@@ -358,11 +358,13 @@ pub enum Rule {
     LostColumn,
     /// R22a: every attempt of a SQL transaction has the id of its token.
     TokenId,
+    /// SQL: whoever is granted an advisory lock sees what its last holder has committed.
+    AdvisoryHandover,
 }
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 159] = [
+    pub const ALL: [Self; 160] = [
         Self::StartLatest,
         Self::StartFixed,
         Self::CommitAfterStart,
@@ -522,6 +524,7 @@ impl Rule {
         Self::OutdatedEvents,
         Self::LostColumn,
         Self::TokenId,
+        Self::AdvisoryHandover,
     ];
 
     /// Its name on the command line.
@@ -686,6 +689,7 @@ impl Rule {
             Self::OutdatedEvents => "outdated-events",
             Self::LostColumn => "lost-column",
             Self::TokenId => "token-id",
+            Self::AdvisoryHandover => "advisory-handover",
         }
     }
 }

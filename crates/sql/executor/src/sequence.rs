@@ -42,6 +42,7 @@ use self::gate::{Gate, is_closed};
 use self::pending::Pending;
 pub use self::pending::PendingSequences;
 use self::position::Position;
+use self::record::{Record, dropped};
 use super::ExecutionContext;
 use meridian_sql_ir::catalog::Sequence;
 use meridian_sql_types::{Context, Oid, SqlResult};
@@ -135,6 +136,25 @@ impl SequenceCalls {
             _ => None,
         })?;
         Some(Next::Shared(self.repeat(callee(generation))?, generation))
+    }
+
+    /// Whether an earlier run has called `nextval` in a generation before the catalog's.
+    fn has_older_results(&self, sequence: &Sequence) -> bool {
+        let callee = |generation| Callee::new(sequence, CallKind::Next(generation));
+        let mut older = self.earlier.range(callee(0)..callee(sequence.generation));
+        older.next().is_some()
+    }
+
+    /// Moves such results to the catalog's generation, unless they precede that of the last
+    /// `restart`. Other new options, such as a wider type, hand out no value again.
+    fn carry_over(&mut self, sequence: &Sequence, restart: u32) {
+        let callee = |generation| Callee::new(sequence, CallKind::Next(generation));
+        let present = callee(sequence.generation);
+        let valid = self.earlier.range(callee(restart).min(present)..=present);
+        let valid = valid.flat_map(|(_, series)| series).copied().collect();
+        self.earlier
+            .retain(|known, _| !(callee(0)..present).contains(known));
+        self.earlier.insert(present, valid);
     }
 
     /// Whether an earlier run has set this value, after those that this run has repeated. If not,
@@ -242,6 +262,11 @@ impl ExecutionContext {
     async fn nextval(&self, sequence: &Sequence, context: &Context) -> SqlResult<i64> {
         let mut callee = Callee::new(sequence, CallKind::NextPending(sequence.generation));
         let pending = self.transaction.pending_sequences.get(sequence);
+        if self.is_repeated && pending.is_none() && self.sequence_calls().has_older_results(sequence) {
+            let record = Box::pin(Record::read(&*self.session.store, sequence.oid)).await?;
+            let restart = record.ok_or_else(|| dropped(sequence))?.restart;
+            self.sequence_calls().carry_over(sequence, restart);
+        }
         let earlier = match pending {
             // An earlier value may have come from a private position, which this run must reach.
             Some(Pending::Private(_) | Pending::Altered { may_go_back: true }) => None,

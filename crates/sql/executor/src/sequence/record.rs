@@ -29,7 +29,7 @@ pub(super) struct Record {
     /// Grows with every `setval` and restart. Blocks of earlier epochs are void.
     pub(super) epoch: u64,
     /// The generation of the last restart that `position` includes.
-    restart: u32,
+    pub(super) restart: u32,
     /// The sequence has certainly come this far. The values from here to `position` may be unused.
     pub(super) reached: i64,
 }

@@ -30,7 +30,7 @@ use meridian_sql_parser::ast;
 use meridian_sql_types::error::{ErrorNames, Refusal, state};
 use meridian_sql_types::memory::size;
 use meridian_sql_types::session::Prepared;
-use meridian_sql_types::{Context, SqlError, SqlResult};
+use meridian_sql_types::{Context, Oid, SqlError, SqlResult};
 
 pub(crate) use self::cache::CachedPlans;
 pub(super) use self::cache::{PlanCache, Validity, Variants, kept_plan, last_plan, note_plan};
@@ -388,6 +388,33 @@ impl Frame {
         check_result_type(&self.prepared, now)?;
         Ok(planned)
     }
+
+    /// The same for a replay. The client has its rows already, so a column may have got another
+    /// type in which equal values look the same.
+    pub(super) async fn plan_repeated(&self, body: Plannable<'_>) -> SqlResult<StatementPlan> {
+        let planned = self
+            .plan(&self.prepared.statement.text, body, Destination::Client)
+            .await?;
+        let mut described = self.prepared.columns.iter().flatten().map(|column| column.ty);
+        let now = planned.columns.iter().map(|column| {
+            let alike = described.next().filter(|ty| look_alike(ty.oid, column.ty.oid));
+            (&column.name, alike.unwrap_or(column.ty))
+        });
+        check_result_type(&self.prepared, now)?;
+        Ok(planned)
+    }
+}
+
+/// Whether two types print the values alike that have the same checksum in a replay.
+fn look_alike(one: Oid, other: Oid) -> bool {
+    one == other
+        || matches!(
+            (one, other),
+            (
+                Oid::INT2 | Oid::INT4 | Oid::INT8,
+                Oid::INT2 | Oid::INT4 | Oid::INT8
+            ) | (Oid::TEXT | Oid::VARCHAR, Oid::TEXT | Oid::VARCHAR)
+        )
 }
 
 /// Drivers prepare a statement again if the error names this routine.

@@ -236,7 +236,7 @@ impl Engine {
         };
         let plan = match kept_plan(&step.plan, &open.catalog) {
             Some(plan) => plan,
-            None => Arc::new(Box::pin(frame.plan_prepared(body)).await?),
+            None => Arc::new(Box::pin(frame.plan_repeated(body)).await?),
         };
         match frame.start(&plan).await? {
             Outcome::Done(tag) => Ok(checksum_of(&tag)),

@@ -345,6 +345,43 @@ async fn a_writer_passes_a_wider_column_but_no_new_name() {
 }
 
 #[tokio::test]
+async fn a_replay_accepts_the_same_values_in_a_wider_type() {
+    let mut sessions = Sessions::by_default().await;
+    sessions.run("a: CREATE TABLE x (id int, s varchar(3))").await;
+    for (change, expected) in [
+        ("id TYPE bigint, ALTER s TYPE text", ""),
+        // Its values have the checksums of integers.
+        ("id TYPE oid", "error 40001"),
+    ] {
+        let writer = sessions.client("a");
+        writer.batch_execute("BEGIN").await.unwrap();
+        let insert = "INSERT INTO x VALUES (1, 'one') RETURNING *";
+        writer.query(insert, &[]).await.unwrap();
+        let script = format!(
+            "
+            b: ALTER TABLE x ALTER {change}
+            a: COMMIT => {expected}
+            b: TABLE x => 1|one"
+        );
+        sessions.run(&script).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replay_keeps_the_values_of_a_widened_sequence_but_not_of_a_restarted_one() {
+    let script = "
+        a: CREATE TABLE x (id int GENERATED ALWAYS AS IDENTITY)
+        a: BEGIN; INSERT INTO x VALUES (DEFAULT), (DEFAULT) RETURNING id::text => 1 2
+        b: ALTER TABLE x ALTER id TYPE bigint
+        a: COMMIT
+        a: BEGIN; INSERT INTO x DEFAULT VALUES
+        b: TRUNCATE x RESTART IDENTITY
+        b: ALTER TABLE x ALTER id TYPE int
+        a: COMMIT; TABLE x => 1";
+    by_default(script).await;
+}
+
+#[tokio::test]
 async fn a_writer_passes_new_names_in_expressions() {
     let mut sessions = Sessions::by_default().await;
     let setup = "

@@ -8,16 +8,18 @@ use bytes::Bytes;
 use meridian_sql_types::Oid;
 use meridian_types::LockMode;
 
-use super::needs::{is_type_or_routine, needs};
+use super::needs::{is_type_or_routine, needs, type_objects};
 use super::{Claim, Mentioned, Side};
 use crate::catalog::terms::{Term, entries};
-use crate::catalog::{Catalog, Object, PG_CATALOG, Renames, Rewrite, keys};
+use crate::catalog::{Catalog, Column, Object, PG_CATALOG, Renames, Rewrite, keys};
 
 /// What a statement locks besides the tables and views that it changes.
 #[derive(Default)]
 pub struct ObjectLocks {
     /// ACCESS SHARE on what it alters, ROW SHARE on a new dependency, and ACCESS EXCLUSIVE on what
     /// it drops. EXCLUSIVE on a schema or sequence that it renames, unless merges follow renames.
+    /// SHARE on a composite type whose values get other fields, and ROW EXCLUSIVE on one whose
+    /// values it gives a new place.
     pub modes: BTreeMap<Oid, LockMode>,
     /// ACCESS SHARE on a relation that it needs without opening it, and ACCESS EXCLUSIVE on one
     /// that it drops.
@@ -62,11 +64,12 @@ impl ObjectLocks {
                 if is_queried
                     || oid != PG_CATALOG && !known.contains(&oid) && (!is_relation || opens(new, oid))
                 {
-                    locks.modes.insert(oid, LockMode::RowShare);
+                    locks.raise(oid, LockMode::RowShare);
                 } else if is_relation && !known.contains(&oid) {
                     locks.relations.insert(oid, LockMode::AccessShare);
                 }
             }
+            locks.add_held_composites(before, after, new);
             locks.add_used_extensions(before, new);
         }
         if side.changed.contains(&PG_CATALOG) {
@@ -78,11 +81,29 @@ impl ObjectLocks {
         let changed = side.changed.iter().filter_map(|oid| before.object(*oid));
         for old in changed.filter(|old| old.lock_id().is_none()) {
             if let Some(mode) = mode_of_change(old, after, rewrite.is_some()) {
-                let known = locks.modes.entry(old.oid()).or_insert(mode);
-                *known = mode.max(*known);
+                locks.raise(old.oid(), mode);
             }
         }
         locks
+    }
+
+    fn raise(&mut self, oid: Oid, mode: LockMode) {
+        let known = self.modes.entry(oid).or_insert(mode);
+        *known = mode.max(*known);
+    }
+
+    /// The composite types of which the values in an object have come to consist.
+    fn add_held_composites(&mut self, before: &Catalog, after: &Catalog, new: &Object) {
+        let known = before
+            .object(new.oid())
+            .map(|old| type_objects(before, old))
+            .unwrap_or_default();
+        for oid in type_objects(after, new) {
+            let composite = after.user_type(oid).and_then(|found| found.as_composite());
+            if composite.is_some() && !known.contains(&oid) {
+                self.raise(oid, LockMode::RowExclusive);
+            }
+        }
     }
 
     fn add_used_extensions(&mut self, before: &Catalog, new: &Object) {
@@ -173,8 +194,11 @@ pub(super) fn queries(before: &Catalog, new: &Object, relation: Oid) -> bool {
 
 fn mode_of_change(old: &Object, after: &Catalog, follows_renames: bool) -> Option<LockMode> {
     let generation = |object: &Object| object.as_sequence().map(|sequence| sequence.generation);
+    let field = |column: &Column| (column.id, column.declared());
     match after.object(old.oid()).map(Arc::as_ref) {
         None => Some(LockMode::AccessExclusive),
+        // Such a change rewrites or refuses all stored values, so it must know every holder.
+        Some(new) if old.columns().map(field).ne(new.columns().map(field)) => Some(LockMode::Share),
         // A new dependent that waited for a rename would no longer find the name.
         Some(new) if is_type_or_routine(new) => Some(LockMode::AccessShare),
         Some(new) if !follows_renames && (old.name(), old.schema()) != (new.name(), new.schema()) => {

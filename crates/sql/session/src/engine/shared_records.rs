@@ -2,7 +2,8 @@
 //!
 //! All roles are one record, and so are each database and the settings of each role. Unrelated
 //! changes therefore conflict. Where no replay resolves that, a redo merges the values that the
-//! transaction has written with the committed ones. Nothing here relies on locks.
+//! transaction has written with the committed ones. So does a statement for the roles, because its
+//! transaction's own record would hide those of others. Nothing here relies on locks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use meridian_sql_ir::catalog::subscriptions::Subscription;
 use meridian_sql_ir::catalog::{self, Database, keys};
 use meridian_sql_ir::records::{decode, load_range};
 use meridian_sql_ir::store::{Begin, Transaction};
+use meridian_sql_transaction::logged;
 use meridian_sql_types::roles::{Record, Roles};
 use meridian_sql_types::{Context, SqlResult};
 
 use super::Engine;
+use super::client::EngineSession;
 use super::transaction::TransactionState;
 
 /// The committed values of a record that a transaction has written.
@@ -129,7 +132,49 @@ impl TransactionState {
     }
 }
 
+impl EngineSession {
+    /// Comes after a new snapshot. If the transaction has changed roles, lets it see what others
+    /// have committed since. Where the two do not merge, it keeps its own until the commit.
+    pub(super) async fn merge_newer_roles(&mut self) {
+        let context = &self.context;
+        let (Some(open), Some(known)) = (&self.open, context.roles.committed()) else {
+            return;
+        };
+        // A rollback to a savepoint would bring back the unmerged record, which the commit passes.
+        if let Some(record) = context.directory.0.record()
+            && context.directory.0.roles().version() > known.version()
+            && open.savepoints.is_empty()
+            && open.may_merge_record(&record.key(), context)
+        {
+            let merged = Box::pin(self.engine.newer_roles(open, record, context)).await;
+            if let Some(roles) = logged(merged, "merge the record of roles").flatten() {
+                self.use_roles(roles);
+            }
+        }
+    }
+}
+
 impl Engine {
+    /// Merges the record of the roles, and returns those that the transaction has now.
+    async fn newer_roles(
+        &self,
+        open: &TransactionState,
+        record: &dyn Record,
+        context: &Context,
+    ) -> SqlResult<Option<Arc<Roles>>> {
+        let committed = open.workspace.committed();
+        let theirs = record.decode(value(&committed, &record.key()).await?)?;
+        // Its commit will not look at these removals again, so it must have stored none of them.
+        if applied_removals(&committed).await? < theirs.last_removal()
+            || open.check_removals(context).await.is_err()
+            || !self.merge_roles(open, record, context).await?
+        {
+            return Ok(None);
+        }
+        let merged = record.decode(value(&*open.txn, &record.key()).await?)?;
+        Ok(Some(Arc::new(merged.edited_from(Arc::new(theirs)))))
+    }
+
     /// In a redo: returns whether the refused key has been merged. If not, the commit must fail.
     pub(super) async fn merge_records(
         &self,

@@ -89,7 +89,10 @@ impl EngineSession {
         if !open.is_refreshing && (!open.is_read_committed() || is_broken(Rule::StatementSnapshot)) {
             return Ok(());
         }
-        Box::pin(self.refresh()).await.map(drop)
+        if Box::pin(self.refresh()).await? && self.context.roles.committed().is_some() {
+            Box::pin(self.merge_newer_roles()).await;
+        }
+        Ok(())
     }
 
     /// Takes a new snapshot, unless a large result is still being read from this one.
